@@ -1,9 +1,8 @@
 //! Build script of zkd and zklab: sets `VERSION_COMMIT`, the text that `--version` appends.
 //!
-//! The text is empty unless the commit is known for certain. Development builds never have one,
-//! because every commit would then rebuild both crates. `ZKD_COMMIT` overrides the detection.
-//!
-//! For zklab, it also compiles the library that a lab without namespaces preloads into processes.
+//! The text is empty unless the commit is known for certain, and in development builds.
+//! `ZKD_COMMIT` overrides the detection. The script runs again only when the program's sources
+//! change, so the text can name an earlier commit with the same sources.
 
 use std::env;
 use std::fs;
@@ -12,18 +11,6 @@ use std::process::Command;
 
 /// Number of hexadecimal digits of the commit id that are shown.
 const COMMIT_DIGITS: usize = 12;
-
-/// Paths below the workspace root that both programs are compiled from.
-const ZKD_INPUTS: [&str; 5] = [
-    "Cargo.toml",
-    "Cargo.lock",
-    "zkd/Cargo.toml",
-    "zkd/build.rs",
-    "zkd/src",
-];
-
-/// Paths below the workspace root that only zklab is compiled from.
-const ZKLAB_INPUTS: [&str; 3] = ["zklab/Cargo.toml", "zklab/src", "configs/scenarios"];
 
 fn main() {
     println!("cargo::rerun-if-env-changed=ZKD_COMMIT");
@@ -35,28 +22,6 @@ fn main() {
     };
     let text = commit.map_or_else(String::new, |commit| format!(" commit {commit}"));
     println!("cargo::rustc-env=VERSION_COMMIT={text}");
-    if env!("CARGO_PKG_NAME") == "zklab" {
-        compile_preload_library();
-    }
-}
-
-/// Builds `libpreload.so` in `OUT_DIR`. Cargo cannot make a shared library a dependency.
-fn compile_preload_library() {
-    const SOURCE: &str = "src/net/proxy/preload.rs";
-    const OPTIONS: &str = "--edition=2024 --crate-type=cdylib -Copt-level=2 -Clto -Cpanic=abort \
-        -Cstrip=symbols -Ctarget-feature=-crt-static";
-    println!("cargo::rerun-if-changed={SOURCE}");
-    let variable = |name| env::var(name).expect("Cargo sets this variable");
-    let status = Command::new(variable("RUSTC"))
-        .args(OPTIONS.split(' '))
-        .args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
-        .args(["--target", &variable("TARGET")])
-        .args(["--out-dir", &variable("OUT_DIR"), SOURCE])
-        .status();
-    assert!(
-        status.is_ok_and(|status| status.success()),
-        "failed to compile {SOURCE}"
-    );
 }
 
 /// Returns the commit that `cargo package` recorded in a packaged crate.
@@ -66,27 +31,42 @@ fn packaged_commit() -> Option<String> {
     format_commit(id, json.contains("\"dirty\": true"))
 }
 
-/// Returns the commit of the workspace, and makes Cargo rerun this script when that may change.
+/// Returns the commit of the workspace, and makes Cargo rerun this script when the sources change.
 fn checked_out_commit() -> Option<String> {
     // A copy of the sources inside another repository must not report that repository's commit.
     if !Path::new("../.git").exists() || !Path::new("../zklab/build.rs").exists() {
         return None;
     }
-    let mut inputs = ZKD_INPUTS.to_vec();
-    if env!("CARGO_PKG_NAME") == "zklab" {
-        inputs.extend(ZKLAB_INPUTS);
-    }
+    let inputs = inputs();
     for input in &inputs {
         println!("cargo::rerun-if-changed=../{input}");
     }
-    // The reflog changes whenever HEAD moves. If it is missing, Cargo always reruns this script.
-    for file in ["HEAD", "logs/HEAD"] {
-        let path = git(&["rev-parse", "--git-path", file])?;
-        let path = Path::new("..").join(path);
-        println!("cargo::rerun-if-changed={}", path.display());
+    let mut status = vec!["status", "--porcelain", "--"];
+    status.extend(inputs.iter().map(String::as_str));
+    format_commit(&git(&["rev-parse", "HEAD"])?, !git(&status)?.is_empty())
+}
+
+/// Returns the paths below the workspace root that this program is compiled from.
+fn inputs() -> Vec<String> {
+    let program = env!("CARGO_PKG_NAME");
+    let mut inputs = ["Cargo.toml", "Cargo.lock", "zkd/build.rs"]
+        .map(String::from)
+        .to_vec();
+    inputs.extend(["Cargo.toml", "src"].map(|name| format!("{program}/{name}")));
+    inputs.extend(libraries_below("zkd"));
+    if program == "zklab" {
+        inputs.extend(libraries_below("zklab"));
+        inputs.push("configs/scenarios".to_owned());
     }
-    let changes = git(&[&["status", "--porcelain", "--"], &inputs[..]].concat())?;
-    format_commit(&git(&["rev-parse", "HEAD"])?, !changes.is_empty())
+    inputs
+}
+
+/// Returns the directories of the library crates in a program's directory.
+fn libraries_below(program: &str) -> impl Iterator<Item = String> {
+    let entries = fs::read_dir(Path::new("..").join(program)).into_iter();
+    (entries.flatten().flatten())
+        .filter(|entry| entry.path().join("src/lib.rs").exists())
+        .map(move |entry| format!("{program}/{}", entry.file_name().display()))
 }
 
 fn format_commit(id: &str, is_modified: bool) -> Option<String> {

@@ -14,7 +14,7 @@ ARG ZKD_COMMIT
 WORKDIR /src
 COPY . .
 # A checkout on Windows has plain files in place of these links.
-RUN ln -sfn ../zkd/build.rs zklab/build.rs && ln -sfn ../configs/scenarios zklab/scenarios
+RUN ln -sfn ../zkd/build.rs zklab/build.rs && ln -sfn ../../configs/scenarios zklab/scenario/scenarios
 RUN cargo build --profile dist --locked --workspace --bin zkd && strip -o /zkd target/dist/zkd
 
 FROM compiled-zkd AS compiled-zklab

@@ -27,8 +27,12 @@ WORK = ROOT / "target/mutants"
 COPY = WORK / "tree"
 HARMLESS = pathlib.Path(__file__).with_name("harmless.txt")
 PARTS = ["zab", "election", "storage", "pipeline", "session", "peer", "data_state"]
+CRATES = ["zkd/state", "zkd/replication"]
+PACKAGES = [f"--package={crate.replace('/', '-')}" for crate in CRATES]
 SUITES = ["client_protocol", "process", "cli", "four_letter", "elections", "simulation", "tree_golden", "tree_model"]
 SEEDS = 200
+# The directory that each test program runs in.
+DIRECTORIES = {}
 CARGO = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_TARGET_DIR": str(WORK / "build")}
 
 Test = collections.namedtuple("Test", "program name seed")
@@ -40,7 +44,7 @@ def output(*command):
 
 def shown(mutant):
     """Its line with the change in it, so that an entry among the harmless ones ends when that line is rewritten."""
-    start, end, file = mutant["span"]["start"], mutant["span"]["end"], mutant["file"].removeprefix("zkd/src/")
+    start, end, file = mutant["span"]["start"], mutant["span"]["end"], mutant["file"].partition("/src/")[2]
     if mutant["genre"] == "FnValue" or start["line"] != end["line"]:
         return f"{file}: {mutant['name'].split(': ', 1)[1]}"
     line = (ROOT / mutant["file"]).read_text().splitlines()[start["line"] - 1]
@@ -50,8 +54,8 @@ def shown(mutant):
 
 def listed():
     """By number. The `key` of a mutant stays when lines move."""
-    files = [f"--file=zkd/src/{part}/**" for part in PARTS]
-    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", "-p", "zkd", *files)), collections.Counter()
+    files = [f"--file={crate}/src/{part}/**" for crate in CRATES for part in PARTS]
+    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", *PACKAGES, *files)), collections.Counter()
     for mutant in mutants:
         name = re.sub(r":\d+:\d+:", ":", mutant["name"], count=1)
         seen[name] += 1
@@ -67,8 +71,8 @@ def write_copy(mutants):
         text, path = (ROOT / name).read_bytes(), COPY / name
         if here := {number: mutant for number, mutant in mutants.items() if mutant["file"] == name}:
             text, places[name] = weave(text, here)
-        elif name == "zkd/src/lib.rs":
-            text = b"#![allow(warnings)]\n" + text + b'#[path = "../../scripts/mutants.d/mutant.rs"]\nmod mutant;\n'
+        elif name in [f"{crate}/src/lib.rs" for crate in CRATES]:
+            text = b"#![allow(warnings)]\n" + text + b'#[path = "../../../scripts/mutants.d/mutant.rs"]\nmod mutant;\n'
         if not path.exists() or path.read_bytes() != text:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(text)
@@ -87,7 +91,7 @@ def blamed(message, places):
 
 def build(mutants):
     """The programs of the tests. Takes out of `mutants` what does not compile."""
-    command = ["cargo", "test", "-p", "zkd", "--no-run", "--lib", *(f"--test={suite}" for suite in SUITES), "--message-format=json"]
+    command = ["cargo", "test", "-p", "zkd", "-p", "zkd-runtime", "-p", "zkd-sim", *PACKAGES, "--no-run", "--lib", *(f"--test={suite}" for suite in SUITES), "--message-format=json"]
     while True:
         places = write_copy(mutants)
         woven = {number for file in places.values() for _, _, number in file}
@@ -98,7 +102,9 @@ def build(mutants):
         for number in unviable | (mutants.keys() - woven):
             del mutants[number]
         if built.returncode == 0:
-            return [line["executable"] for line in lines if line.get("executable") and line["profile"]["test"]]
+            tests = [line for line in lines if line.get("executable") and line["profile"]["test"]]
+            DIRECTORIES.update((line["executable"], os.path.dirname(line["manifest_path"])) for line in tests)
+            return [line["executable"] for line in tests]
         if not unviable:
             sys.exit("".join(error["rendered"] for error in errors) or built.stderr)
 
@@ -119,7 +125,7 @@ def run(test, seconds, **env):
         os.chmod(scratch, 0o755)  # Some tests act as another user.
         # A mutant may fill memory or disk.
         command = ["prlimit", f"--as={4 << 30}", f"--fsize={1 << 30}", "--core=0", test.program, "--exact", test.name]
-        child = subprocess.Popen(command, cwd=COPY / "zkd", env=os.environ | env | {"TMPDIR": scratch, "RUST_BACKTRACE": "0"},
+        child = subprocess.Popen(command, cwd=DIRECTORIES[test.program], env=os.environ | env | {"TMPDIR": scratch, "RUST_BACKTRACE": "0"},
                                  stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0)
         with open(os.pidfd_open(child.pid), "rb", buffering=0) as end:
             poll = select.poll()
@@ -172,7 +178,7 @@ def report(mutants, verdicts):
     kinds = ["unviable", "caught", "hung", "harmless", "survived", "unreached"]
     print("| part | mutants | " + " | ".join(kinds) + " |\n" + "|---" * 8 + "|")
     for part in PARTS:
-        count = collections.Counter(verdicts.get(each["key"]) for each in mutants if each["file"].startswith(f"zkd/src/{part}/"))
+        count = collections.Counter(verdicts.get(each["key"]) for each in mutants if f"/src/{part}/" in each["file"])
         print(f"| `{part}` | {count.total()} | " + " | ".join(str(count[kind]) for kind in kinds) + " |")
     alive = [f"{each['name']}\n{each['shown']}\n" for each in mutants if verdicts.get(each["key"]) in kinds[4:]]
     (WORK / "survivors.txt").write_text("".join(alive))

@@ -1,9 +1,9 @@
 //! Parses every `testdata/config/*.cfg` and compares the result with the `.txt` file of the same
 //! name.
 //!
-//! `ZKD_REWRITE=1 cargo test -p zkd --test config` regenerates the `.txt` files; review the diff. A
-//! leading comment `# myid N` supplies N as the contents of `myid`, and `# dynamic NAME` supplies
-//! the file NAME from the same directory as the dynamic configuration.
+//! `ZKD_REWRITE=1 cargo test --workspace --profile dev --test config` regenerates the `.txt` files;
+//! review the diff. A leading comment `# myid N` supplies N as the contents of `myid`, and `#
+//! dynamic NAME` supplies the file NAME from the same directory as the dynamic configuration.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -99,7 +99,7 @@ fn every_config_matches_its_transcript() {
         assert!(
             found == expected,
             "the result for {name} differs from {}:\n{found}\nIf this is intended, run: \
-             ZKD_REWRITE=1 cargo test -p zkd --test config",
+             ZKD_REWRITE=1 cargo test --workspace --profile dev --test config",
             transcript.display()
         );
     }

@@ -1,9 +1,9 @@
 //! Compares the response to every four-letter word with a transcript in `testdata/four_letter`, and
 //! to every admin command with one in `testdata/admin`, for each server role.
 //!
-//! `ZKD_REWRITE=1 cargo test -p zkd --test four_letter` regenerates the transcripts; review the
-//! diff. The formats were compared with those of Apache ZooKeeper 3.8.0 and 3.9.3; only names and
-//! numbers differ.
+//! `ZKD_REWRITE=1 cargo test --workspace --profile dev --test four_letter` regenerates the
+//! transcripts; review the diff. The formats were compared with those of Apache ZooKeeper 3.8.0 and
+//! 3.9.3; only names and numbers differ.
 
 use std::fs;
 use std::path::Path;
@@ -260,7 +260,7 @@ fn four_letter_responses_match_transcripts() {
         assert!(
             transcript == expected,
             "the responses of server \"{name}\" differ from {}:\n{transcript}\nIf this is \
-             intended, run: ZKD_REWRITE=1 cargo test -p zkd --test four_letter",
+             intended, run: ZKD_REWRITE=1 cargo test --workspace --profile dev --test four_letter",
             file.display()
         );
     }

@@ -67,7 +67,7 @@ fn failure_report(outcome: &Outcome) -> Option<String> {
         text.push_str(&format!("\n  {violation}"));
     }
     text.push_str(&format!(
-        "\n  events: {}\n  again:  ZKD_SEED={} cargo test -p zkd --test simulation -- --nocapture no_seed",
+        "\n  events: {}\n  again:  ZKD_SEED={} cargo test --workspace --test simulation -- --nocapture no_seed",
         path.display(),
         outcome.seed
     ));

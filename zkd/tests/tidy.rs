@@ -1,42 +1,46 @@
 //! Checks the design rules that the compiler cannot enforce, by reading the source.
 //!
-//! A module imports only from lower layers. In the layers of `ORDERED_LAYERS`, it may also import
-//! from modules listed before it. Below layer 6, no code reads a clock, the environment, a file or
-//! a socket. ARCHITECTURE.md gives the reasons. Each violation is reported with its location and a
+//! Cargo enforces the order of the crates. Within a crate, a module imports only from modules listed
+//! before it. In the crates of the protocol, no code reads a clock, the environment, a file or a
+//! socket. ARCHITECTURE.md gives the reasons. Each violation is reported with its location and a
 //! remedy.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The layers, lowest first, each with its modules in dependency order.
-const LAYERS: [&[&str]; 8] = [
-    &["ids", "time", "prng", "path", "error", "event", "planted"],
-    &["jute"],
-    &["record", "config"],
-    &[
-        "quorum",
-        "auth",
-        "watch",
-        "client",
-        "session",
-        "tree",
-        "data_state",
-        "metrics",
-    ],
-    &["election", "zab", "storage", "pipeline"],
-    &["peer", "status"],
-    &["config_files", "runtime", "sim"],
-    &["command", "cli", "main"],
+/// Each crate's directory, and its modules in dependency order. The crates of the protocol are
+/// first.
+const CRATES: [(&str, &str); 14] = [
+    (
+        "zkd/proto",
+        "log ids time prng path error event planted jute record sasl watch client",
+    ),
+    ("zkd/config", "config"),
+    (
+        "zkd/state",
+        "quorum auth session tree data_state metrics pipeline",
+    ),
+    ("zkd/replication", "election zab storage peer"),
+    ("zkd/runtime", "status config_files runtime"),
+    ("zkd/sim", "sim"),
+    ("zkd", "command cli main"),
+    ("zklab/base", "clock rlimit id event error"),
+    ("zklab/net", "net probe relay traffic"),
+    ("zklab/check", "history check"),
+    ("zklab/bench", "bench"),
+    (
+        "zklab/ensemble",
+        "syscall clock_skew disk node ensemble load observe fault supervisor",
+    ),
+    ("zklab/scenario", "scenario sweep"),
+    ("zklab", "analysis report cli command testing main"),
 ];
 
-/// Layers in which a module may import the modules listed before it.
-const ORDERED_LAYERS: [usize; 4] = [3, 4, 5, 7];
+/// Number of entries at the start of `CRATES` that do no I/O.
+const PROTOCOL_CRATE_COUNT: usize = 4;
 
-/// The lowest layer that may do I/O.
-const DRIVER_LAYER: usize = 6;
-
-/// Imports that are forbidden although the layers allow them. Zab and the election treat a
+/// Imports that are forbidden although the order allows them. Zab and the election treat a
 /// transaction as opaque bytes.
 const FORBIDDEN_IMPORTS: [(&str, &[&str]); 2] = [
     (
@@ -47,7 +51,7 @@ const FORBIDDEN_IMPORTS: [(&str, &[&str]); 2] = [
 ];
 
 /// APIs that do I/O or are otherwise nondeterministic, each with what to use instead.
-const IO_APIS: [(&str, &str); 14] = [
+const IO_APIS: [(&str, &str); 13] = [
     ("std::time", "take crate::time::Now as an argument"),
     ("SystemTime", "take crate::time::Now as an argument"),
     ("std::env", "take the value as an argument"),
@@ -60,32 +64,31 @@ const IO_APIS: [(&str, &str); 14] = [
     ("TcpListener", "leave sockets to the runtime"),
     ("UdpSocket", "leave sockets to the runtime"),
     ("ToSocketAddrs", "leave name resolution to the runtime"),
-    ("socket2::", "leave sockets to the runtime"),
     ("nix::", "leave system calls to the runtime"),
 ];
 
-/// The only file below the driver layer that may access the file system.
+/// The only file of the protocol that may access the file system.
 const DISK_FILE: &str = "storage/disk.rs";
 
-/// The only file below the driver layer that may use a second thread. `std::thread::scope` ensures
+/// The only file of the protocol that may use a second thread. `std::thread::scope` ensures
 /// that the thread ends before the function that spawned it returns.
 const PARALLEL_LOAD_FILE: &str = "storage/snapshot/read/parallel.rs";
 
-/// The only file below the driver layer that may read the environment, and only in test builds.
+/// The only file of the protocol that may read the environment, and only in test builds.
 const PLANTED_FILE: &str = "planted.rs";
 
-/// The only file below the driver layer that may return unused pages to the operating system.
+/// The only file of the protocol that may return unused pages to the operating system.
 const SLAB_FILE: &str = "tree/slab.rs";
 
-/// The module that holds the old names of released items. It is in no layer, because it refers to
-/// every layer and contains no logic.
+/// The module that holds the old names of released items. It has no place in the order, because it
+/// refers to every module and contains no logic.
 const ALIAS_MODULE: &str = "compat";
 
 /// Modules whose children must not import each other in a cycle, each with its source directory.
 const ACYCLIC_MODULES: [(&str, &str); 3] = [
-    ("zkd/src", "runtime"),
-    ("zkd/src", "pipeline"),
-    ("zklab/src", "scenario"),
+    ("zkd/runtime/src", "runtime"),
+    ("zkd/state/src", "pipeline"),
+    ("zklab/scenario/src", "scenario"),
 ];
 
 /// Words that the wording rules in CONTRIBUTING.md exclude, each with what to write instead.
@@ -101,16 +104,16 @@ const RETIRED_WORDS: [(&str, &str); 9] = [
     ("patience", "write \"timeout\""),
 ];
 
-/// Places where a retired word is correct: the start of a file's path, and the word, or an empty
+/// Places where a retired word is correct: a part of a file's path, and the word, or an empty
 /// string for all words.
 const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 4] = [
     ("zkd/tests/tidy.rs", ""),
     // Released names.
-    ("zklab/src/compat/", "patience"),
+    ("/src/compat/", "patience"),
     // A released value in events, for a vote that names no server.
-    ("zklab/src/event.rs", "nobody"),
+    ("zklab/base/src/event.rs", "nobody"),
     // The Unix user.
-    ("zkd/src/storage/disk.rs", "nobody"),
+    ("zkd/replication/src/storage/disk.rs", "nobody"),
 ];
 
 /// Maximum number of lines per file, excluding tests.
@@ -167,9 +170,7 @@ fn workspace() -> PathBuf {
 }
 
 fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(dir) else {
-        return;
-    };
+    let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     for path in paths {
@@ -228,7 +229,7 @@ fn code_lines(lines: &[String]) -> usize {
     lines.windows(2).position(opens).unwrap_or(lines.len())
 }
 
-/// Returns the paths of the file modules that are declared with `#[cfg(test)]`.
+/// Returns the paths of the file modules that are declared only for tests.
 fn test_modules(sources: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for source in sources {
@@ -245,7 +246,7 @@ fn test_modules(sources: &[SourceFile]) -> Vec<String> {
         for pair in source
             .lines
             .windows(2)
-            .filter(|pair| pair[0].trim() == "#[cfg(test)]")
+            .filter(|pair| pair[0].trim() == "#[cfg(test)]" || pair[0].contains("test-support"))
         {
             let Some((_, name)) = pair[1].split_once("mod ") else {
                 continue;
@@ -262,11 +263,17 @@ fn test_modules(sources: &[SourceFile]) -> Vec<String> {
     found
 }
 
-fn layer_of(module: &str) -> Option<(usize, usize)> {
-    LAYERS.iter().enumerate().find_map(|(layer, modules)| {
-        let position = modules.iter().position(|name| *name == module)?;
-        Some((layer, position))
-    })
+/// Reads the source files of the given entries of `CRATES`.
+fn sources_of(crates: &[(&str, &str)]) -> Vec<SourceFile> {
+    let roots = crates.iter().map(|(dir, _)| format!("{dir}/src"));
+    roots.flat_map(|root| sources(&root)).collect()
+}
+
+/// Reads the source files of all crates, and the integration tests.
+fn sources_and_tests() -> Vec<SourceFile> {
+    let mut all = sources_of(&CRATES);
+    all.extend(["zkd/tests", "zklab/tests"].into_iter().flat_map(sources));
+    all
 }
 
 /// A path in the code, split into its segments.
@@ -409,100 +416,89 @@ fn assert_none(violations: &[String]) {
 }
 
 #[test]
-fn every_module_has_a_layer() {
+fn every_crate_is_listed() {
+    let manifest = fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
+    for rest in manifest.split("path = \"").skip(1) {
+        let dir = rest.split('"').next().unwrap();
+        let is_listed = CRATES.iter().any(|(listed, _)| *listed == dir);
+        assert!(is_listed, "add {dir} to CRATES in zkd/tests/tidy.rs");
+    }
+}
+
+#[test]
+fn modules_import_only_from_earlier_modules() {
     let mut violations = Vec::new();
-    for source in sources("zkd/src") {
-        let module = source.module().to_owned();
-        if module != "lib" && module != ALIAS_MODULE && layer_of(&module).is_none() {
-            violations.push(format!(
-                "{}: module {module} is in no layer: add it to LAYERS in zkd/tests/tidy.rs and to \
-                 ARCHITECTURE.md",
-                source.name
-            ));
+    for (dir, order) in CRATES {
+        for source in sources(&format!("{dir}/src")) {
+            if !["lib", ALIAS_MODULE].contains(&source.module()) {
+                violations.extend(misplaced_imports(&source, order));
+            }
         }
     }
     assert_none(&violations);
 }
 
-#[test]
-fn modules_import_only_from_lower_layers() {
+/// Returns the imports of `source` that violate the `order` of its crate's modules.
+fn misplaced_imports(source: &SourceFile, order: &str) -> Vec<String> {
+    let (name, module) = (&source.name, source.module());
+    let position = |module: &str| order.split(' ').position(|listed| listed == module);
+    let Some(own) = position(module) else {
+        return vec![format!(
+            "{name}: add the module {module} to CRATES in zkd/tests/tidy.rs and to ARCHITECTURE.md"
+        )];
+    };
     let mut violations = Vec::new();
-    for source in sources("zkd/src") {
-        let module = source.module().to_owned();
-        let Some((layer, position)) = layer_of(&module) else {
-            continue;
-        };
-        for (number, import) in imports(&source) {
-            // Skips items at the crate root that are not modules, such as macros.
-            let Some((other_layer, other_position)) = layer_of(&import) else {
-                continue;
-            };
-            let earlier = ORDERED_LAYERS.contains(&layer)
-                && other_layer == layer
-                && other_position < position;
-            if import != module && other_layer >= layer && !earlier {
-                violations.push(format!(
-                    "{}:{number}: {module} (layer {layer}) imports {import} (layer \
-                     {other_layer}): pass the value as an argument, or move the shared code to a \
-                     lower layer",
-                    source.name
-                ));
-            }
-            let forbidden = FORBIDDEN_IMPORTS.iter().find(|(name, _)| *name == module);
-            if forbidden.is_some_and(|(_, names)| names.contains(&import.as_str())) {
-                violations.push(format!(
-                    "{}:{number}: {module} must not import {import}: it treats a transaction as \
-                     opaque bytes with a zxid",
-                    source.name
-                ));
-            }
+    for (number, import) in imports(source) {
+        if position(&import).is_some_and(|other| other > own) {
+            violations.push(format!(
+                "{name}:{number}: {module} imports the later module {import}: pass the value as an \
+                 argument, or move the shared code to an earlier module"
+            ));
         }
-        for (number, line) in source.code() {
-            let chain = "super::".repeat(source.depth());
-            if line.contains(&chain) {
-                violations.push(format!(
-                    "{}:{number}: path reaches the crate root through super: write crate::, so \
-                     that the import can be checked",
-                    source.name
-                ));
-            }
+        let forbidden = FORBIDDEN_IMPORTS.iter().find(|(name, _)| *name == module);
+        if forbidden.is_some_and(|(_, names)| names.contains(&import.as_str())) {
+            violations.push(format!(
+                "{name}:{number}: {module} must not import {import}: it treats a transaction as \
+                 opaque bytes with a zxid"
+            ));
         }
     }
-    assert_none(&violations);
+    let chain = "super::".repeat(source.depth());
+    for (number, _) in source.code().filter(|(_, line)| line.contains(&chain)) {
+        violations.push(format!(
+            "{name}:{number}: path reaches the crate root through super: write crate::, so that \
+             the import can be checked"
+        ));
+    }
+    violations
+}
+
+#[test]
+fn order_check_rejects_later_and_forbidden_modules() {
+    let count = |path, text| misplaced_imports(&example_source(path, text), "zab peer").len();
+    assert_eq!(count("peer/mod.rs", "use crate::{ids, zab};"), 0);
+    assert_eq!(count("zab/mod.rs", "use crate::{ids, peer};"), 1);
+    assert_eq!(count("zab/mod.rs", "use crate::tree;"), 1);
+    assert_eq!(count("zab/leader.rs", "use super::super::peer;"), 1);
+    assert_eq!(count("unlisted.rs", ""), 1);
 }
 
 #[test]
 fn only_drivers_do_io() {
+    let exceptions = [
+        (PARALLEL_LOAD_FILE, "std::thread"),
+        (PLANTED_FILE, "std::env"),
+        (SLAB_FILE, "nix::"),
+    ];
     let mut violations = Vec::new();
-    for source in sources("zkd/src") {
-        let Some((layer, _)) = layer_of(source.module()) else {
-            continue;
-        };
+    let mut sources = sources_of(&CRATES[..PROTOCOL_CRATE_COUNT]);
+    sources.retain(|source| source.crate_path != DISK_FILE && source.module() != ALIAS_MODULE);
+    for source in sources {
         for (number, line) in source.code() {
-            let may_use_tokio = matches!(source.module(), "runtime" | "main" | "cli");
-            if line.contains("tokio::") && !may_use_tokio {
-                violations.push(format!(
-                    "{}:{number}: only runtime may use tokio: write a state machine without I/O \
-                     and let runtime drive it",
-                    source.name
-                ));
-            }
-            if layer >= DRIVER_LAYER || source.crate_path == DISK_FILE {
-                continue;
-            }
             for (api, instead) in IO_APIS.iter().filter(|(api, _)| line.contains(api)) {
-                let exceptions = [
-                    (PARALLEL_LOAD_FILE, "std::thread"),
-                    (PLANTED_FILE, "std::env"),
-                    (SLAB_FILE, "nix::"),
-                ];
-                if exceptions.contains(&(source.crate_path.as_str(), api)) {
-                    continue;
+                if !exceptions.contains(&(source.crate_path.as_str(), api)) {
+                    violations.push(format!("{}:{number}: {api}: {instead}", source.name));
                 }
-                violations.push(format!(
-                    "{}:{number}: {api} below layer {DRIVER_LAYER}: {instead}",
-                    source.name
-                ));
             }
         }
     }
@@ -512,7 +508,7 @@ fn only_drivers_do_io() {
 #[test]
 fn wire_and_disk_records_do_not_use_serde() {
     let mut violations = Vec::new();
-    for source in sources("zkd/src") {
+    for source in sources_of(&CRATES[..PROTOCOL_CRATE_COUNT]) {
         let wire = matches!(
             source.module(),
             "jute" | "record" | "storage" | "zab" | "election"
@@ -533,10 +529,7 @@ fn wire_and_disk_records_do_not_use_serde() {
 #[test]
 fn files_are_short_and_have_module_comments() {
     let mut violations = Vec::new();
-    for source in ["zkd/src", "zkd/tests", "zklab/src", "zklab/tests"]
-        .into_iter()
-        .flat_map(sources)
-    {
+    for source in sources_and_tests() {
         if !source
             .lines
             .first()
@@ -564,14 +557,8 @@ fn files_are_short_and_have_module_comments() {
 fn no_unfinished_code_markers() {
     // The markers are concatenated so that this file does not match itself.
     let markers: BTreeMap<String, &str> = BTreeMap::from([
-        (
-            ["TO", "DO"].concat(),
-            "finish it, or write an open question into ARCHITECTURE.md",
-        ),
-        (
-            ["FIX", "ME"].concat(),
-            "fix it, or write an open question into ARCHITECTURE.md",
-        ),
+        (["TO", "DO"].concat(), "finish it, or file an issue"),
+        (["FIX", "ME"].concat(), "fix it, or file an issue"),
         (["to", "do!("].concat(), "write the code"),
         (
             ["unimple", "mented!("].concat(),
@@ -589,10 +576,7 @@ fn no_unfinished_code_markers() {
         (["#[ig", "nore"].concat(), "make the test run, or remove it"),
     ]);
     let mut violations = Vec::new();
-    for source in ["zkd/src", "zkd/tests", "zklab/src", "zklab/tests"]
-        .into_iter()
-        .flat_map(sources)
-    {
+    for source in sources_and_tests() {
         for (index, line) in source.lines.iter().enumerate() {
             for (marker, advice) in markers
                 .iter()
@@ -623,14 +607,11 @@ fn sibling_modules_form_no_import_cycles() {
 #[test]
 fn no_retired_words() {
     let mut violations = Vec::new();
-    for source in ["zkd/src", "zkd/tests", "zklab/src", "zklab/tests"]
-        .into_iter()
-        .flat_map(sources)
-    {
+    for source in sources_and_tests() {
         let is_checked = |word: &str| {
-            !RETIRED_WORD_EXCEPTIONS.iter().any(|(path, allowed)| {
-                source.name.starts_with(path) && ["", word].contains(allowed)
-            })
+            !RETIRED_WORD_EXCEPTIONS
+                .iter()
+                .any(|(path, allowed)| source.name.contains(path) && ["", word].contains(allowed))
         };
         let words: Vec<_> = RETIRED_WORDS.iter().filter(|w| is_checked(w.0)).collect();
         for (index, line) in source.lines.iter().enumerate() {

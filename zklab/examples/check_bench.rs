@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::time::Instant;
 
-use zkd::ids::{SessionId, Zxid};
-use zkd::prng::Prng;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::prng::Prng;
 use zklab::check::{Rule, check_history};
 use zklab::history::{History, HistoryLine, OpKind, OpLine, Outcome};
 

@@ -42,7 +42,7 @@ impl ExitStatus {
     }
 
     /// Returns the server's status with this number, or [`Self::Failure`] if there is none.
-    pub(crate) fn from_code(code: i32) -> Self {
+    pub fn from_code(code: i32) -> Self {
         [
             Self::Success,
             Self::InvalidInput,

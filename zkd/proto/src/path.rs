@@ -30,7 +30,8 @@ pub fn is_valid(path: &str) -> bool {
 
 /// Splits `path` at each slash.
 #[inline]
-pub(crate) fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+#[doc(hidden)]
+pub fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(path);
     std::iter::from_fn(move || {
         let (first, others) = rest?.split_at(first_component_len(rest?));

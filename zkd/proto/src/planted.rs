@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn every_bug_that_a_test_detects_has_a_patch_that_applies() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let list = fs::read_to_string(root.join("scripts/planted.d/bugs.txt")).unwrap();
         let listed: BTreeSet<String> = (list.lines())
             .filter(|line| !line.starts_with(['#', '[']))

@@ -1,6 +1,6 @@
 //! The seeded pseudorandom generator, SplitMix64.
 //!
-//! Every random choice below layer 6 (such as snapshot scheduling) and in the simulator comes from
+//! Every random choice below `runtime` (such as snapshot scheduling) and in the simulator comes from
 //! it, so one seed determines a run. It is implemented here because a library may change its output
 //! between versions, and old seeds must stay reproducible. It is not cryptographically secure.
 

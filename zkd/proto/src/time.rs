@@ -1,6 +1,6 @@
 //! Time and timers for the sans-I/O state machines, and the parsers of durations and times.
 //!
-//! Invariant: no code below layer 6 reads a clock. The driver passes [`Now`] into every step and
+//! Invariant: no code below `runtime` reads a clock. The driver passes [`Now`] into every step and
 //! polls for the next deadline. A state machine keeps its deadlines in a [`TimerTable`].
 
 use core::time::Duration;

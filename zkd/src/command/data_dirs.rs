@@ -46,7 +46,7 @@ impl DataDirs {
             logs: config.data_log_dir.clone(),
             config_version: config
                 .reconfig_enabled
-                .then(|| config.latest_list_version()),
+                .then(|| zkd::runtime::latest_list_version(config)),
         }
     }
 

@@ -1,8 +1,8 @@
 //! The subcommands of `zkd`, one module each, with their arguments and exit codes.
 //!
-//! Each command is self-contained and builds on the library. `logging` sets up the server log;
-//! `data_dirs` and `format` are shared by the offline tools, and `connection` and `security` by the
-//! commands that connect as a client. `cli` assembles the command line.
+//! Each command is self-contained and builds on the library. `data_dirs` and `format` are shared by
+//! the offline tools, and `connection` and `security` by the commands that connect as a client.
+//! `cli` assembles the command line.
 
 mod admin_client;
 pub(crate) mod backup;
@@ -17,7 +17,6 @@ mod format;
 pub(crate) mod history;
 pub(crate) mod init;
 pub(crate) mod kerberos;
-mod logging;
 pub(crate) mod manual;
 mod progress;
 pub(crate) mod purge;

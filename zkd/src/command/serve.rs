@@ -2,15 +2,14 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use zkd::config::Config;
 use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::event::FeedTarget;
-use zkd::runtime::{KubernetesOptions, ServeError, ServeOptions};
+use zkd::runtime::{KubernetesOptions, LoggingGuard, ServeError, ServeOptions};
 
 use super::data_dirs::DataDirs;
-use super::logging::{LogArgs, LoggingGuard};
 use super::print_stderr;
 
 /// Arguments of `serve`.
@@ -48,10 +47,33 @@ pub(crate) struct ServeArgs {
     pub(crate) log: LogArgs,
 }
 
+/// Options for the server log on stderr.
+#[derive(Debug, Args)]
+pub(crate) struct LogArgs {
+    /// Format of the server log on stderr.
+    #[arg(long, value_enum, default_value_t = LogFormat::Human)]
+    pub(crate) log_format: LogFormat,
+
+    /// Log level: error, warn, info, debug, trace or off. Also accepts per-module levels, such as
+    /// info,zkd::election=debug.
+    #[arg(long, value_name = "LEVEL", default_value = "info", env = "ZKD_LOG")]
+    pub(crate) log: String,
+}
+
+/// Output format of the server log.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum LogFormat {
+    /// Human-readable text.
+    Human,
+    /// One JSON object per line.
+    Json,
+}
+
 /// Runs the server. The exit code shows why it stopped.
 pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
     zkd::runtime::grow_descriptor_table();
-    let log = match LoggingGuard::start(&args.log) {
+    let is_json = matches!(args.log.log_format, LogFormat::Json);
+    let log = match LoggingGuard::start(&args.log.log, is_json) {
         Ok(log) => log,
         Err(error) => {
             print_stderr(&format!("error: --log {}: {error}", args.log.log));

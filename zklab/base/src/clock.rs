@@ -32,7 +32,7 @@ pub fn ms(us: u64) -> f64 {
 /// # Errors
 /// Fails if the number or the unit is invalid or missing.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    zkd::time::parse_duration(text)
+    zkd_proto::time::parse_duration(text)
 }
 
 #[cfg(test)]

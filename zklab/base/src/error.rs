@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 /// Exit status of zklab. If several apply, the precedence of the codes is 1, 6, 7, 3, 5, 4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +112,16 @@ impl fmt::Display for LabError {
 }
 
 impl std::error::Error for LabError {}
+
+/// Converts the error from awaiting a link change after the emulator has stopped.
+impl From<oneshot::error::RecvError> for LabError {
+    fn from(_: oneshot::error::RecvError) -> Self {
+        Self::environment(format!(
+            "the emulator has stopped: {}",
+            std::io::Error::from(std::io::ErrorKind::BrokenPipe)
+        ))
+    }
+}
 
 /// Extension trait that adds a description of the failed operation to any error.
 pub trait ErrorContext<T> {

@@ -8,8 +8,8 @@
 //! up to 53 bits.
 
 use serde::{Deserialize, Serialize};
-use zkd::event::{PeerEvent, ServerState, SyncMode};
-use zkd::ids::Zxid;
+use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
+use zkd_proto::ids::Zxid;
 
 use crate::id::{NodeId, VotingRole};
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use zkd::ids::ServerId;
+use zkd_proto::ids::ServerId;
 
 #[doc(hidden)]
 pub use crate::compat::in_id::*;

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
-use zkd::error::ErrorCode;
-use zkd::ids::SessionId;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::SessionId;
 
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::RunJson;

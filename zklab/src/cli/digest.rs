@@ -18,7 +18,7 @@ pub struct DigestArgs {
     #[arg(long, conflicts_with = "at")]
     pub diff: bool,
     /// How long to wait for the nodes to reach the same zxid
-    #[arg(long, default_value = "5s", value_parser = zkd::time::parse_wait, value_name = "DURATION")]
+    #[arg(long, default_value = "5s", value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
 }
 

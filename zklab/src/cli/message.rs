@@ -56,6 +56,6 @@ pub struct MessageFaultArgs {
     #[arg(long)]
     pub wait: bool,
     /// Timeout for --wait (exit code 3); the fault stays active
-    #[arg(long, default_value = "60s", value_parser = zkd::time::parse_wait, value_name = "DURATION")]
+    #[arg(long, default_value = "60s", value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
 }

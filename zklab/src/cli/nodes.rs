@@ -33,7 +33,7 @@ pub struct KillLeaderArgs {
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub budget: Option<Duration>,
     /// Give up if no write is acknowledged for this long
-    #[arg(long, default_value = "30s", value_parser = zkd::time::parse_wait, value_name = "DURATION")]
+    #[arg(long, default_value = "30s", value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
 }
 
@@ -53,7 +53,7 @@ pub struct AddArgs {
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
     /// Remove the node again if it is not serving within this time
-    #[arg(long, default_value = "30s", value_parser = zkd::time::parse_wait, value_name = "DURATION")]
+    #[arg(long, default_value = "30s", value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
 }
 

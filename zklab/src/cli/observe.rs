@@ -32,7 +32,7 @@ pub struct WaitArgs {
     pub all: bool,
     /// Timeout
     #[arg(long = "for", visible_alias = "timeout", value_name = "DURATION")]
-    #[arg(default_value = "30s", value_parser = zkd::time::parse_wait)]
+    #[arg(default_value = "30s", value_parser = zkd_proto::time::parse_wait)]
     pub for_: Duration,
 }
 

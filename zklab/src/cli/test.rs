@@ -67,7 +67,7 @@ pub struct TestArgs {
     pub every: Duration,
     /// Stop the command after this time and count it as failed. Also limits --ready and --verify
     /// (default for those: 5m)
-    #[arg(long, value_parser = zkd::time::parse_wait, value_name = "DURATION")]
+    #[arg(long, value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Option<Duration>,
     /// Server to run: zkd, apache, mixed, or a path
     #[arg(long, value_name = "SERVER")]

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use zkd::ids::Zxid;
-use zkd::time::parse_wall_time_ms;
+use zkd_proto::ids::Zxid;
+use zkd_proto::time::parse_wall_time_ms;
 
 pub use crate::clock::duration;
 use crate::event::HexZxid;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::run::{
     RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases, save_summary,

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::time::Duration;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::Context;
 use super::external::{ExternalEnsemble, ExternalServer};

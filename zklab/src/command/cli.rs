@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::json;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 
 use super::{Context, delete_all};

@@ -4,10 +4,10 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zkd::client::ConnectString;
-use zkd::config_files::{ClientConfigError, ClientOptions, env_var, load_client_login};
-use zkd::record::proto::AuthPacket;
-use zkd::runtime::TlsClient;
+use zkd_proto::client::ConnectString;
+use zkd_proto::record::proto::AuthPacket;
+use zkd_runtime::config_files::{ClientConfigError, ClientOptions, env_var, load_client_login};
+use zkd_runtime::runtime::TlsClient;
 
 use crate::cli::external::ExternalArgs;
 use crate::error::{ErrorContext as _, LabError};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::external::ExternalEnsemble;
 use super::{Context, events, hangup, interrupt};

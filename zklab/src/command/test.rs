@@ -6,7 +6,7 @@ mod setup;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::run::{assign_run_dirs, network_for_plan, update_last_symlink};
 use super::{Context, target_lab};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::{Context, hangup};
 use crate::cli::{UpArgs, absolute_data_dir};

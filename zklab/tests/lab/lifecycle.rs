@@ -2,9 +2,10 @@
 //! runtime directory, and most check at the end that everything was cleaned up.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::fixture::LabFixture;
@@ -279,14 +280,14 @@ fn paused_node_is_shown_as_paused_and_resumes() {
     lab.expect(0, "down");
 }
 
+fn send_signal(pid: u64, signal: Signal) {
+    kill(Pid::from_raw(pid.try_into().unwrap()), signal).unwrap();
+}
+
 /// Kills the supervisor of the running lab with SIGKILL, and returns its process id.
 fn kill_supervisor(lab: &LifecycleFixture) -> u64 {
     let supervisor = lab.json("env")["supervisor_pid"].as_u64().unwrap();
-    let killed = Command::new("kill")
-        .args(["-9", &supervisor.to_string()])
-        .status()
-        .unwrap();
-    assert!(killed.success());
+    send_signal(supervisor, Signal::SIGKILL);
     supervisor
 }
 
@@ -365,11 +366,8 @@ fn reaper_holds_no_files_and_ignores_signals() {
     let stat = std::fs::read_to_string(format!("/proc/{reaper}/stat")).unwrap();
     let session = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(3);
     assert_eq!(session, Some(reaper.to_string().as_str()));
-    for signal in ["-INT", "-TERM", "-HUP"] {
-        let sent = Command::new("kill")
-            .args([signal, &reaper.to_string()])
-            .status();
-        assert!(sent.unwrap().success());
+    for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
+        send_signal(reaper, signal);
     }
     // The reaper survives the signals, and has exited by the time `down` returns.
     assert_eq!(reaper_pid(&lab), reaper);

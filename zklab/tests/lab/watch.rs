@@ -1,4 +1,4 @@
-//! Tests `zklab watch` against a real lab, with key presses on a pseudo-terminal that `script`
+//! Tests `zklab watch` against a real lab, with key presses on a pseudo-terminal that Python
 //! creates.
 
 use std::io::{Read, Write};
@@ -46,12 +46,10 @@ fn watch_shows_lab_handles_keys_and_restores_terminal() {
         .output()
         .unwrap();
     assert!(up.status.success(), "{up:?}");
-    let mut terminal = Command::new("script")
-        .args([
-            "-qec",
-            "stty rows 24 cols 100; exec \"$ZKLAB\" watch",
-            "/dev/null",
-        ])
+    let in_terminal = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) != 0)";
+    let mut terminal = Command::new("python3")
+        .args(["-c", in_terminal, "sh", "-c"])
+        .arg("stty rows 24 cols 100; exec \"$ZKLAB\" watch")
         .env("ZKLAB", env!("CARGO_BIN_EXE_zklab"))
         .env("ZKLAB_RUNTIME_DIR", dir.path())
         .env("TERM", "xterm-256color")

@@ -35,7 +35,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{Backlog, SockType, SockaddrIn, bind, connect, listen, setsockopt, sockopt};
 use nix::unistd::Pid;
 use serde_json::Value;
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 use zklab::id::NodeId;
 use zklab::net::link::LinkFaults;
 use zklab::net::matrix::LinkMatrix;

@@ -32,9 +32,9 @@ pub struct ClientSettings {
     /// Where the KDC is, and how the servers' principals are derived.
     pub kerberos: KerberosSettings,
     /// The servers' Kerberos principal (`zookeeper.server.principal`).
-    pub(crate) server_principal: Option<String>,
+    pub server_principal: Option<String>,
     /// First part of that principal if it is not set (`zookeeper.sasl.client.username`).
-    pub(crate) service_name: String,
+    pub service_name: String,
 }
 
 impl Default for ClientSettings {

@@ -114,7 +114,7 @@ impl FeatureDependentKeys {
 impl ParsedConfig {
     /// Marks the lines that have no effect in this configuration, with one warning for each cause.
     /// Call it once the member list and the server's id are known.
-    pub(crate) fn mark_inactive_lines(&mut self) {
+    pub fn mark_inactive_lines(&mut self) {
         let (config, defaults) = (&self.config, Config::default());
         for dependency in DEPENDENCIES.iter().filter(|it| !(it.is_active)(config)) {
             let mut affected = Vec::new();

@@ -149,7 +149,7 @@ impl Config {
 
     /// Describes the users that this configuration defines, one line for each source. No line
     /// contains a password or a digest.
-    pub(crate) fn describe_defined_users(&self) -> Vec<String> {
+    pub fn describe_defined_users(&self) -> Vec<String> {
         let (auth, mut lines) = (&self.auth, Vec::new());
         let mut add = |title: &str, names: Vec<String>| {
             if !names.is_empty() {

@@ -64,14 +64,14 @@ pub fn jvm_flags(variables: EnvLookup<'_>) -> Vec<Property> {
 }
 
 /// Returns the flags that `zkCli.sh` passes to the JVM. Of two equal flags, the later one applies.
-pub(crate) fn client_flags(variables: EnvLookup<'_>) -> Vec<Property> {
+pub fn client_flags(variables: EnvLookup<'_>) -> Vec<Property> {
     let names = ["CLIENT_JVMFLAGS", "JVMFLAGS"].into_iter();
     let flags = names.flat_map(|name| split_flags(name, &variables(name).unwrap_or_default()));
     flags.collect()
 }
 
 /// Returns the system properties that `flags` and the text of a `zoo.cfg` define in Apache.
-pub(crate) fn system_properties(flags: &[Property], zoo_cfg: &str) -> BTreeMap<String, String> {
+pub fn system_properties(flags: &[Property], zoo_cfg: &str) -> BTreeMap<String, String> {
     let lines = properties::parse(zoo_cfg, "").unwrap_or_default();
     let entries = flags.iter().chain(&lines).map(|property| {
         let prefix = if property.is_jvm_flag {

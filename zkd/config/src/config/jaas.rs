@@ -19,12 +19,6 @@ pub(super) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5Login
 /// JAAS control flags of a login module. zkd treats them all alike.
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-impl From<&str> for Secret {
-    fn from(text: &str) -> Self {
-        Self(text.to_owned())
-    }
-}
-
 /// A parsed JAAS file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jaas {
@@ -52,7 +46,7 @@ pub struct KerberosLogin {
     /// Source of the credentials.
     pub source: KerberosSource,
     /// The ticket cache of a section that also has a keytab. A client tries it first.
-    pub(crate) preferred_cache: Option<KerberosSource>,
+    pub preferred_cache: Option<KerberosSource>,
 }
 
 /// Source of Kerberos credentials.
@@ -109,7 +103,7 @@ impl Jaas {
 
     /// Like [`Jaas::parse`], and replaces `${name}` with the value in `properties`. An undefined
     /// property is an error only in the sections in `used`: others may be for a real JVM.
-    pub(crate) fn parse_expanded(
+    pub fn parse_expanded(
         text: &str,
         file: &str,
         properties: &BTreeMap<String, String>,

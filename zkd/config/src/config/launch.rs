@@ -16,10 +16,10 @@ const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path -
     --enable-native-access";
 
 /// Variable that holds the value which Debian's `environment` file leaves in `JAVA_OPTS`.
-pub(crate) const DEBIAN_FLAGS_VARIABLE: &str = "JAVA_OPTS_OF_ENVIRONMENT";
+pub const DEBIAN_FLAGS_VARIABLE: &str = "JAVA_OPTS_OF_ENVIRONMENT";
 
 /// The variables that give a server its flags, in the order in which the JVM reads them.
-pub(crate) const FLAG_VARIABLES: [&str; 8] = [
+pub const FLAG_VARIABLES: [&str; 8] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
     "ZOO_DATADIR_AUTOCREATE_DISABLE",
@@ -31,7 +31,7 @@ pub(crate) const FLAG_VARIABLES: [&str; 8] = [
 ];
 
 /// Creates the error for flags that cannot be determined.
-pub(crate) fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
+pub fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
     let (key, value) = (None, None);
     let what = format!("cannot determine the JVM flags: {reason}");
     let problems = vec![Problem {
@@ -45,7 +45,7 @@ pub(crate) fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
 
 /// Returns the `-D` flags in the variables that `scripts` have left, in the order in which the JVM
 /// reads them.
-pub(crate) fn server_flags(
+pub fn server_flags(
     shell: &ShellVariables,
     scripts: &[Script],
 ) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
@@ -104,7 +104,7 @@ fn arguments_in(shell: &ShellVariables, name: &str) -> Vec<String> {
 }
 
 /// Splits text as the JVM splits its own variables and argument files, removing quotes.
-pub(crate) fn split_jvm_arguments(text: &str) -> Vec<String> {
+pub fn split_jvm_arguments(text: &str) -> Vec<String> {
     let (mut arguments, mut argument, mut quote) = (Vec::new(), String::new(), None);
     for c in text.chars() {
         match quote {
@@ -172,7 +172,7 @@ pub struct FlagDifference {
 
 /// Compares the JVM `arguments` of an Apache server, whose configuration file contains `zoo_cfg`,
 /// with what zkd would use.
-pub(crate) fn compare_flags(
+pub fn compare_flags(
     arguments: &[String],
     zoo_cfg: &str,
     own: &ParsedConfig,

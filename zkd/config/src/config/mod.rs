@@ -38,11 +38,11 @@ pub use client::ClientSettings;
 pub use dynamic::{dynamic_file_name, dynamic_file_version, dynamic_text, rewrite_static_config};
 pub use effective::{ConfigLine, LineStatus, without_secrets};
 pub use env::{ContainerEnvConfig, EnvLookup, jvm_flags};
-pub(crate) use env::{client_flags, system_properties};
+pub use env::{client_flags, system_properties};
 pub use error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 pub use four_letter::{FourLetterWord, Whitelist};
 pub use jaas::{Jaas, KerberosLogin, KerberosSource, LoginModule};
-pub(crate) use launch::{
+pub use launch::{
     DEBIAN_FLAGS_VARIABLE, FLAG_VARIABLES, compare_flags, flags_error, server_flags,
     split_jvm_arguments,
 };
@@ -50,17 +50,18 @@ pub use launch::{FlagDifference, script_flags};
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };
-pub(crate) use other_images::check_variables_of_other_images;
+pub use other_images::check_variables_of_other_images;
 pub use parse::ParsedConfig;
 pub use properties::Property;
-pub(crate) use script::{Script, ShellVariables};
+pub use script::{Script, ShellVariables};
 pub use settings::ThrottleConfig;
 pub use settings::admin::{AdminConfig, MetricsProvider};
 pub use settings::auth::{AuthSettings, DigestAlgorithm, JaasRole, Scheme, Schemes};
 pub use settings::features::FeatureConfig;
 pub use settings::kerberos::KerberosSettings;
 pub use settings::quorum_auth::QuorumAuth;
-pub use settings::tls::{CIPHER_SUITES, ClientAuth, Secret, StoreFile, TlsConfig, TlsSettings};
+pub use settings::tls::{CIPHER_SUITES, ClientAuth, StoreFile, TlsConfig, TlsSettings};
+pub use zkd_proto::sasl::Secret;
 
 #[doc(hidden)]
 pub use crate::compat::in_config::*;

@@ -64,7 +64,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
 ///
 /// # Errors
 /// If `config` lacks a protection that such a variable requests.
-pub(crate) fn check_variables_of_other_images(
+pub fn check_variables_of_other_images(
     names: &[String],
     variables: EnvLookup<'_>,
     config: &Config,

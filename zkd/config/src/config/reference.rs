@@ -1,7 +1,7 @@
 //! Generates the key tables of `docs/reference/configuration.md` and checks that they are current.
 //!
 //! The page holds each key's description; the default, the accepted values and the source come from
-//! the settings tables. `ZKD_REWRITE=1 cargo test -p zkd --lib reference` regenerates the rows.
+//! the settings tables. `ZKD_REWRITE=1 cargo test -p zkd-config reference` regenerates the rows.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ use super::{Config, unknown_keys, unsupported};
 const GENERATED_TABLE_HEADER: &str = "| Key | Default | Values | Flag | Description |";
 
 fn page_path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md")
 }
 
 /// Returns the default that applies when a file does not set the key.

@@ -20,15 +20,16 @@ const SKIPPED_COMMANDS: [&str; 5] = ["ulimit", "umask", "echo", "mkdir", ":"];
 
 /// A shell script.
 #[derive(Clone, Debug)]
-pub(crate) struct Script {
+pub struct Script {
     /// The file, or an empty string for lines that stand for those of `zkEnv.sh`.
-    pub(crate) path: String,
-    pub(crate) text: String,
+    pub path: String,
+    /// The lines of the script.
+    pub text: String,
 }
 
 impl Script {
     /// Returns the location of the 1-based `line`.
-    pub(crate) fn location(&self, line: usize) -> SourceLocation {
+    pub fn location(&self, line: usize) -> SourceLocation {
         SourceLocation {
             name: self.path.clone(),
             line: Some(line),
@@ -38,17 +39,18 @@ impl Script {
 
 /// The variables of a shell.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ShellVariables {
-    pub(crate) values: BTreeMap<String, String>,
+pub struct ShellVariables {
+    /// The value of each variable that is set, by name.
+    pub values: BTreeMap<String, String>,
     /// The names that a child process of the shell sees.
-    pub(crate) exported: BTreeSet<String>,
+    pub exported: BTreeSet<String>,
 }
 
 type Input<'a> = Peekable<Chars<'a>>;
 
 impl ShellVariables {
     /// Returns the value of a variable, which is empty if the variable is not set.
-    pub(crate) fn get(&self, name: &str) -> &str {
+    pub fn get(&self, name: &str) -> &str {
         self.values.get(name).map_or("", String::as_str)
     }
 
@@ -56,7 +58,7 @@ impl ShellVariables {
     ///
     /// # Errors
     /// The location of the first command that is not supported.
-    pub(crate) fn assign_from(&mut self, script: &Script) -> Result<(), SourceLocation> {
+    pub fn assign_from(&mut self, script: &Script) -> Result<(), SourceLocation> {
         let mut input = script.text.chars().peekable();
         while input.peek().is_some() {
             let rest = input.clone();

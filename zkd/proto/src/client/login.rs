@@ -5,11 +5,9 @@
 
 use std::fmt;
 
-use crate::auth::sasl::digest_md5;
-use crate::auth::sasl::{CLIENT_REALM, NonceKey};
-use crate::config::Secret;
 use crate::error::ErrorCode;
 use crate::ids::ConnId;
+use crate::sasl::{CLIENT_REALM, NonceKey, Secret, digest_md5};
 
 /// A client's SASL credentials.
 #[derive(Clone)]

@@ -1,10 +1,11 @@
 //! Tests of the client state machine against scripted server responses.
 
+use zkd_state::auth::sasl::{Exchange, Mechanism, SaslConfig, SaslStep};
+
 use super::*;
-use crate::auth::sasl::{Exchange, Mechanism, NonceKey, SaslConfig, SaslStep};
-use crate::config::Secret;
 use crate::ids::SessionId;
 use crate::record::proto::{PathWatchRequest, RequestHeader, SetWatches2};
+use crate::sasl::{NonceKey, Secret};
 
 /// Returns a framed connect response for session `id`.
 fn connect_response(id: i64) -> Vec<u8> {
@@ -167,7 +168,7 @@ fn many_watches_take_several_requests() {
 fn run_sasl_exchange(client: &mut Client, password: &str) {
     let config = SaslConfig {
         mechanism: Mechanism::DigestMd5 {
-            users: [("bob".to_owned(), Secret::from(password))].into(),
+            users: [("bob".to_owned(), password.into())].into(),
             place: "the test".to_owned(),
         },
         ..SaslConfig::default()

@@ -4,7 +4,8 @@
 //! order.
 
 pub mod data;
-pub(crate) mod keeper;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod keeper;
 pub mod opcode;
 pub mod persistence;
 pub mod proto;

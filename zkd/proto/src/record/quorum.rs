@@ -117,7 +117,8 @@ pub mod packet {
     pub const LEASE: i32 = 100;
     /// A learner's heartbeat and its echo. Only sent between zkd servers, on a connection of its own.
     /// No other type has this first byte.
-    pub(crate) const HEARTBEAT: i32 = 101 << 24;
+    #[doc(hidden)]
+    pub const HEARTBEAT: i32 = 101 << 24;
 
     /// Returns the name of a packet type, for the server log and reports.
     #[must_use]

@@ -14,12 +14,10 @@ use crate::jute::{DecodeError, Reader, Record, Writer};
 
 /// Maximum size in bytes of a transaction that is accepted from a leader.
 ///
-/// It is far above [`PrepOptions::txn_max`], the limit for zkd's own proposals. Other
+/// It is far above `PrepOptions::txn_max`, the limit for zkd's own proposals. Other
 /// implementations do propose transactions longer than `jute.maxbuffer` plus `extrasize`, for
 /// example to close a session with 60,000 ephemerals. A follower that rejected one would receive it
 /// again after every election.
-///
-/// [`PrepOptions::txn_max`]: crate::pipeline::PrepOptions::txn_max
 pub const TXN_LEN_MAX: usize = 64 << 20;
 
 record! {

@@ -6,12 +6,11 @@
 
 use md5::{Digest, Md5};
 
-use super::SaslError;
 use super::SaslError::Malformed;
-use crate::config::Secret;
+use super::{SaslError, Secret};
 
 #[doc(hidden)]
-pub use crate::compat::in_auth_sasl_digest_md5::*;
+pub use crate::compat::in_sasl_digest_md5::*;
 
 /// Maximum token length in bytes, the same as in Java.
 const TOKEN_MAX: usize = 4096;

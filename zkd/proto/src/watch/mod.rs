@@ -253,14 +253,16 @@ impl WatchManager {
     }
 
     /// Returns the number of paths that `conn` watches.
-    pub(crate) fn path_count(&self, conn: ConnId) -> usize {
+    #[doc(hidden)]
+    pub fn path_count(&self, conn: ConnId) -> usize {
         self.by_conn
             .get(&conn)
             .map_or(0, |own| own.watched_paths.len())
     }
 
     /// Returns one of the paths that `conn` watches. `index` must be below [`Self::path_count`].
-    pub(crate) fn watched_path(&self, conn: ConnId, index: usize) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn watched_path(&self, conn: ConnId, index: usize) -> Option<&str> {
         let slot = self.by_conn.get(&conn)?.watched_paths.get(index)?;
         Some(self.paths.path(*slot))
     }
@@ -298,12 +300,14 @@ impl WatchManager {
 
     /// Returns a shared counter with the value of [`Self::memory_bytes`], which can be read without
     /// locking the manager.
-    pub(crate) fn memory_bytes_counter(&self) -> Arc<AtomicUsize> {
+    #[doc(hidden)]
+    pub fn memory_bytes_counter(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.memory_bytes)
     }
 
     /// Returns the memory in bytes and the id of the connection whose watches use the most.
-    pub(crate) fn largest_watcher(&self) -> Option<(usize, ConnId)> {
+    #[doc(hidden)]
+    pub fn largest_watcher(&self) -> Option<(usize, ConnId)> {
         self.by_conn
             .iter()
             .map(|(conn, watched)| (watched.memory_bytes, *conn))

@@ -13,6 +13,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use zkd_proto::log;
+
 use crate::config::Membership;
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{CommittedAndNextViews, ReconfigError, View};
@@ -39,13 +41,13 @@ pub(super) struct PeerMemberLists {
 
 impl QuorumPeer {
     /// Returns the committed member list.
-    pub(crate) fn view(&self) -> &View {
+    pub fn view(&self) -> &View {
         &self.core.config.view
     }
 
     /// Proposes a reconfiguration on the server's own behalf, without a session or permissions.
     /// Does nothing unless this server leads and can propose now.
-    pub(crate) fn propose_reconfig(
+    pub fn propose_reconfig(
         &mut self,
         now: Now,
         request: &ReconfigRequest,
@@ -140,7 +142,7 @@ impl PeerCore {
         let version = version_of(text).filter(is_newer)?;
         View::parse(text)
             .inspect_err(|error| {
-                tracing::warn!("ignoring the invalid member list of version {version:x}: {error}");
+                log::warn!("ignoring the invalid member list of version {version:x}: {error}");
             })
             .ok()
     }
@@ -181,7 +183,7 @@ impl PeerCore {
         let before = std::mem::replace(&mut self.config.view, view);
         let view = &self.config.view;
         if let Some(difference) = describe_voting_difference(before.members(), view.members()) {
-            tracing::info!("the ensemble was reconfigured (version {version:x}): {difference}");
+            log::info!("the ensemble was reconfigured (version {version:x}): {difference}");
         }
         if let Some(election) = &mut self.election {
             election.reconfigure(view);
@@ -218,7 +220,7 @@ impl PeerCore {
             return;
         };
         match describe_voting_difference(self.config.view.members(), &theirs) {
-            Some(difference) => tracing::warn!(
+            Some(difference) => log::warn!(
                 "server {from} has another list of servers than this one: {difference} in the \
                  list of server {from}. Servers that count votes differently can elect two \
                  leaders and lose acknowledged writes: give all servers the same server, group \

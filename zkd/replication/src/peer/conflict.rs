@@ -11,6 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zkd_proto::log;
+
 use super::{HistoryDefect, PeerCore, QuorumPeer, WriteBatch};
 pub(super) use crate::data_state::Participation;
 use crate::data_state::{
@@ -197,12 +199,12 @@ impl PeerCore {
             return;
         }
         match other {
-            Some(other) => tracing::warn!(
+            Some(other) => log::warn!(
                 "server {sid} cannot join before the next election: it has accepted epoch {accepted}, but this \
                  quorum serves in epoch {epoch}. This leader starts that election once server {other} follows it \
                  or is known to have no later data"
             ),
-            None => tracing::warn!(
+            None => log::warn!(
                 "keeping server {sid} out: it has accepted epoch {accepted}, but this quorum serves in epoch \
                  {epoch}. It probably missed a restore or has the data of another ensemble. {}",
                 remedy(sid)
@@ -279,7 +281,7 @@ impl PeerCore {
         if verdict == LeaderVerdict::YieldToLeader
             && conflicts.rejections >= REJECTIONS_BEFORE_PAUSE
         {
-            tracing::warn!(
+            log::warn!(
                 "this server has no client writes; going back to epoch {epoch} of server {leader}"
             );
             self.defect = HistoryDefect::Loss;
@@ -287,7 +289,7 @@ impl PeerCore {
             self.store_epochs([Write::CurrentEpoch(Epoch(0)), Write::AcceptedEpoch(epoch)]);
         } else if verdict == LeaderVerdict::Conflict {
             conflicts.quarantined_at = Some(history.last_zxid);
-            tracing::warn!(
+            log::warn!(
                 "staying out of the ensemble: server {leader} leads a quorum in epoch {epoch}, but this server's \
                  data is from epoch {} (last zxid {}). It probably missed a restore or has the data of another \
                  ensemble. It neither votes nor follows. {}",
@@ -296,7 +298,7 @@ impl PeerCore {
                 remedy(me)
             );
         } else if conflicts.rejections == REJECTIONS_BEFORE_PAUSE {
-            tracing::warn!(
+            log::warn!(
                 "failed to join server {leader}: it leads in epoch {epoch}, and this server has accepted epoch {}. \
                  This server can join after the next election. {}",
                 history.accepted_epoch,
@@ -315,7 +317,7 @@ impl PeerCore {
         let may_lead = self.defect == HistoryDefect::None && self.config.view.may_lead(me);
         if verdict == LeaderVerdict::ReplaceLeader && may_lead {
             // The leader resigns when it sees the later epoch, unless a client has written by then.
-            tracing::warn!(
+            log::warn!(
                 "this server has client writes, and the leader, server {leader}, has none; replacing that leader"
             );
             let epoch = history.accepted_epoch.next();
@@ -324,7 +326,7 @@ impl PeerCore {
             return self.conflicts.end_quarantine();
         }
         self.conflicts.quarantined_at = Some(history.last_zxid);
-        tracing::warn!(
+        log::warn!(
             "staying out of the ensemble: the leader, server {leader}, lacks writes that this server \
              has acknowledged, for example as znodes from standalone operation. {}",
             remedy(me)
@@ -355,7 +357,7 @@ impl PeerCore {
 
 impl QuorumPeer {
     /// Sets what startup has found out about the data. Call this before [`Self::start`].
-    pub(crate) fn with_data_state(mut self, reason: DataReason, protected: ProtectedData) -> Self {
+    pub fn with_data_state(mut self, reason: DataReason, protected: ProtectedData) -> Self {
         if matches!(reason, DataReason::LostLogDir | DataReason::OtherServer) {
             self.core.defect = HistoryDefect::Loss;
         }

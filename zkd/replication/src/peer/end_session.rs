@@ -8,6 +8,8 @@
 //! Only the leader's memory records the request, so the requester repeats it until the session is
 //! gone. A repetition does not move the deadline. Apache ZooKeeper has no counterpart.
 
+use zkd_proto::log;
+
 use super::{PeerCore, QuorumPeer, Role};
 use crate::ids::SessionId;
 use crate::session::SessionTracker;
@@ -15,16 +17,12 @@ use crate::time::Now;
 
 /// The leader is an Apache ZooKeeper server or an older zkd, which cannot end a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct UnsupportedByLeader;
+pub struct UnsupportedByLeader;
 
 impl QuorumPeer {
     /// Starts ending `session`, or forwards the request to the leader. Does nothing while there is
     /// no leader. Call [`Self::ready`] afterwards.
-    pub(crate) fn end_session(
-        &mut self,
-        now: Now,
-        session: SessionId,
-    ) -> Result<(), UnsupportedByLeader> {
+    pub fn end_session(&mut self, now: Now, session: SessionId) -> Result<(), UnsupportedByLeader> {
         let core = &mut self.core;
         core.now = now;
         match &mut self.role {
@@ -41,7 +39,7 @@ impl QuorumPeer {
 /// here. Another server disconnects the client when its next lease renewal is rejected.
 pub(super) fn end_tracked_session(core: &PeerCore, sessions: &mut SessionTracker, id: SessionId) {
     if sessions.end(id, core.now.instant) {
-        tracing::info!("rejecting session {id} until it expires, as end_session has requested");
+        log::info!("rejecting session {id} until it expires, as end_session has requested");
     }
     core.server.disconnect_ended(id);
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use tracing::{info, warn};
+use zkd_proto::log::{info, warn};
 
 use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
 use crate::election::timing::{

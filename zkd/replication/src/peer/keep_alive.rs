@@ -7,7 +7,7 @@ use crate::time::Now;
 
 impl QuorumPeer {
     /// Returns true if `link` is a heartbeat link. Its packets may overtake those of other links.
-    pub(crate) fn is_heartbeat_link(&self, link: LinkId) -> bool {
+    pub fn is_heartbeat_link(&self, link: LinkId) -> bool {
         match &self.role {
             Role::Leading(role) => role.zab.is_heartbeat_link(link),
             Role::Learner(role) => role.is_heartbeat_link(link),
@@ -17,7 +17,7 @@ impl QuorumPeer {
 
     /// Returns the size of the committed transactions that the next [`Self::ready`] delivers.
     #[inline]
-    pub(crate) fn undelivered_bytes(&self) -> usize {
+    pub fn undelivered_bytes(&self) -> usize {
         match &self.role {
             Role::Leading(role) => role.zab.undelivered_bytes(),
             Role::Learner(role) => role.zab.undelivered_bytes,
@@ -27,7 +27,7 @@ impl QuorumPeer {
 
     /// Runs only the timers of the heartbeats and leases. The others could expire a session or a
     /// connection whose packets are still in the driver's queue.
-    pub(crate) fn keep_alive(&mut self, now: Now) {
+    pub fn keep_alive(&mut self, now: Now) {
         self.core.now = now;
         self.check_leases();
         if let Role::Learner(role) = &mut self.role {

@@ -11,6 +11,8 @@ mod sessions;
 
 use std::collections::VecDeque;
 
+use zkd_proto::log;
+
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
 use super::looking::{EarlyLearners, NextRole};
@@ -149,7 +151,7 @@ impl Leading {
                 self.process_or_queue(core, LeaderRequest::ResumeLocalSession(session, timeout_ms));
             }
             Input::HandOver if !self.zab.start_transfer(now) => {
-                tracing::info!(
+                log::info!(
                     "leader transfer is not possible: no synchronized follower can lead; this \
                      server remains the leader"
                 );
@@ -270,7 +272,7 @@ impl Leading {
         self.source.start(core);
         core.set_next_view(None);
         if std::mem::take(&mut core.defect) != HistoryDefect::None {
-            tracing::warn!(
+            log::warn!(
                 "this server leads although its data tree failed the digest check, because no \
                  server of the ensemble has a better one; the other servers will copy it"
             );

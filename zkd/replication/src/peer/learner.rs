@@ -13,6 +13,8 @@ mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use zkd_proto::log;
+
 use crate::error::ExitStatus;
 use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
@@ -254,7 +256,7 @@ impl LearnerRole {
     /// Frees the tree that an incoming SNAP will replace, as Apache does before every SNAP.
     fn discard_tree(&mut self, core: &mut PeerCore) {
         if self.zab.try_allow_tree_discard() {
-            tracing::info!("freeing the data tree to make room for the leader's snapshot");
+            log::info!("freeing the data tree to make room for the leader's snapshot");
             core.abort_failover("a SNAP does not show which requests were committed");
             core.server.replace_tree(DataTree::new());
         }

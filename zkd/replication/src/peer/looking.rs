@@ -9,6 +9,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use zkd_proto::log;
+
 use super::{Envelope, HistoryDefect, Input, PeerCore, Role};
 use crate::election::Vote;
 use crate::election::timing::EARLY_LEARNER_HOLD_MS;
@@ -65,7 +67,7 @@ impl Looking {
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
         let now = core.now.instant;
         if self.read_only_at.take_if(|at| *at <= now).is_some() {
-            tracing::warn!(
+            log::warn!(
                 "no quorum: starting read-only mode; clients that allow it may read stale data"
             );
             core.abort_failover("no new leader was elected in time");

@@ -20,7 +20,7 @@ mod health;
 mod keep_alive;
 mod leading;
 mod learner;
-pub(crate) mod lease;
+pub mod lease;
 mod looking;
 mod newcomer;
 mod output;
@@ -35,7 +35,7 @@ mod txn_source;
 
 use std::sync::Arc;
 
-pub(crate) use end_session::UnsupportedByLeader;
+pub use end_session::UnsupportedByLeader;
 pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE};
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
@@ -455,7 +455,8 @@ impl QuorumPeer {
         }
     }
 
-    pub(crate) fn with_flow_limits(mut self, limits: FlowLimits) -> Self {
+    /// Replaces the default limits of the leader's flow control.
+    pub fn with_flow_limits(mut self, limits: FlowLimits) -> Self {
         self.core.limits = limits;
         self
     }
@@ -531,20 +532,20 @@ impl QuorumPeer {
     }
 
     /// Returns how long an attempt to lead, or to connect to a leader, may take, in ms.
-    pub(crate) fn dial_limit_ms(&self) -> u64 {
+    pub fn dial_limit_ms(&self) -> u64 {
         self.core.attempt_limit_ms()
     }
 
     /// Returns true if this server follows a leader whose silence it notices before `syncLimit`.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn detects_silence_early(&self) -> bool {
+    pub fn detects_silence_early(&self) -> bool {
         matches!(&self.role, Role::Learner(role) if role.detects_silence_early())
     }
 
     /// Returns the zxid at which the tree will be once the logged transactions of the last role are
     /// applied.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn zxid_with_tail(&self) -> Zxid {
+    pub fn zxid_with_tail(&self) -> Zxid {
         let last = self.core.tail.as_ref().and_then(|tail| tail.txns.last());
         last.map_or_else(
             || self.core.server.tree().read().last_processed_zxid(),
@@ -573,7 +574,8 @@ impl QuorumPeer {
         self.zab_phase().text()
     }
 
-    pub(crate) fn zab_phase(&self) -> ZabPhase {
+    /// Returns the phase of Zab that the current role is in.
+    pub fn zab_phase(&self) -> ZabPhase {
         match &self.role {
             Role::Leading(role) => role.zab_phase(),
             Role::Learner(role) => role.zab_phase(),

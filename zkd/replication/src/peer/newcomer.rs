@@ -7,6 +7,8 @@
 //!
 //! Apache has no such check. Waiting only withholds the vote of a server that has nothing to lose.
 
+use zkd_proto::log;
+
 use super::{PeerCore, QuorumPeer, Role};
 use crate::data_state::{Participation, assess_member_list};
 use crate::election::Notification;
@@ -91,7 +93,7 @@ impl PeerCore {
         };
         if self.conflicts.member_list_conflicts.insert(member, allowed) != Some(allowed) {
             let voters: Vec<_> = theirs.voters().iter().map(ServerId::to_string).collect();
-            tracing::warn!(
+            log::warn!(
                 "waiting for server {member}: it runs with another member list (voters: {}), and this server has \
                  no data. To prevent a second quorum, this server {effect} until server {member} is restarted \
                  with the same list. Add servers one at a time. If server {member} is gone for good, restart \

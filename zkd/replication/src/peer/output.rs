@@ -1,5 +1,7 @@
 //! The actions that several roles add to the peer's next [`Ready`](super::Ready).
 
+use zkd_proto::log;
+
 use super::{DriverCommand, Envelope, PeerCore, StartServing, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, Zxid};
@@ -25,8 +27,8 @@ impl PeerCore {
         warnings: &[String],
         events: Vec<PeerEvent>,
     ) {
-        notes.iter().for_each(|note| tracing::info!("{note}"));
-        warnings.iter().for_each(|text| tracing::warn!("{text}"));
+        notes.iter().for_each(|note| log::info!("{note}"));
+        warnings.iter().for_each(|text| log::warn!("{text}"));
         self.out.events.extend(events);
     }
 

@@ -147,7 +147,7 @@ impl LinkDecoder {
 
     /// Drops the leading ACKs that [`PacketBatch::packets`] would leave out.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn skip_superseded_acks(&mut self) {
+    pub fn skip_superseded_acks(&mut self) {
         while !self.in_snapshot() && starts_with_superseded_ack(&self.buffer) {
             self.buffer.advance(ACK_BYTES);
         }

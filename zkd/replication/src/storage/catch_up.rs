@@ -28,13 +28,14 @@ struct ResumePoint {
 
 /// Reader of consecutive chunks of the transaction log.
 #[derive(Debug)]
-pub(crate) struct CatchUpReader {
+pub struct CatchUpReader {
     chunk_bytes: u64,
     resume_points: VecDeque<ResumePoint>,
 }
 
 impl CatchUpReader {
-    pub(crate) fn new(chunk_bytes: usize) -> Self {
+    /// Creates a reader that returns about `chunk_bytes` at a time.
+    pub fn new(chunk_bytes: usize) -> Self {
         Self {
             chunk_bytes: chunk_bytes as u64,
             resume_points: VecDeque::new(),
@@ -46,7 +47,7 @@ impl CatchUpReader {
     ///
     /// Unless `bytes_max` is `u64::MAX`, the rest of the range is checked too, and `None` is also
     /// returned if the range is larger. A DIFF therefore starts only if it can finish.
-    pub(crate) fn read<D: Disk>(
+    pub fn read<D: Disk>(
         &mut self,
         disk: &D,
         (after, until): (Zxid, Zxid),

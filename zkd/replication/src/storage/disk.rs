@@ -25,6 +25,7 @@ use std::time::UNIX_EPOCH;
 
 use nix::libc::{EBADF, EINVAL, ENOSYS, EOPNOTSUPP};
 use nix::unistd::{AccessFlags, access};
+use zkd_proto::log;
 
 use super::StorageError;
 
@@ -226,7 +227,7 @@ impl RealDisk {
     }
 
     /// Checks that [`Self::open`] would find usable directories, without creating or locking them.
-    pub(crate) fn validate(
+    pub fn validate(
         data_dir: &Path,
         data_log_dir: &Path,
         autocreate: bool,
@@ -302,7 +303,7 @@ impl RealDisk {
 }
 
 /// Returns true if both paths lead to one directory, also through a link or a bind mount.
-pub(crate) fn is_same_directory(a: &Path, b: &Path) -> bool {
+pub fn is_same_directory(a: &Path, b: &Path) -> bool {
     let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
     a == b || id(a).is_some_and(|a| Some(a) == id(b))
 }
@@ -340,12 +341,12 @@ fn create_dir(path: &Path) -> Result<(), StorageError> {
 
 /// Fsyncs an open directory. Some network and FUSE file systems do not support that. Apache
 /// ZooKeeper never attempts it and runs on them, so this is only logged, once.
-pub(crate) fn fsync_directory(dir: &File) -> io::Result<()> {
+pub fn fsync_directory(dir: &File) -> io::Result<()> {
     static WARNING: Once = Once::new();
     match dir.sync_all() {
         Err(e) if matches!(e.raw_os_error(), Some(EINVAL | EOPNOTSUPP | ENOSYS | EBADF)) => {
             WARNING.call_once(|| {
-                tracing::warn!(
+                log::warn!(
                     "the file system cannot fsync a directory ({e}); continuing, but a power \
                      failure may lose a newly created file; prefer a local file system"
                 );

@@ -197,14 +197,14 @@ impl FaultyDisk {
     }
 
     /// Durably removes the files whose names match, as an operator does.
-    pub(crate) fn remove_files(&self, matches: impl Fn(&str) -> bool) {
+    pub fn remove_files(&self, matches: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         state.names.retain(|(_, name), _| !matches(name));
         state.persist_names();
     }
 
     /// Durably copies the files of another disk whose names match, as an operator does.
-    pub(crate) fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
+    pub fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
         let (mut state, from) = (self.state.lock(), from.state.lock());
         for (name, inode) in from.names.iter().filter(|((_, name), _)| matches(name)) {
             let number = state.add_inode(Inode::with_durable_contents(
@@ -233,7 +233,7 @@ impl FaultyDisk {
     }
 
     /// Plants a bug: directory fsyncs do nothing from now on.
-    pub(crate) fn skip_directory_fsyncs(&self) {
+    pub fn skip_directory_fsyncs(&self) {
         self.state.lock().skips_dir_fsync = true;
     }
 

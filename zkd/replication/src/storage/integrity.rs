@@ -58,7 +58,8 @@ pub enum IntegrityError {
 }
 
 impl IntegrityError {
-    pub(crate) fn finding(&self) -> (DataReason, String) {
+    /// Returns the reason for the data state, with its details.
+    pub fn finding(&self) -> (DataReason, String) {
         let reason = match self {
             Self::Digest { .. } => DataReason::DigestMismatch,
             Self::Hole { .. } | Self::LostEnd { .. } => DataReason::MissingTxns,

@@ -9,10 +9,10 @@ use crate::ids::Zxid;
 /// Consecutive transaction logs that end with the current one. There are several only with
 /// `txnLogSizeLimitInKb`.
 #[derive(Debug)]
-pub(crate) struct LogChain {
+pub struct LogChain {
     /// Zxid of the last transaction before these logs, which a snapshot has to reach.
-    pub(crate) base: Zxid,
-    pub(crate) names: Vec<String>,
+    pub base: Zxid,
+    pub names: Vec<String>,
 }
 
 impl LogChain {
@@ -26,31 +26,33 @@ impl LogChain {
 
 impl<D: Disk> Storage<D> {
     /// Starts a new chain, and a new log file with the next transaction.
-    pub(crate) fn start_log_chain(&mut self) {
+    pub fn start_log_chain(&mut self) {
         self.log.roll();
         self.log.chain = LogChain::after(self.log.last);
     }
 
-    pub(crate) fn log_chain(&self) -> &LogChain {
+    /// Returns the links between the files of the transaction log.
+    pub fn log_chain(&self) -> &LogChain {
         &self.log.chain
     }
 
-    pub(crate) fn last_logged_zxid(&self) -> Zxid {
+    /// Returns the zxid of the last transaction in the log, whether or not it is durable.
+    pub fn last_logged_zxid(&self) -> Zxid {
         self.log.last
     }
 
     /// Returns the number of logs that were replayed at startup, and 0 from then on.
-    pub(crate) fn take_replayed_log_count(&mut self) -> usize {
+    pub fn take_replayed_log_count(&mut self) -> usize {
         std::mem::take(&mut self.replayed_log_count)
     }
 
     /// Resets the counters that make a snapshot due.
-    pub(crate) fn restart_schedule(&mut self) {
+    pub fn restart_schedule(&mut self) {
         self.schedule.restart(&self.options);
     }
 
     /// Writes the epoch files again that `is_missing` selects.
-    pub(crate) fn replace_epoch_files(
+    pub fn replace_epoch_files(
         &self,
         is_missing: impl Fn(Dir, &str) -> bool,
     ) -> Result<(), StorageError> {

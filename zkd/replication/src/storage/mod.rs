@@ -17,13 +17,13 @@ use crate::ids::{Epoch, Zxid};
 use crate::tree::DataTree;
 
 pub mod backup;
-pub(crate) mod catch_up;
+pub mod catch_up;
 mod corruption;
 pub mod disk;
 mod epoch;
 mod error;
 #[cfg(any(test, feature = "sim"))]
-pub(crate) mod faulty_disk;
+pub mod faulty_disk;
 mod inspect;
 mod integrity;
 mod log_chain;
@@ -32,7 +32,7 @@ mod purge;
 mod recover;
 mod recovery_note;
 mod restore;
-pub(crate) mod salvage;
+pub mod salvage;
 mod schedule;
 mod snapshot;
 mod sync_marker;
@@ -51,9 +51,9 @@ pub use integrity::IntegrityError;
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
-pub(crate) use schedule::{DueAction, snapshot_bytes};
+pub use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
-pub(crate) use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
+pub use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
 pub use txn_log::{LogReader, LogRecord};
 
 use self::integrity::HistoryTrust;
@@ -64,10 +64,10 @@ use self::txn_log::LogWriter;
 pub use crate::compat::in_storage::*;
 
 /// Name of the file in which the runtime records who wrote a directory.
-pub(crate) const IDENTITY_FILE: &str = "identity";
+pub const IDENTITY_FILE: &str = "identity";
 
 /// Start of the name of a directory with files that the server no longer uses.
-pub(crate) const SET_ASIDE_PREFIX: &str = "discarded.";
+pub const SET_ASIDE_PREFIX: &str = "discarded.";
 
 /// Storage configuration. The defaults are those of Apache ZooKeeper.
 #[derive(Clone, Debug)]
@@ -528,7 +528,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Returns what the amount that has been logged calls for, given the size of `tree`.
-    pub(crate) fn poll_schedule(&mut self, tree: &RwLock<DataTree>) -> Option<DueAction> {
+    pub fn poll_schedule(&mut self, tree: &RwLock<DataTree>) -> Option<DueAction> {
         if !self.options.scales_snapshots {
             return self.snapshot_due().then_some(DueAction::TakeSnapshot);
         }

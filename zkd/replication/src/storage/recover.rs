@@ -75,7 +75,7 @@ pub(super) struct ReplayedHistory {
 
 /// How thoroughly the history is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadMode {
+pub enum ReadMode {
     /// As a server reads it.
     Strict,
     /// Up to the first corruption or gap, and without a snapshot if none is readable.

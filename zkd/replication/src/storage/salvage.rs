@@ -1,7 +1,7 @@
 //! Reads as much of a damaged database as is consistent, and makes a server start from that or from
 //! nothing. The caller moves the other files away.
 
-pub(crate) use super::recover::ReadMode;
+pub use super::recover::ReadMode;
 use super::{
     Disk, IntegrityError, LogFileScanner, LogItem, ReadOnlyDisk, RecoveredData, RecoveryNote,
     Storage, StorageError, StorageOptions, backup, epoch, recover, snapshot, sync_marker, txn_log,
@@ -11,21 +11,24 @@ use crate::ids::{Epoch, Zxid};
 use crate::tree::DataTree;
 
 /// The readable part of a database.
-pub(crate) struct ReadableData {
+pub struct ReadableData {
     /// Empty with [`ReadMode::LogsOnly`].
-    pub(crate) tree: DataTree,
-    pub(crate) last_zxid: Zxid,
-    pub(crate) has_database: bool,
-    pub(crate) has_corrupt_record: bool,
+    pub tree: DataTree,
+    /// The zxid of the last readable transaction.
+    pub last_zxid: Zxid,
+    /// True if a snapshot or a transaction log exists.
+    pub has_database: bool,
+    /// True if reading met a corrupt record.
+    pub has_corrupt_record: bool,
     /// True if the tree may also lack transactions before `last_zxid`.
-    pub(crate) may_lack_earlier_txns: bool,
+    pub may_lack_earlier_txns: bool,
     /// What keeps a server from using the files as they are.
-    pub(crate) findings: Vec<(DataReason, String)>,
+    pub findings: Vec<(DataReason, String)>,
 }
 
 impl StorageError {
     /// Returns what an error of recovery shows about the data, or the error if the disk has failed.
-    pub(crate) fn into_finding(self) -> Result<(DataReason, String), Self> {
+    pub fn into_finding(self) -> Result<(DataReason, String), Self> {
         match self {
             Self::Untrusted(why) => Ok(why.finding()),
             Self::Epoch { .. } | Self::Layout { .. } => {
@@ -39,7 +42,7 @@ impl StorageError {
 
 /// Reads a database up to its first corruption or gap. Later transactions may depend on the missing
 /// ones, so they are not applied.
-pub(crate) fn read(
+pub fn read(
     disk: &ReadOnlyDisk,
     options: &StorageOptions,
     mode: ReadMode,
@@ -94,7 +97,7 @@ pub(crate) fn read(
 }
 
 /// Returns `acceptedEpoch` and `currentEpoch`, with 0 for a file that is missing or invalid.
-pub(crate) fn stored_epochs<D: Disk>(disk: &D) -> (Epoch, Epoch) {
+pub fn stored_epochs<D: Disk>(disk: &D) -> (Epoch, Epoch) {
     let load = |name| epoch::load(disk, name).ok().flatten().unwrap_or(Epoch(0));
     let current = load(epoch::CURRENT);
     (load(epoch::ACCEPTED).max(current), current)
@@ -102,7 +105,7 @@ pub(crate) fn stored_epochs<D: Disk>(disk: &D) -> (Epoch, Epoch) {
 
 /// Returns the newest zxid of which the files have any trace, and the number of valid records after
 /// `last`.
-pub(crate) fn find_txns_after<D: Disk>(disk: &D, last: Zxid) -> Result<(Zxid, u64), StorageError> {
+pub fn find_txns_after<D: Disk>(disk: &D, last: Zxid) -> Result<(Zxid, u64), StorageError> {
     let mut newest = snapshot::list(disk)?
         .first()
         .map_or(last, |file| file.zxid.max(last));
@@ -130,7 +133,7 @@ pub(crate) fn find_txns_after<D: Disk>(disk: &D, last: Zxid) -> Result<(Zxid, u6
 impl ReadableData {
     /// Writes the data as one snapshot, and returns its name. `currentEpoch` goes back to the epoch
     /// of the data, so that a server with more of the history wins the election.
-    pub(crate) fn store<D: Disk>(
+    pub fn store<D: Disk>(
         &self,
         disk: &D,
         options: &StorageOptions,
@@ -151,7 +154,7 @@ impl ReadableData {
 impl<D: Disk> Storage<D> {
     /// Opens a member's unreadable directories as if they had only the epoch files, and changes
     /// nothing. The other files must be moved away before the leader's snapshot is written.
-    pub(crate) fn open_without_database(disk: D, options: StorageOptions) -> (Self, RecoveredData) {
+    pub fn open_without_database(disk: D, options: StorageOptions) -> (Self, RecoveredData) {
         let epochs = stored_epochs(&disk);
         let mut storage = Self::new(disk, options, Zxid::NONE, epochs);
         storage.ignores_files = true;

@@ -27,10 +27,11 @@ const SNAPSHOT_SESSION_BYTES: u64 = 8 + 4;
 
 /// What the storage must do before it logs more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DueAction {
+pub enum DueAction {
     /// Apache would have taken a snapshot by now. The newest one gets the current time instead, so
     /// that scripts that select files by age still find it.
     TouchSnapshot,
+    /// Start a snapshot.
     TakeSnapshot,
 }
 
@@ -133,7 +134,7 @@ impl SnapshotSchedule {
 }
 
 /// Returns the size in bytes of an uncompressed snapshot of `tree`.
-pub(crate) fn snapshot_bytes(tree: &DataTree) -> u64 {
+pub fn snapshot_bytes(tree: &DataTree) -> u64 {
     tree.approximate_data_size().unsigned_abs()
         + tree.node_count() as u64 * SNAPSHOT_NODE_BYTES
         + tree.sessions().len() as u64 * SNAPSHOT_SESSION_BYTES

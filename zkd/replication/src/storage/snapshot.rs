@@ -36,7 +36,7 @@ use crate::jute::{Record, Writer};
 use crate::record::persistence::FileHeader;
 use crate::tree::{DataTree, SnapshotCursor};
 
-pub(crate) use read::read_snapshot_if_it_fits;
+pub use read::read_snapshot_if_it_fits;
 pub(super) use read::{LoadedSnapshot, load};
 pub use read::{SalvagedSnapshot, read_snapshot};
 
@@ -91,7 +91,7 @@ impl Compression {
 /// Bytes of a snapshot that may wait for an fsync while clients are served. Writeback of one file
 /// delays the fsync of another, so a single fsync of a whole snapshot would stall the transaction
 /// log.
-pub(crate) const UNSYNCED_MAX_WHILE_SERVING: u64 = 512 << 10;
+pub const UNSYNCED_MAX_WHILE_SERVING: u64 = 512 << 10;
 
 /// Bytes of any other snapshot that may wait for an fsync. Dirty pages count against a container's
 /// memory limit and cannot be reclaimed until they are written.

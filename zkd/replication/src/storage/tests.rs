@@ -30,7 +30,7 @@ const PREALLOC: u64 = 16 * 1024;
 
 fn testdata(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("testdata/storage")
+        .join("../testdata/storage")
         .join(name)
 }
 

@@ -28,13 +28,13 @@ pub(super) const TXN_OVERHEAD: usize = 64;
 
 /// Limits on the memory that replication uses, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FlowLimits {
+pub struct FlowLimits {
     /// Transactions that may wait for one learner's socket.
-    pub(crate) link_window: usize,
+    pub link_window: usize,
     /// Proposals that are not yet both committed and in the leader's log. Writes wait beyond it.
-    pub(crate) unsettled_max: usize,
+    pub unsettled_max: usize,
     /// Transactions of a DIFF that a learner holds before it applies them as they arrive.
-    pub(crate) held_diff_max: usize,
+    pub held_diff_max: usize,
 }
 
 impl Default for FlowLimits {

@@ -401,14 +401,14 @@ impl Leader {
 
     /// Returns true if writes must wait, because too many proposals wait for a quorum or for this
     /// server's disk.
-    pub(crate) fn is_congested(&self) -> bool {
+    pub fn is_congested(&self) -> bool {
         let settled = self.bytes.committed.min(self.bytes.durable);
         self.bytes.proposed - settled >= self.limits.unsettled_max
     }
 
     /// Returns true if a batch waits for this server's disk although a quorum of other servers has
     /// logged it.
-    pub(crate) fn is_disk_behind_quorum(&self) -> bool {
+    pub fn is_disk_behind_quorum(&self) -> bool {
         let oldest = self.batches_awaiting_fsync.front();
         oldest
             .and_then(|batch| batch.last_txn)

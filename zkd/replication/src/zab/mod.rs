@@ -50,7 +50,7 @@ pub mod wire;
 use bytes::Bytes;
 
 pub(crate) use admission::Conflict;
-pub(crate) use feed::FlowLimits;
+pub use feed::FlowLimits;
 pub(crate) use heartbeat_link::{Heartbeat, LeaseGrace};
 pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;

@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::MissedTickBehavior;
+use zkd_proto::log;
 
 use crate::ids::ConnId;
 use crate::pipeline::{Waker, ZkServer};
@@ -110,7 +111,7 @@ impl ClientThreads {
             match stream.into_std().and_then(TcpStream::from_std) {
                 Ok(stream) => serve(stream).await,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to move a connection to a client thread")
+                    log::warn!(%error, "failed to move a connection to a client thread")
                 }
             }
             connections.fetch_sub(1, Ordering::Relaxed);
@@ -175,7 +176,7 @@ impl ClientPort {
             Err(refusal) => {
                 let activity = &self.server.metrics().activity;
                 activity.record_rejected(peer.ip(), clock::monotonic_instant());
-                tracing::warn!(%peer, %refusal, "Too many connections: rejected a client; maxClientCnxns and maxCnxns set the \
+                log::warn!(%peer, %refusal, "Too many connections: rejected a client; maxClientCnxns and maxCnxns set the \
                      limits");
                 return;
             }
@@ -195,9 +196,9 @@ impl ClientPort {
             };
             if let Some(fault) = cnxn.take_close_reason() {
                 if fault.is_ordinary() {
-                    tracing::info!(%peer, "client connection closed: {fault}");
+                    log::info!(%peer, "client connection closed: {fault}");
                 } else {
-                    tracing::warn!(%peer, "client connection closed: {fault}");
+                    log::warn!(%peer, "client connection closed: {fault}");
                 }
             }
             port.server.unregister_connection(conn);

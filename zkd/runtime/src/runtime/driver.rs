@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
 use tokio::sync::{mpsc, watch};
+use zkd_proto::log;
 
 use crate::config::{Config, ServerAddress};
 use crate::error::ExitStatus;
@@ -216,7 +217,7 @@ impl RuntimeDriver {
         let late = clock::now().instant.ms_since(deadline);
         if u128::from(late) >= STALL_THRESHOLD.as_millis() {
             self.metrics.record_stall(late);
-            tracing::warn!(
+            log::warn!(
                 late_ms = late,
                 "this process was stalled; reading the sockets before checking timeouts"
             );
@@ -267,7 +268,7 @@ impl RuntimeDriver {
                 let _ = reply.send(self.peer.end_session(clock::now(), session));
             }
             DriverInput::StorageFailed(error) => {
-                tracing::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
+                log::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
                 self.metrics.record_failure();
                 return InputOutcome::Exit(ShutdownCause {
                     status: ExitStatus::UnusableData,
@@ -351,7 +352,7 @@ impl RuntimeDriver {
             }
             (Some(LearnerPort::Master), _, Some(reserved)) => {
                 let addresses = self.links.open_port(reserved);
-                tracing::info!(?addresses, "accepting observers on observerMasterPort");
+                log::info!(?addresses, "accepting observers on observerMasterPort");
             }
             _ => {}
         }
@@ -406,7 +407,7 @@ impl Driver for RuntimeDriver {
             | DriverCommand::ConnectHeartbeat(link, leader) => {
                 let config = self.current_config.borrow().clone();
                 let Some(spec) = config.servers.server(leader) else {
-                    tracing::warn!(%leader, "the elected leader is not a member");
+                    log::warn!(%leader, "the elected leader is not a member");
                     return;
                 };
                 let at = endpoints::of_server(spec, |at| match control {

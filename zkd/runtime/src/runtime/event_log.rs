@@ -12,7 +12,7 @@ use std::os::fd::{AsFd, FromRawFd, RawFd};
 use std::sync::Arc;
 
 use nix::poll::{PollFd, PollFlags, poll};
-use tracing::{debug, error, info, warn};
+use zkd_proto::log::{debug, error, info, warn};
 
 use crate::event::{FeedLine, FeedTarget, PeerEvent, ServerState, SyncMode};
 use crate::metrics::{EventMeter, Metrics};

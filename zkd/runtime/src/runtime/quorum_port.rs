@@ -27,6 +27,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
+use zkd_proto::log;
 
 use crate::config::ServerSpec;
 use crate::ids::{LinkId, ServerId, Zxid};
@@ -186,7 +187,7 @@ impl QuorumLinks {
         mut opened: std::io::Result<PortListener>,
     ) -> PortListener {
         if let Err(error) = &opened {
-            tracing::error!(%error, "Couldn't bind to the port for learners, so none can connect; retrying");
+            log::error!(%error, "Couldn't bind to the port for learners, so none can connect; retrying");
         }
         loop {
             if let Ok(port) = opened {
@@ -251,7 +252,7 @@ impl QuorumLinks {
                     links.outboxes.lock().remove(&link);
                     let reason = format!("Failed connect to server {leader}: {error}");
                     if error.kind() != ErrorKind::ConnectionRefused {
-                        tracing::warn!("{reason}; check that its quorum port is open");
+                        log::warn!("{reason}; check that its quorum port is open");
                     }
                     links.driver.send_input(Input::LeaderClosed(link, reason));
                 }
@@ -282,7 +283,7 @@ impl QuorumLinks {
         {
             let mut outboxes = self.outboxes.lock();
             if outboxes.len() >= self.limits.links_max {
-                tracing::warn!(%peer, max = self.limits.links_max, "rejected a connection: too many connections on the quorum port");
+                log::warn!(%peer, max = self.limits.links_max, "rejected a connection: too many connections on the quorum port");
                 return;
             }
             outboxes.insert(link, Arc::clone(&outbox));
@@ -315,7 +316,7 @@ impl QuorumLinks {
     async fn run(&self, link: LinkId, mut stream: Stream, peer: SocketAddr, outbox: Arc<Outbox>) {
         let side = outbox.side;
         if let Err(error) = net::set_socket_options(stream.socket(), self.limits.user_timeout) {
-            tracing::debug!(%peer, %error, "failed to set socket options");
+            log::debug!(%peer, %error, "failed to set socket options");
         }
         let serving = async {
             let heartbeat = Some(packet::HEARTBEAT.to_be_bytes()[0]);
@@ -350,11 +351,11 @@ impl QuorumLinks {
         });
         match end {
             CloseReason::ProtocolError(reason) => {
-                tracing::warn!(%peer, "quorum connection closed: {reason}")
+                log::warn!(%peer, "quorum connection closed: {reason}")
             }
-            CloseReason::Lost(reason) => tracing::info!(%peer, "quorum connection lost: {reason}"),
+            CloseReason::Lost(reason) => log::info!(%peer, "quorum connection lost: {reason}"),
             // The code that closed the link has logged the reason.
-            CloseReason::ClosedLocally => tracing::debug!(%peer, "quorum connection closed"),
+            CloseReason::ClosedLocally => log::debug!(%peer, "quorum connection closed"),
         }
     }
 

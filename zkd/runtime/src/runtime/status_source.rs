@@ -9,6 +9,7 @@ use std::time::UNIX_EPOCH;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use zkd_proto::log;
 
 use crate::config::{Config, FourLetterWord};
 use crate::event::ServerState;
@@ -140,7 +141,7 @@ impl StatusSource {
         if let Some(peer) = peer.filter(|_| !is_enabled) {
             // Log it, so that the operator of a failing monitor learns which key to set.
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-            tracing::info!(%peer, "{word} is not executed because it is not in the whitelist \
+            log::info!(%peer, "{word} is not executed because it is not in the whitelist \
                  (4lw.commands.whitelist)");
         }
         // `ruok` only shows that the process responds, so it does not wait for the driver.

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
+use zkd_proto::log;
 
 use crate::event::ServerState;
 use crate::ids::{Epoch, LinkId, Zxid};
@@ -150,13 +151,13 @@ impl PurgeHandle {
                 Ok(removed) if removed.is_empty() => {}
                 Ok(removed) => {
                     let names = removed.join(", ");
-                    tracing::info!(
+                    log::info!(
                         "Purge task completed: purged {} old files: {names}",
                         removed.len()
                     );
                 }
                 // Leftover old files do not endanger the data.
-                Err(error) => tracing::warn!(
+                Err(error) => log::warn!(
                     %error,
                     "Error occurred while purging; retrying at the next purge interval"
                 ),
@@ -201,7 +202,7 @@ impl StorageThread {
             let _old_files = old_files.lock();
             let txns = reader.lock().read(disk, (after, until), bytes_max);
             let txns = txns.unwrap_or_else(|error| {
-                tracing::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
+                log::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
                 None
             });
             driver.send_input(Input::TxnsRead(link, txns));
@@ -290,7 +291,7 @@ impl Host<RealDisk> for BatchExecutorContext {
         self.metrics.fsynctime.record_us(micros(took));
         if took >= self.fsync_warning_threshold {
             self.metrics.fsync_threshold_exceed_count.increment();
-            tracing::warn!(
+            log::warn!(
                 took_ms = took.as_millis(),
                 "fsync-ing the write ahead log took too long, which will adversely effect \
                  operation latency (fsync.warningthresholdms)"
@@ -452,7 +453,7 @@ impl Worker {
             .name(name.to_owned())
             .spawn(move || work(&disk, &driver, &old_files));
         if let Err(error) = spawned {
-            tracing::warn!(%error, "failed to start the {name} thread; skipping this task");
+            log::warn!(%error, "failed to start the {name} thread; skipping this task");
         }
     }
 }

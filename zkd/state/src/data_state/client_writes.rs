@@ -12,7 +12,7 @@ use crate::tree::DataTree;
 pub(super) const SAMPLE_ZNODES: usize = 2048;
 
 /// Returns true if no client has ever changed the tree. Sessions do not count.
-pub(crate) fn has_no_client_changes(tree: &DataTree) -> bool {
+pub fn has_no_client_changes(tree: &DataTree) -> bool {
     let is_unchanged = |path| {
         let stat = tree.node(path).map(|node| node.stat());
         stat.is_none_or(|stat| last_change(&stat) <= Zxid::ZERO && stat.aversion <= 0)
@@ -38,7 +38,7 @@ fn last_change(stat: &Stat) -> Zxid {
 
 /// Sample of the znodes that clients have changed after some zxid.
 #[derive(Clone, Debug)]
-pub(crate) struct ClientWrites {
+pub struct ClientWrites {
     since: Zxid,
     last: Zxid,
     digest: i64,
@@ -48,7 +48,7 @@ pub(crate) struct ClientWrites {
 
 impl ClientWrites {
     /// Returns the tree's digest, combined with the ACL versions of the znodes that it leaves out.
-    pub(crate) fn fingerprint(tree: &DataTree) -> i64 {
+    pub fn fingerprint(tree: &DataTree) -> i64 {
         let nodes = ["/zookeeper/config", "/zookeeper/quota"].map(|path| tree.node(path));
         let versions = nodes
             .into_iter()
@@ -58,7 +58,7 @@ impl ClientWrites {
     }
 
     /// Collects the changes after `since`, when the tree had the [`Self::fingerprint`] `then`.
-    pub(crate) fn collect(tree: &DataTree, since: Zxid, then: Option<i64>) -> Self {
+    pub fn collect(tree: &DataTree, since: Zxid, then: Option<i64>) -> Self {
         // A change of an ACL leaves no zxid.
         let may_have_new_acls = then != Some(Self::fingerprint(tree));
         let mut znodes = Vec::new();
@@ -84,7 +84,8 @@ impl ClientWrites {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns true if no znode is listed as changed.
+    pub fn is_empty(&self) -> bool {
         self.znodes.is_empty()
     }
 

@@ -15,8 +15,8 @@ mod report;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use client_writes::{ClientWrites, has_no_client_changes};
-pub(crate) use report::{DataReport, DataStatus};
+pub use client_writes::{ClientWrites, has_no_client_changes};
+pub use report::{DataReport, DataStatus};
 
 use crate::ids::Epoch;
 use crate::quorum::QuorumVerifier;
@@ -24,32 +24,48 @@ use crate::tree::DataTree;
 
 /// Whether a server may use its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DataState {
+pub enum DataState {
+    /// The server votes and serves.
     Ok,
+    /// Data is corrupt or missing.
     Incomplete,
+    /// Two histories have client writes.
     Conflict,
 }
 
 /// Why a server's data is in its state. [`DataReport`] has a description of each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum DataReason {
+pub enum DataReason {
+    /// Nothing is wrong.
     #[default]
     Intact,
+    /// There is no snapshot or transaction log.
     NoDatabase,
+    /// A snapshot or transaction log is corrupt or missing.
     Unreadable,
+    /// The transaction log has a gap.
     MissingTxns,
+    /// The tree contradicts the digests in the transaction log.
     DigestMismatch,
+    /// `dataLogDir` is empty or outdated.
     LostLogDir,
+    /// Another server wrote the volume.
     OtherServer,
+    /// The epoch files contradict the transaction log, or a restore was interrupted.
     InvalidFiles,
+    /// A member uses another member list than this new server.
     OtherMemberList,
+    /// `version-2` comes from another ensemble than its parent directory.
     MixedIds,
+    /// A member has another ensemble id, or the stored member list has other addresses.
     OtherEnsemble,
+    /// The server has client writes that the quorum lacks.
     OtherHistory,
 }
 
 impl DataReason {
-    pub(crate) fn state(self) -> DataState {
+    /// Returns the state that this reason causes.
+    pub fn state(self) -> DataState {
         match self {
             Self::Intact => DataState::Ok,
             Self::MixedIds | Self::OtherEnsemble | Self::OtherHistory => DataState::Conflict,
@@ -60,29 +76,33 @@ impl DataReason {
 
 /// What a starting server knows about its data.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StartFacts {
+pub struct StartFacts {
     /// Everything that is wrong with the files, each with its details.
-    pub(crate) findings: Vec<(DataReason, String)>,
-    pub(crate) is_member: bool,
+    pub findings: Vec<(DataReason, String)>,
+    /// True if the server belongs to an ensemble.
+    pub is_member: bool,
     /// True if the tree was read completely, and no client has changed it.
-    pub(crate) is_unused: bool,
+    pub is_unused: bool,
     /// True if the files may have writes that no other server has.
-    pub(crate) may_be_only_copy: bool,
+    pub may_be_only_copy: bool,
     /// `history.trust.damaged`.
-    pub(crate) trusts_damaged: bool,
+    pub trusts_damaged: bool,
 }
 
 /// The state in which a server starts, or because of which it does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StartVerdict {
-    pub(crate) reason: DataReason,
-    pub(crate) details: String,
-    pub(crate) may_start: bool,
+pub struct StartVerdict {
+    /// The reason for the state.
+    pub reason: DataReason,
+    /// Description of what is wrong, for the operator.
+    pub details: String,
+    /// False if the server must exit.
+    pub may_start: bool,
 }
 
 impl StartFacts {
     /// Returns the verdict of the finding with the most severe consequence.
-    pub(crate) fn assess(&self) -> StartVerdict {
+    pub fn assess(&self) -> StartVerdict {
         let relevant = self
             .findings
             .iter()
@@ -125,23 +145,20 @@ impl StartFacts {
 
 /// What a server does about a leader whose history may be another one than its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeaderVerdict {
+pub enum LeaderVerdict {
     /// Zab's own rules apply.
     Compatible,
     /// This server has nothing to lose, and starts over with the leader's epoch and data.
     YieldToLeader,
     /// The leader has nothing to lose, so this server takes a later epoch and is elected.
     ReplaceLeader,
+    /// Both histories have client writes, so this server stays out.
     Conflict,
 }
 
 /// Assesses a leader whose quorum serves in the epoch `offered`. Zab guarantees that this is not
 /// before a voter's `currentEpoch`, unless an operator has restored, wiped or mixed up servers.
-pub(crate) fn assess_leader_epoch(
-    offered: Epoch,
-    current: Epoch,
-    is_unused: bool,
-) -> LeaderVerdict {
+pub fn assess_leader_epoch(offered: Epoch, current: Epoch, is_unused: bool) -> LeaderVerdict {
     match (offered < current, is_unused) {
         (false, _) => LeaderVerdict::Compatible,
         (true, true) => LeaderVerdict::YieldToLeader,
@@ -151,7 +168,7 @@ pub(crate) fn assess_leader_epoch(
 
 /// What a starting server knows to be acknowledged, and must not lose to its first leader.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum ProtectedData {
+pub enum ProtectedData {
     /// Nothing: any write may be an uncommitted proposal.
     #[default]
     None,
@@ -163,7 +180,7 @@ pub(crate) enum ProtectedData {
 
 impl ProtectedData {
     /// Assesses a leader that is about to replace this server's tree with `theirs`.
-    pub(crate) fn assess_leader_tree(&self, theirs: &DataTree) -> LeaderVerdict {
+    pub fn assess_leader_tree(&self, theirs: &DataTree) -> LeaderVerdict {
         match self {
             Self::None => LeaderVerdict::Compatible,
             _ if has_no_client_changes(theirs) => LeaderVerdict::ReplaceLeader,
@@ -174,13 +191,14 @@ impl ProtectedData {
 }
 
 /// Returns true if both ids are known and differ. A server without an id can join any ensemble.
-pub(crate) fn are_different_ids(a: Option<&String>, b: Option<&String>) -> bool {
+pub fn are_different_ids(a: Option<&String>, b: Option<&String>) -> bool {
     a.zip(b).is_some_and(|(a, b)| a != b)
 }
 
 /// The extent to which a server takes part in the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Participation {
+pub enum Participation {
+    /// It votes and can be elected.
     Full,
     /// The server does not vote, but follows an established leader.
     FollowOnly,
@@ -190,7 +208,7 @@ pub(crate) enum Participation {
 
 /// Assesses an empty server that has met a member with another quorum rule. If the added servers
 /// are a quorum by themselves, a copy of the data would let them form a second ensemble.
-pub(crate) fn assess_member_list(own: &QuorumVerifier, theirs: &QuorumVerifier) -> Participation {
+pub fn assess_member_list(own: &QuorumVerifier, theirs: &QuorumVerifier) -> Participation {
     if own.is_quorum(|sid| !theirs.is_voter(sid)) {
         Participation::Excluded
     } else {

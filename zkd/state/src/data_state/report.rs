@@ -3,12 +3,14 @@
 use std::fmt;
 
 use parking_lot::{Mutex, MutexGuard};
+use zkd_proto::log;
 
 use super::{DataReason, DataState};
 use crate::ids::Zxid;
 
 impl DataState {
-    pub(crate) fn name(self) -> &'static str {
+    /// Returns the stable name, as metrics and the manual have it.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Incomplete => "incomplete",
@@ -19,7 +21,7 @@ impl DataState {
 
 impl DataReason {
     /// Returns the stable name, and a description that reveals no path.
-    pub(crate) fn name_and_description(self) -> (&'static str, &'static str) {
+    pub fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::Intact => ("intact", ""),
             Self::NoDatabase => ("no-database", "there is no database"),
@@ -57,18 +59,20 @@ impl DataReason {
 
 /// One line with the state, its reason, the ensemble id and what to do.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DataReport {
-    pub(crate) reason: DataReason,
-    pub(crate) ensemble_id: Option<String>,
+pub struct DataReport {
+    /// The reason, which also determines the state.
+    pub reason: DataReason,
+    /// The ensemble id, if the server has one.
+    pub ensemble_id: Option<String>,
     /// Replaces the reason's description, unless it is empty.
-    pub(crate) details: String,
+    pub details: String,
     /// True if the server does not start.
-    pub(crate) is_fatal: bool,
+    pub is_fatal: bool,
 }
 
 impl DataReport {
     /// Returns the text without the advice.
-    pub(crate) fn finding(&self) -> String {
+    pub fn finding(&self) -> String {
         let (state, (name, description)) =
             (self.reason.state(), self.reason.name_and_description());
         let id = self.ensemble_id.as_deref().unwrap_or("none");
@@ -105,31 +109,33 @@ impl fmt::Display for DataReport {
 
 /// What the parts of a running server know about its data.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DataFacts {
-    pub(crate) reason: DataReason,
-    pub(crate) ensemble_id: Option<String>,
+pub struct DataFacts {
+    pub reason: DataReason,
+    pub ensemble_id: Option<String>,
     /// True while the server is part of a serving quorum.
-    pub(crate) is_synchronized: bool,
+    pub is_synchronized: bool,
     /// True once it has been.
-    pub(crate) was_synchronized: bool,
+    pub was_synchronized: bool,
     /// True if a server with another id was rejected since this one was last synchronized.
-    pub(crate) has_met_other_ensemble: bool,
+    pub has_met_other_ensemble: bool,
     /// The last zxid of a history that is in conflict with a leader's.
-    pub(crate) conflict_zxid: Option<Zxid>,
+    pub conflict_zxid: Option<Zxid>,
     /// The last zxid of a stopped server, if a snapshot reaches it.
-    pub(crate) final_snapshot_zxid: Option<Zxid>,
+    pub final_snapshot_zxid: Option<Zxid>,
 }
 
 /// Shared [`DataFacts`], behind a leaf lock.
 #[derive(Debug, Default)]
-pub(crate) struct DataStatus(Mutex<DataFacts>);
+pub struct DataStatus(Mutex<DataFacts>);
 
 impl DataStatus {
-    pub(crate) fn facts(&self) -> MutexGuard<'_, DataFacts> {
+    /// Locks the facts from which reports are derived.
+    pub fn facts(&self) -> MutexGuard<'_, DataFacts> {
         self.0.lock()
     }
 
-    pub(crate) fn report(&self) -> DataReport {
+    /// Returns the report for the current facts.
+    pub fn report(&self) -> DataReport {
         let facts = self.facts();
         let reason = if facts.has_met_other_ensemble {
             DataReason::OtherEnsemble
@@ -144,18 +150,18 @@ impl DataStatus {
     }
 
     /// Records a rejected server of another ensemble. That is no conflict for a serving quorum.
-    pub(crate) fn record_other_ensemble(&self) {
+    pub fn record_other_ensemble(&self) {
         self.update(|facts| facts.has_met_other_ensemble = !facts.is_synchronized);
     }
 
     /// Changes the facts, and logs the state if that changes it.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut DataFacts)) {
+    pub fn update(&self, change: impl FnOnce(&mut DataFacts)) {
         let before = self.report().reason;
         change(&mut self.facts());
         match self.report() {
             report if report.reason == before => {}
-            report if report.reason == DataReason::Intact => tracing::info!("{report}"),
-            report => tracing::warn!("{report}"),
+            report if report.reason == DataReason::Intact => log::info!("{report}"),
+            report => log::warn!("{report}"),
         }
     }
 }

@@ -13,7 +13,7 @@ mod instrument;
 mod namespaces;
 mod operations;
 mod problems;
-pub(crate) mod striped;
+pub mod striped;
 
 pub use acks::AckLatencySampler;
 pub use event_meter::EventMeter;
@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 
 use crate::watch::EventKind;
 
-pub(crate) use problems::Problem;
+pub use problems::Problem;
 
 #[doc(hidden)]
 pub use crate::compat::in_metrics::*;
@@ -205,10 +205,14 @@ macro_rules! metrics {
             /// Counts of client requests, by operation.
             pub operations: Operations,
             ack_latencies: ByFollower,
-            pub(crate) activity: activity::Activity,
-            pub(crate) namespaces: namespaces::Namespaces,
-            pub(crate) data: Arc<crate::data_state::DataStatus>,
-            pub(crate) problems: problems::Problems,
+            /// The load by client and path.
+            pub activity: activity::Activity,
+            /// Counters by top-level znode.
+            pub namespaces: namespaces::Namespaces,
+            /// The state of the server's data.
+            pub data: Arc<crate::data_state::DataStatus>,
+            /// The problems of this server and its learners.
+            pub problems: problems::Problems,
         }
 
         impl Metrics {

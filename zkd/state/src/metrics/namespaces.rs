@@ -26,8 +26,8 @@ const ERROR_OFFSET: usize = 16;
 
 /// Number and sizes of the reads or writes of one namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct SizeSummary {
-    pub(crate) count: f64,
+pub struct SizeSummary {
+    pub count: f64,
     pub(crate) total_bytes: f64,
     pub(crate) min_bytes: u64,
     pub(crate) max_bytes: u64,
@@ -35,7 +35,7 @@ pub(crate) struct SizeSummary {
 
 impl SizeSummary {
     /// Returns the summary with the count and the sum rounded to whole numbers.
-    pub(crate) fn value(&self) -> SummaryValue {
+    pub fn value(&self) -> SummaryValue {
         SummaryValue {
             avg: self.total_bytes / self.count.max(1.0),
             min: self.min_bytes,
@@ -68,13 +68,13 @@ impl SizeSummary {
 
 /// Metrics of one namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct NamespaceUsage {
+pub struct NamespaceUsage {
     /// Successful reads, estimated from the sample of requests.
-    pub(crate) reads: SizeSummary,
+    pub reads: SizeSummary,
     /// Applied writes.
-    pub(crate) writes: SizeSummary,
+    pub writes: SizeSummary,
     /// Requests of this server's clients that failed with `QuotaExceeded`.
-    pub(crate) quota_errors: u64,
+    pub quota_errors: u64,
 }
 
 #[derive(Debug)]
@@ -86,7 +86,7 @@ struct NamespaceTable {
 
 /// Metrics of all namespaces; a leaf of the lock order.
 #[derive(Debug, Default)]
-pub(crate) struct Namespaces(Mutex<NamespaceTable>);
+pub struct Namespaces(Mutex<NamespaceTable>);
 
 impl Default for NamespaceTable {
     fn default() -> Self {
@@ -100,7 +100,7 @@ impl Default for NamespaceTable {
 
 impl Namespaces {
     /// Sets how many namespaces get their own label.
-    pub(crate) fn set_labels_max(&self, labels_max: usize) {
+    pub fn set_labels_max(&self, labels_max: usize) {
         self.0.lock().labels_max = labels_max;
     }
 
@@ -163,7 +163,7 @@ impl Namespaces {
 
     /// Returns the metrics by label, where `label` turns a namespace into its label. Namespaces
     /// with the same label are summed. [`OTHER`] is always present.
-    pub(crate) fn by_label(&self, label: fn(&str) -> String) -> BTreeMap<String, NamespaceUsage> {
+    pub fn by_label(&self, label: fn(&str) -> String) -> BTreeMap<String, NamespaceUsage> {
         let table = self.0.lock();
         let mut all = BTreeMap::from([(OTHER.to_owned(), table.other)]);
         for (name, usage) in &table.by_name {

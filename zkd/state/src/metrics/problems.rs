@@ -8,7 +8,7 @@ use crate::ids::ServerId;
 
 /// A partial failure of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Problem {
+pub enum Problem {
     /// A write to its transaction log or epoch files does not finish.
     DiskStalled,
     /// Its acknowledgements are far behind the leader's proposals.
@@ -18,10 +18,11 @@ pub(crate) enum Problem {
 }
 
 impl Problem {
-    pub(crate) const ALL: [Self; 3] = [Self::DiskStalled, Self::Lagging, Self::Unreachable];
+    /// Every kind of problem.
+    pub const ALL: [Self; 3] = [Self::DiskStalled, Self::Lagging, Self::Unreachable];
 
     /// Returns the name of the gauge that is 1 for each affected server.
-    pub(crate) fn metric_name(self) -> &'static str {
+    pub fn metric_name(self) -> &'static str {
         match self {
             Self::DiskStalled => "server_disk_stalled",
             Self::Lagging => "server_lagging",
@@ -32,11 +33,11 @@ impl Problem {
 
 /// The set of current problems, each with the affected server.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(Mutex<BTreeSet<(Problem, ServerId)>>);
+pub struct Problems(Mutex<BTreeSet<(Problem, ServerId)>>);
 
 impl Problems {
     /// Records whether `sid` has `problem`. Returns true if that is a change.
-    pub(crate) fn set(&self, problem: Problem, sid: ServerId, is_present: bool) -> bool {
+    pub fn set(&self, problem: Problem, sid: ServerId, is_present: bool) -> bool {
         match is_present {
             true => self.0.lock().insert((problem, sid)),
             false => self.0.lock().remove(&(problem, sid)),
@@ -44,7 +45,7 @@ impl Problems {
     }
 
     /// Returns the servers that have `problem`.
-    pub(crate) fn servers_with(&self, problem: Problem) -> Vec<ServerId> {
+    pub fn servers_with(&self, problem: Problem) -> Vec<ServerId> {
         let all = self.0.lock();
         let found = all.iter().filter(|(kind, _)| *kind == problem);
         found.map(|(_, sid)| *sid).collect()

@@ -12,7 +12,7 @@ thread_local! {
 }
 
 /// Makes this thread write to the copies with the given number.
-pub(crate) fn select_stripe(number: usize) {
+pub fn select_stripe(number: usize) {
     STRIPE.set(Some(number % STRIPES));
 }
 

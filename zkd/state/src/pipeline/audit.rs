@@ -10,6 +10,8 @@ mod pending;
 use std::fmt::Write as _;
 
 pub(super) use self::pending::PendingWrites;
+use zkd_proto::log;
+
 use super::Request;
 use crate::auth;
 use crate::error::ErrorCode;
@@ -46,7 +48,7 @@ pub fn log_server_event(user: &str, operation: &'static str, outcome: Outcome) {
 }
 
 /// Records that `user` at the address `ip`, which may be empty, ends a session.
-pub(crate) fn log_session_end(session: SessionId, user: &str, ip: &str, outcome: Outcome) {
+pub fn log_session_end(session: SessionId, user: &str, ip: &str, outcome: Outcome) {
     let mut line = AuditLine::default();
     line.field("session", &session.to_string());
     line.field("user", user);
@@ -287,9 +289,9 @@ impl AuditLine {
     fn emit(self, outcome: Outcome) {
         let line = self.finish(outcome);
         if outcome == Outcome::Failure {
-            tracing::error!(target: "audit", "{line}");
+            log::error!(target: "audit", "{line}");
         } else {
-            tracing::info!(target: "audit", "{line}");
+            log::info!(target: "audit", "{line}");
         }
     }
 }

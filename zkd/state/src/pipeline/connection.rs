@@ -70,7 +70,7 @@ pub struct ServerCnxn {
     state: Mutex<ConnectionState>,
     /// The output that the task is sending. It is kept here so that any thread can free it, and is
     /// locked before `state`.
-    pub(crate) sending: Mutex<Output>,
+    pub sending: Mutex<Output>,
 }
 
 impl Drop for ServerCnxn {
@@ -187,7 +187,7 @@ impl ServerCnxn {
     }
 
     /// Exchanges the pending output for `empty`, without copying its shared parts.
-    pub(crate) fn swap_output(&self, empty: &mut Output) -> OutputStatus {
+    pub fn swap_output(&self, empty: &mut Output) -> OutputStatus {
         debug_assert!(empty.is_empty());
         self.take_output_with(|output| std::mem::swap(output, empty))
     }
@@ -204,14 +204,14 @@ impl ServerCnxn {
 
     /// Reserves `bytes` more for the task's input. Otherwise returns false and leaves a `ticket`,
     /// with which the task must try again when it is woken.
-    pub(crate) fn reserve_input(&self, bytes: usize, ticket: &mut Option<WaitTicket>) -> bool {
+    pub fn reserve_input(&self, bytes: usize, ticket: &mut Option<WaitTicket>) -> bool {
         let budget = &self.outstanding_tracker.budget;
         let charge = budget.reserve(Account::Requests, bytes, ticket, &self.waker);
         charge.map(|it| self.add_input_charge(it)).is_some()
     }
 
     /// Reserves `bytes` more for input that cannot be processed yet, or returns false.
-    pub(crate) fn reserve_input_ahead(&self, bytes: usize) -> bool {
+    pub fn reserve_input_ahead(&self, bytes: usize) -> bool {
         let budget = &self.outstanding_tracker.budget;
         let charge = budget.reserve_ahead(Account::Requests, bytes);
         charge.map(|it| self.add_input_charge(it)).is_some()
@@ -226,7 +226,7 @@ impl ServerCnxn {
 
     /// Records `since` when the client has not continued its reserved request, which gives its share
     /// of the budget to other requests, or with `None` that it has continued.
-    pub(crate) fn set_input_idle(&self, since: Option<Instant>) {
+    pub fn set_input_idle(&self, since: Option<Instant>) {
         let flow = &mut self.state_mut().flow;
         if let Some(charge) = &mut flow.input_charge {
             charge.move_to(since.map_or(Account::Requests, |_| Account::IdleRequests));
@@ -234,12 +234,13 @@ impl ServerCnxn {
         }
     }
 
-    pub(crate) fn is_waiting_for_response_memory(&self) -> bool {
+    /// Returns true if a response waits for memory of the client budget.
+    pub fn is_waiting_for_response_memory(&self) -> bool {
         self.state().flow.response_ticket.is_some()
     }
 
     /// Leaves the queue for response memory, because the client must first read earlier output.
-    pub(crate) fn stop_waiting_for_response_memory(&self) {
+    pub fn stop_waiting_for_response_memory(&self) {
         self.state_mut().flow.response_ticket = None;
     }
 
@@ -264,7 +265,7 @@ impl ServerCnxn {
     }
 
     /// Counts the response to a four-letter word, which bypasses the output buffer.
-    pub(crate) fn record_four_letter_response(&self, bytes: usize, now: Instant) {
+    pub fn record_four_letter_response(&self, bytes: usize, now: Instant) {
         self.state_mut().activity.counts_mut(now).sent_bytes += bytes as u64;
     }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
+use zkd_proto::log;
 
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::record::data::{Acl, perms};
@@ -41,7 +42,7 @@ pub(super) fn response_bytes_max(client_memory_max: usize) -> usize {
 
 /// Which extensions the current leader lets this server offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeeperSupport {
+pub enum KeeperSupport {
     /// The leader has not responded to the probe yet. Requests wait, so that a client does not
     /// settle for fewer features than the ensemble has.
     Unknown,
@@ -109,7 +110,7 @@ impl KeeperExtensions {
     /// Logs that the extensions are on, with their limits. ClickHouse enforces the limit on
     /// requests itself, so the server cannot log when a request exceeds it.
     pub(super) fn log_limits(&self, client_memory_max: usize) {
-        tracing::info!(
+        log::info!(
             "clickhouseKeeperExtensions is on (experimental): a batch of reads may have {} bytes \
              (a larger jute.maxbuffer raises this), and its response {} bytes (half of \
              clientMemoryMaxBytes, at most 1 GiB); ClickHouse's max_block_size sets the batch size",
@@ -122,7 +123,7 @@ impl KeeperExtensions {
 /// Logs a warning if `tree` has znodes that the virtual ones hide.
 pub(super) fn warn_about_hidden_znodes(tree: &DataTree) {
     if tree.node(keeper::ROOT).is_some() {
-        tracing::warn!(
+        log::warn!(
             "clickhouseKeeperExtensions hides the existing znode /keeper and its subtree from \
              clients; the data is intact: turn the setting off to read, move or delete it"
         );

@@ -30,7 +30,7 @@
 //! `PrepRequestProcessor`, `FinalRequestProcessor`, `CommitProcessor`, `ZooKeeperServer`,
 //! `NIOServerCnxn`.
 
-pub(crate) mod admission;
+pub mod admission;
 pub mod audit;
 mod close_reason;
 mod connection;
@@ -55,8 +55,8 @@ use crate::session::Owner;
 
 pub use close_reason::CloseReason;
 pub use connection::{OutputStatus, ReadInterest, ServerCnxn};
-pub(crate) use keeper::KeeperSupport;
-pub(crate) use output::{OUTPUT_PAUSE_BYTES, Output};
+pub use keeper::KeeperSupport;
+pub use output::{OUTPUT_PAUSE_BYTES, Output};
 pub use prep::{Prep, PrepOptions};
 pub use server::{ConnectError, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
@@ -108,7 +108,7 @@ impl Request {
     }
 
     /// Returns true if the request is a multi that contains one of ClickHouse Keeper's writes.
-    pub(crate) fn has_keeper_write(&self) -> bool {
+    pub fn has_keeper_write(&self) -> bool {
         self.op == OpCode::Multi
             && prep::split_multi(&self.payload)
                 .is_ok_and(|parts| parts.iter().any(|part| part.extension().is_some()))

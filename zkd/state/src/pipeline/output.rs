@@ -9,7 +9,7 @@ use super::admission::budget::{
 
 /// Size in bytes of buffered output at which a connection stops producing responses, until the
 /// client has read them and other connections have run.
-pub(crate) const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
+pub const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
 
 /// Bytes that many outputs refer to: the data or the child list of one version of a znode, without
 /// its length prefix, or a block of watch events.
@@ -44,7 +44,7 @@ struct Insertion {
 /// An offset is an index into `bytes`, and a shared part lies before its own offset. That is never
 /// ambiguous, because each part follows its length prefix.
 #[derive(Default)]
-pub(crate) struct Output {
+pub struct Output {
     /// Everything but the shared parts.
     pub(crate) bytes: Vec<u8>,
     insertions: Vec<Insertion>,
@@ -93,12 +93,13 @@ impl Output {
 
     /// Returns the size in bytes on the wire.
     #[inline]
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.bytes.len() + self.insertions.last().map_or(0, |last| last.shared_len)
     }
 
+    /// Returns true if no byte is queued.
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
@@ -185,7 +186,7 @@ impl Output {
     }
 
     /// Drops the shared parts within the first `sent` bytes, which must not be read again.
-    pub(crate) fn release_sent(&mut self, sent: usize) {
+    pub fn release_sent(&mut self, sent: usize) {
         let count = self
             .insertions
             .partition_point(|it| it.offset + it.shared_len <= sent);
@@ -200,7 +201,7 @@ impl Output {
     }
 
     /// Discards the content. Only a small buffer is kept, because there may be many idle clients.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         let mut bytes = std::mem::take(self).bytes;
         if bytes.capacity() <= SMALL_BYTES {
             bytes.clear();
@@ -238,13 +239,13 @@ impl Output {
 
     /// Returns the content as one slice, unless it has shared parts.
     #[inline]
-    pub(crate) fn as_contiguous(&self) -> Option<&[u8]> {
+    pub fn as_contiguous(&self) -> Option<&[u8]> {
         self.insertions.is_empty().then_some(&self.bytes)
     }
 
     /// Returns up to `max` bytes of the content in wire order, without the first `skip`. No slice
     /// is empty.
-    pub(crate) fn slices(&self, mut skip: usize, mut max: usize) -> impl Iterator<Item = &[u8]> {
+    pub fn slices(&self, mut skip: usize, mut max: usize) -> impl Iterator<Item = &[u8]> {
         let tail = self.insertions.last().map_or(0, |last| last.offset);
         let count = (self.insertions).partition_point(|it| it.offset + it.shared_len <= skip);
         let (passed, rest) = self.insertions.split_at(count);

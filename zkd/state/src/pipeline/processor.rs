@@ -341,7 +341,7 @@ impl ServerCnxn {
 impl ZkServer {
     /// Returns the size in bytes of the frame at the start of `input`, with its length prefix. It is
     /// 0 if the prefix is incomplete or invalid.
-    pub(crate) fn announced_frame_bytes(&self, input: &[u8]) -> usize {
+    pub fn announced_frame_bytes(&self, input: &[u8]) -> usize {
         let length = input
             .first_chunk()
             .map(|it| u32::from_be_bytes(*it) as usize);

@@ -321,17 +321,17 @@ impl ZkServer {
     }
 
     /// Lets clients that pipeline exceed `globalOutstandingLimit` while no other client writes.
-    pub(crate) fn allow_wide_window(&self) {
+    pub fn allow_wide_window(&self) {
         self.outstanding_tracker.window.allow_growth();
     }
 
     /// Records that zkd computes the digests of `epoch`.
-    pub(crate) fn set_zkd_epoch(&self, epoch: Epoch) {
+    pub fn set_zkd_epoch(&self, epoch: Epoch) {
         self.zkd_epoch.store(epoch.0, Ordering::Relaxed);
     }
 
     /// Returns the newest epoch whose leader is known to be zkd.
-    pub(crate) fn zkd_epoch(&self) -> Epoch {
+    pub fn zkd_epoch(&self) -> Epoch {
         Epoch(self.zkd_epoch.load(Ordering::Relaxed))
     }
 

@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn transcripts() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/reconfig");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/reconfig");
         let mut count = 0;
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();

@@ -81,7 +81,7 @@ impl View {
     /// bugs.
     #[must_use]
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn with_verifier(self, verifier: QuorumVerifier) -> Self {
+    pub fn with_verifier(self, verifier: QuorumVerifier) -> Self {
         Self { verifier, ..self }
     }
 

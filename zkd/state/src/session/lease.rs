@@ -25,7 +25,7 @@ const LEASE_MARGIN_DIVISOR: u64 = 8;
 
 /// The part of the lease state that all connections of a server share.
 #[derive(Debug, Default)]
-pub(crate) struct Leases {
+pub struct Leases {
     /// False on a standalone server and under a leader that grants no leases.
     is_enforced: AtomicBool,
     /// True with `sessionLeases=false`. Leases are then renewed as usual, but never end.
@@ -47,7 +47,8 @@ impl Leases {
         }
     }
 
-    pub(crate) fn set_enforced(&self, is_enforced: bool) {
+    /// Sets whether a connection needs a lease to be served.
+    pub fn set_enforced(&self, is_enforced: bool) {
         self.is_enforced.store(is_enforced, Ordering::Release);
     }
 
@@ -55,27 +56,29 @@ impl Leases {
         self.is_enforced.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_grace_ms(&self, grace_ms: u64) {
+    /// Sets the time that the leader and its possible successors add to every session timeout.
+    pub fn set_grace_ms(&self, grace_ms: u64) {
         self.grace_ms.store(grace_ms, Ordering::Release);
     }
 
-    pub(crate) fn grace_ms(&self) -> u64 {
+    /// Returns the time that the leader and its possible successors add to every session timeout.
+    pub fn grace_ms(&self) -> u64 {
         self.grace_ms.load(Ordering::Acquire)
     }
 
     /// Records that a quorum followed this server after `at`.
-    pub(crate) fn renew_all(&self, at: Instant) {
+    pub fn renew_all(&self, at: Instant) {
         self.common_lease_start.fetch_max(at.0, Ordering::AcqRel);
     }
 
     /// Records that the leader has confirmed all touches up to `sent`.
-    pub(crate) fn confirm_touches_up_to(&self, sent: Instant) {
+    pub fn confirm_touches_up_to(&self, sent: Instant) {
         self.last_confirmed_renewal_sent
             .fetch_max(sent.0, Ordering::AcqRel);
     }
 
     /// Returns true if a quorum has confirmed this server's leader after `at`.
-    pub(crate) fn is_leader_confirmed_since(&self, at: Instant) -> bool {
+    pub fn is_leader_confirmed_since(&self, at: Instant) -> bool {
         let as_leader = self.common_lease_start.load(Ordering::Acquire);
         as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)) > at.0
     }
@@ -101,7 +104,7 @@ impl Leases {
 
     /// Returns how long the lease of a session with this timeout lasts, in ms.
     #[inline]
-    pub(crate) fn duration_ms(timeout_ms: u64, grace_ms: u64) -> u64 {
+    pub fn duration_ms(timeout_ms: u64, grace_ms: u64) -> u64 {
         timeout_ms - timeout_ms / LEASE_MARGIN_DIVISOR + grace_ms
     }
 

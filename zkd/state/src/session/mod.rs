@@ -14,7 +14,7 @@ mod tracker;
 use crate::ids::{ServerId, SessionId};
 use crate::time::Instant;
 
-pub(crate) use lease::Leases;
+pub use lease::Leases;
 pub use local::LocalSessions;
 pub use touch::{TouchCell, TouchTable};
 pub use tracker::{Owner, SessionTracker, session_deadline};

@@ -52,11 +52,13 @@ impl TouchCell {
         Instant(self.last_touch.load(Ordering::Acquire))
     }
 
-    pub(crate) fn session(&self) -> SessionId {
+    /// Returns the session that this cell belongs to.
+    pub fn session(&self) -> SessionId {
         SessionId(self.session.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn timeout_ms(&self) -> i32 {
+    /// Returns the negotiated session timeout.
+    pub fn timeout_ms(&self) -> i32 {
         self.timeout_ms.load(Ordering::Relaxed)
     }
 
@@ -75,11 +77,12 @@ impl TouchCell {
     }
 
     /// Records that the leader has confirmed a touch that was sent to it at `sent`.
-    pub(crate) fn renew_lease(&self, sent: Instant) {
+    pub fn renew_lease(&self, sent: Instant) {
         self.lease_start.fetch_max(sent.0, Ordering::AcqRel);
     }
 
-    pub(crate) fn revoke_lease(&self) {
+    /// Ends the connection's lease, whatever renewals follow.
+    pub fn revoke_lease(&self) {
         self.is_revoked.store(true, Ordering::Release);
     }
 
@@ -109,7 +112,7 @@ impl TouchTable {
 
     /// Includes `cell` in the next drain, without changing the time of its last touch.
     #[inline]
-    pub(crate) fn enqueue(&self, cell: &Arc<TouchCell>) {
+    pub fn enqueue(&self, cell: &Arc<TouchCell>) {
         if !cell.is_local() && !cell.is_in_touch_table.swap(true, Ordering::AcqRel) {
             self.touched_cells.lock().push(Arc::clone(cell));
         }
@@ -117,7 +120,7 @@ impl TouchTable {
 
     /// Returns the cells that were touched since the last drain, in the order of their first
     /// touches.
-    pub(crate) fn take(&self) -> Vec<Arc<TouchCell>> {
+    pub fn take(&self) -> Vec<Arc<TouchCell>> {
         let cells = std::mem::take(&mut *self.touched_cells.lock());
         for cell in &cells {
             // Clear the flag before the caller reads the time, so that no later touch is lost.

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
+use zkd_proto::log;
 
 use crate::error::ErrorCode;
 use crate::ids::{ServerId, SessionId};
@@ -81,7 +82,7 @@ impl SessionTracker {
     }
 
     /// Creates a tracker that adds `grace_ms` to every timeout, and rounds within the rest of the tick.
-    pub(crate) fn with_grace(tick_ms: u64, grace_ms: u64) -> Self {
+    pub fn with_grace(tick_ms: u64, grace_ms: u64) -> Self {
         Self {
             grace_ms,
             ..Self::new(tick_ms.saturating_sub(grace_ms))
@@ -136,12 +137,7 @@ impl SessionTracker {
 
     /// Records a touch like [`Self::touch`]. Returns true if the session now lasts for at least
     /// `timeout_ms` from `at`, which is what the lease of the touching connection relies on.
-    pub(crate) fn touch_for_lease(
-        &mut self,
-        session: SessionId,
-        timeout_ms: i32,
-        at: Instant,
-    ) -> bool {
+    pub fn touch_for_lease(&mut self, session: SessionId, timeout_ms: i32, at: Instant) -> bool {
         let Some(tracked) = self.sessions.get_mut(&session).filter(|t| !t.closing) else {
             return false;
         };
@@ -158,12 +154,12 @@ impl SessionTracker {
     }
 
     /// Returns when the session expires unless it is touched again.
-    pub(crate) fn expires_at(&self, session: SessionId) -> Option<Instant> {
+    pub fn expires_at(&self, session: SessionId) -> Option<Instant> {
         Some(Instant(self.sessions.get(&session)?.deadline))
     }
 
     /// Returns the timeout that was granted last.
-    pub(crate) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
+    pub fn timeout_ms(&self, session: SessionId) -> Option<i32> {
         Some(self.sessions.get(&session)?.timeout_ms)
     }
 
@@ -252,7 +248,7 @@ impl SessionTracker {
     /// Rejects the session's requests, reconnects and lease renewals from `now` on, and lets it
     /// expire one timeout later, when all its leases have ended. Returns false if the session is
     /// unknown or already closing.
-    pub(crate) fn end(&mut self, session: SessionId, now: Instant) -> bool {
+    pub fn end(&mut self, session: SessionId, now: Instant) -> bool {
         let Some(tracked) = self.sessions.get_mut(&session).filter(|t| !t.closing) else {
             return false;
         };
@@ -310,11 +306,9 @@ impl SessionTracker {
                 // Keep Apache ZooKeeper's wording: operators and alerts search for it.
                 let timeout_ms = tracked.timeout_ms;
                 if std::mem::take(&mut tracked.is_ended) {
-                    tracing::info!("Expiring session {session}, which end_session has ended");
+                    log::info!("Expiring session {session}, which end_session has ended");
                 } else {
-                    tracing::info!(
-                        "Expiring session {session}, timeout of {timeout_ms}ms exceeded"
-                    );
+                    log::info!("Expiring session {session}, timeout of {timeout_ms}ms exceeded");
                 }
             }
         }

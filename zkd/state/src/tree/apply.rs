@@ -110,7 +110,7 @@ impl DataTree {
 
     /// Loads the znodes that the encoded transactions will change into the CPU cache. The
     /// transactions may be invalid.
-    pub(crate) fn prefetch<'a>(&self, txns: impl Iterator<Item = &'a [u8]>) {
+    pub fn prefetch<'a>(&self, txns: impl Iterator<Item = &'a [u8]>) {
         self.arena.prefetch(txns.filter_map(|txn| {
             // Every transaction that changes one znode starts with its path.
             let mut reader = Reader::new(txn);

@@ -17,12 +17,12 @@ const STEP_WORK_MIN: usize = 64;
 
 impl DataTree {
     /// Returns true if [`Self::compact`] has work to do.
-    pub(crate) fn needs_compaction(&self) -> bool {
+    pub fn needs_compaction(&self) -> bool {
         self.arena.is_sparse()
     }
 
     /// Frees unused memory, and stops after it has moved or released about `work_bytes`.
-    pub(crate) fn compact(&mut self, mut work_bytes: usize) {
+    pub fn compact(&mut self, mut work_bytes: usize) {
         while work_bytes > 0
             && let Some(step) = self.arena.compact_step()
         {
@@ -46,7 +46,7 @@ impl DataTree {
     }
 
     /// Returns the memory that the znodes take.
-    pub(crate) fn memory(&self) -> TreeMemory {
+    pub fn memory(&self) -> TreeMemory {
         self.arena.memory()
     }
 }

@@ -277,7 +277,7 @@ impl DataTree {
     }
 
     /// Returns the total size in bytes of the distinct ACLs.
-    pub(crate) fn acl_bytes(&self) -> u64 {
+    pub fn acl_bytes(&self) -> u64 {
         self.acls.bytes
     }
 

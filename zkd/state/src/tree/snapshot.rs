@@ -57,7 +57,7 @@ impl SnapshotCursor {
 
     /// Creates a cursor whose body is not fuzzy, but the tree as of the first chunk. The znodes
     /// that transactions change may take `changed_bytes_max`, together with the previous chunk.
-    pub(crate) fn exact(changed_bytes_max: usize) -> Self {
+    pub fn exact(changed_bytes_max: usize) -> Self {
         Self {
             changed_bytes_max: Some(changed_bytes_max),
             ..Self::default()
@@ -65,14 +65,14 @@ impl SnapshotCursor {
     }
 
     /// Returns true if an exact cursor has exceeded its limit, and cannot continue.
-    pub(crate) fn has_overflowed(&self) -> bool {
+    pub fn has_overflowed(&self) -> bool {
         self.view
             .as_ref()
             .is_some_and(|view| view.lock().records.is_none())
     }
 
     /// Returns the zxid and the digest of the newest state that the body can show.
-    pub(crate) fn end_state(&self, tree: &DataTree) -> (Zxid, i64) {
+    pub fn end_state(&self, tree: &DataTree) -> (Zxid, i64) {
         let current = (tree.last_processed_zxid(), tree.digest());
         self.view.as_ref().map_or(current, |view| view.lock().state)
     }
@@ -98,7 +98,7 @@ impl SnapshotCursor {
 
     /// Works like [`Self::next_chunk`], but also ends the chunk at [`CHUNK_BYTES`], so that the
     /// buffer stays small with large znodes.
-    pub(crate) fn next_byte_limited_chunk(
+    pub fn next_byte_limited_chunk(
         &mut self,
         tree: &DataTree,
         out: &mut Vec<u8>,

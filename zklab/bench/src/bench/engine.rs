@@ -15,11 +15,11 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use socket2::{Domain, Socket, Type};
-use zkd::client::SessionState;
-use zkd::ids::{SessionId, Xid};
-use zkd::jute::{Reader, Record};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{ConnectResponse, ReplyHeader, xid};
+use zkd_proto::client::SessionState;
+use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ConnectResponse, ReplyHeader, xid};
 
 use crate::error::{ErrorContext, LabError};
 

@@ -20,7 +20,7 @@ pub use self::background_clients::{BackgroundClients, BackgroundStats};
 pub use self::failover_load::FailoverLoad;
 pub use self::host_load::{HostLoad, HostLoadMeter};
 pub use self::recorder::{Latency, Percentile, TimeSlice};
-pub(crate) use self::run::run_with;
+pub use self::run::run_with;
 pub use self::run::{
     BenchPlan, Measurement, Milestone, create_large_tree, overwrite_tree_znodes, run,
     time_first_read,
@@ -29,10 +29,10 @@ pub use self::sessions::{
     PerProcessResult, measure_idle_sessions, measure_idle_sessions_part, measure_session_churn,
     measure_watch_delivery,
 };
-pub(crate) use self::sessions::{measure_session_churn_with, measure_watch_delivery_with};
+pub use self::sessions::{measure_session_churn_with, measure_watch_delivery_with};
 pub use self::usage::{MntrResponses, PendingMntr, ResourceUsage};
 pub use self::warm_up::WarmUp;
-pub(crate) use self::warm_up::WarmUpDetector;
+pub use self::warm_up::WarmUpDetector;
 pub use self::workload::Workload;
 
 #[doc(hidden)]

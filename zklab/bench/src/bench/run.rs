@@ -123,7 +123,7 @@ pub fn run(
 }
 
 /// Like [`run`], but a detector, if given, decides how long the warm-up lasts.
-pub(crate) fn run_with(
+pub fn run_with(
     plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
     on_milestone: &mut dyn FnMut(Milestone),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-use zkd::record::opcode::OpCode;
+use zkd_proto::record::opcode::OpCode;
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::recorder::{Bucket, Recorder, TimeSlice};
@@ -239,7 +239,7 @@ pub fn measure_watch_delivery(
 }
 
 /// Like [`measure_watch_delivery`], but a detector, if given, decides how long the warm-up lasts.
-pub(crate) fn measure_watch_delivery_with(
+pub fn measure_watch_delivery_with(
     plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
     on_milestone: &mut dyn FnMut(Milestone),
@@ -309,7 +309,7 @@ pub fn measure_session_churn(
 }
 
 /// Like [`measure_session_churn`], but a detector, if given, decides how long the warm-up lasts.
-pub(crate) fn measure_session_churn_with(
+pub fn measure_session_churn_with(
     plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
     on_milestone: &mut dyn FnMut(Milestone),

@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use zkd::ids::{SessionId, Xid, Zxid};
-use zkd::jute::{Record, Writer};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{ConnectResponse, ReplyHeader};
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::run::{run, send_setup_requests_and_wait, time_first_read};

@@ -40,7 +40,7 @@ struct Sample {
 
 /// Detector of the end of one warm-up.
 #[derive(Debug)]
-pub(crate) struct WarmUpDetector {
+pub struct WarmUpDetector {
     seconds_min: usize,
     ops_max: u64,
     duration_factor: usize,
@@ -59,7 +59,7 @@ pub(crate) struct WarmUpDetector {
 impl WarmUpDetector {
     /// Creates a detector. The warm-up lasts at least `seconds_min`, and gives up after `ops_max`
     /// operations. Its duration is then multiplied by `factor`.
-    pub(crate) fn new(seconds_min: usize, ops_max: u64, factor: usize, pids: &[u32]) -> Self {
+    pub fn new(seconds_min: usize, ops_max: u64, factor: usize, pids: &[u32]) -> Self {
         Self {
             seconds_min,
             ops_max,
@@ -91,7 +91,7 @@ impl WarmUpDetector {
     }
 
     /// Records one second in which `ops` operations completed.
-    pub(crate) fn record_second(&mut self, ops: u64) {
+    pub fn record_second(&mut self, ops: u64) {
         let before = std::mem::replace(&mut self.previous_cpu_totals, cpu_totals(&self.pids));
         self.push(Sample {
             ops,
@@ -119,7 +119,7 @@ impl WarmUpDetector {
     }
 
     /// Returns the result once the warm-up is over.
-    pub(crate) fn result(&self) -> Option<WarmUp> {
+    pub fn result(&self) -> Option<WarmUp> {
         let (seconds, stable) = self.end_second_and_is_stable?;
         (self.samples.len() >= seconds).then_some(WarmUp {
             seconds: self.samples.len() as f64,

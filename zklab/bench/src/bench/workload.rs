@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
-use zkd::jute::{Record, Writer};
-use zkd::prng::Prng;
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::MultiHeader;
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::prng::Prng;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
 
 /// Kind of requests that benchmark clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,8 +274,8 @@ fn put_open_acl_with_flags(writer: &mut Writer<'_>, flags: i32) {
 
 #[cfg(test)]
 mod tests {
-    use zkd::jute::Reader;
-    use zkd::record::proto::{CreateRequest, PathWatchRequest, SetDataRequest};
+    use zkd_proto::jute::Reader;
+    use zkd_proto::record::proto::{CreateRequest, PathWatchRequest, SetDataRequest};
 
     use super::*;
 

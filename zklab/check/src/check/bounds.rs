@@ -5,7 +5,7 @@
 //! no response reflects a write that was sent after it arrived; and the session's next write has a
 //! greater zxid.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::SessionOps;
 use crate::history::{History, Op, OpIndex, Outcome};

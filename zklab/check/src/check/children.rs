@@ -4,7 +4,7 @@
 //! list does not change between `pzxid` and the response's zxid, so `pzxid` is used if the latter
 //! is hidden.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::{ZxidSpan, has_no_zxid};
 use super::state::{check_reported_missing, format_span};

@@ -6,7 +6,7 @@
 //! compare the latest evidence that the session was alive with the earliest evidence that it had
 //! ended.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::{UNBOUNDED, ZxidSpan, has_no_zxid};
 use super::timeline::{Change, Timeline};

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use zkd::error::ErrorCode;
-use zkd::ids::Zxid;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
 
 use crate::history::{History, Op, OpKind, Outcome};
 

@@ -13,12 +13,12 @@ use std::fmt;
 use std::path::Path;
 
 use bytes::Bytes;
-use zkd::error::ErrorCode;
-use zkd::ids::{SessionId, Xid, Zxid};
-use zkd::jute::Reader;
-use zkd::record::opcode::OpCode;
-use zkd::record::txn::{MultiOp, MultiTxn, Txn, TxnRecord};
-use zkd::storage::{LogReader, RealDisk};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::jute::Reader;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{MultiOp, MultiTxn, Txn, TxnRecord};
+use zkd_replication::storage::{LogReader, RealDisk};
 
 use crate::error::LabError;
 
@@ -456,9 +456,9 @@ fn describe_data(data: Option<&Bytes>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use zkd::jute::Record;
-    use zkd::record::txn::{ErrorTxn, SetDataTxn, TxnHeader};
-    use zkd::storage::{Storage, StorageOptions};
+    use zkd_proto::jute::Record;
+    use zkd_proto::record::txn::{ErrorTxn, SetDataTxn, TxnHeader};
+    use zkd_replication::storage::{Storage, StorageOptions};
 
     use super::*;
 
@@ -517,7 +517,7 @@ mod tests {
 
     #[test]
     fn close_session_is_compared_only_if_both_list_their_znodes() {
-        let close = |paths| Txn::CloseSession(zkd::record::txn::CloseSessionTxn { paths });
+        let close = |paths| Txn::CloseSession(zkd_proto::record::txn::CloseSessionTxn { paths });
         let listed = close(Some(vec!["/a".to_owned()]));
         assert!(is_same_body(&listed, &close(None)));
         assert!(!is_same_body(&listed, &close(Some(Vec::new()))));

@@ -36,7 +36,7 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use self::bounds::ZxidBounds;
 use self::timeline::Timeline;
@@ -328,7 +328,8 @@ fn join_or_panic<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
 ///
 /// Closing a local session is not a transaction, and its response repeats the server's last zxid.
 /// A client cannot tell the kind of its session, except that only a global one owns ephemerals.
-pub(crate) fn hide_local_session_close_zxids(history: &mut History) {
+#[doc(hidden)]
+pub fn hide_local_session_close_zxids(history: &mut History) {
     let is_global = ephemerals::global_sessions(history);
     for op in &mut history.ops {
         if op.kind == OpKind::Close && !is_global[op.session.0 as usize] {

@@ -4,7 +4,7 @@
 //! A write with an unknown outcome explains only what its kind can cause: a set explains one
 //! skipped version, a delete explains a second create, and a create explains a restart at version 0.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::timeline::{Change, Mutation, Timeline};
 use super::{Findings, Rule};

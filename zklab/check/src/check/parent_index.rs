@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::timeline::{Change, Mutation};
 use crate::history::{History, OpIndex, OpKind, PathId};

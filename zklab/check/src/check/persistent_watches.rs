@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::timeline::{Change, Mutation, Timeline};
 use super::{Findings, Rule};

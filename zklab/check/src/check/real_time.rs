@@ -3,7 +3,7 @@
 //! Once a client has received a response with zxid Z, Z is committed, so any write sent later must
 //! get a greater zxid. This holds for all responses, including those to reads.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::ZxidBounds;
 use super::timeline::Timeline;

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::timeline::Timeline;
 use super::{Findings, Rule, op_index};

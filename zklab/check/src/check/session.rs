@@ -1,6 +1,6 @@
 //! Checks per-session order: responses arrive in request order and never reflect an older state.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::has_no_zxid;
 use super::timeline::Timeline;

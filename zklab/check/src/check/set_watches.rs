@@ -7,7 +7,7 @@
 //! events precede the response, and no other event does, because `setWatches` is the connection's
 //! first request.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::timeline::{Change, Timeline};
 use super::watches::{ConnWatches, WatchKind, first_trigger};

@@ -5,7 +5,7 @@
 //! of the state that was read. Every response can therefore be compared with the timeline at that
 //! zxid. Errors count too: a rejected write reveals the state just before its own zxid.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::{UNBOUNDED, ZxidSpan, has_no_zxid};
 use super::children::check_listing;

@@ -6,7 +6,7 @@
 //! writes of a later epoch than the response's are only reported as a note. Missing writes of the
 //! same or an earlier epoch are a violation, because a leader always has those.
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::real_time::ResponseIndex;
 use super::timeline::Timeline;

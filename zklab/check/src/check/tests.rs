@@ -5,8 +5,8 @@ mod third_party_client;
 mod unknown_writes;
 mod watches;
 
-use zkd::ids::{SessionId, Zxid};
-use zkd::prng::Prng;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::prng::Prng;
 
 use self::model::{Model, THIRD_PARTY};
 use super::{Rule, Verdict, check_history};
@@ -208,7 +208,7 @@ fn read_after_sync_must_be_fresh() {
 
 #[test]
 fn sync_served_by_deposed_leader_is_only_a_note() {
-    let next = Zxid::new(zkd::ids::Epoch(1), 1).0;
+    let next = Zxid::new(zkd_proto::ids::Epoch(1), 1).0;
     let mut lines = register();
     lines.push(stat(
         op(6, 2, (75, 80), OpKind::Set, "/r", next),

@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use std::ops::RangeBounds;
 use std::sync::OnceLock;
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::{ZxidBounds, ZxidSpan};
 use super::op_index;

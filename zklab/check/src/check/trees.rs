@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
-use zkd::ids::Zxid;
-use zkd::record::data::{Stat, StatPersisted};
-use zkd::tree::digest::node_digest;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::data::{Stat, StatPersisted};
+use zkd_state::tree::digest::node_digest;
 
 use crate::probe::session::{Session, SessionError};
 
@@ -222,7 +222,8 @@ impl TreeReaders {
     }
 
     /// Like [`Self::read`], but reads only `root` and its descendants.
-    pub(crate) async fn read_subtree(
+    #[doc(hidden)]
+    pub async fn read_subtree(
         &mut self,
         root: &str,
     ) -> Result<Vec<TreeCopy>, (usize, SessionError)> {

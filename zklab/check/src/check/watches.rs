@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::bounds::{UNBOUNDED, has_no_zxid};
 use super::persistent_watches::{PersistentWatches, event_of};

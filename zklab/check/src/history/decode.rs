@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserialize;
 use serde::de::{self, Deserializer};
-use zkd::ids::{SessionId, Zxid};
+use zkd_proto::ids::{SessionId, Zxid};
 
 use super::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
 use super::{OpKind, Outcome, WatchEventType};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use zkd::ids::{SessionId, Zxid};
+use zkd_proto::ids::{SessionId, Zxid};
 
 use super::{OpKind, Outcome, WatchEventType};
 

@@ -60,7 +60,7 @@ mod parallel_read;
 use std::io::BufRead;
 
 use hashbrown::HashMap;
-use zkd::ids::{SessionId, Zxid};
+use zkd_proto::ids::{SessionId, Zxid};
 
 pub use self::decode::ParseError;
 pub use self::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
@@ -70,7 +70,8 @@ use crate::error::{Exit, LabError};
 pub use crate::compat::in_history::*;
 
 /// Line that follows the last operation.
-pub(crate) const STOPPED_LINE: &str = r#"{"k":"stopped"}"#;
+#[doc(hidden)]
+pub const STOPPED_LINE: &str = r#"{"k":"stopped"}"#;
 
 /// Index of a path in [`History::paths`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -390,7 +391,8 @@ impl History {
     }
 
     /// Returns true if the workload was killed, so that its last operations may be missing.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_cut_off(&self) -> bool {
         self.has_stopped == Some(false) && self.end.is_none()
     }
 

@@ -26,7 +26,7 @@ use std::time::SystemTime;
 
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::power_loss::PowerLossReport;
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use nix::libc;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 pub use self::bit_flip::{FlipTarget, FlippedBit};
 use self::durable_state::DurableState;

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::durable_state::{
     DurableFile, DurableState, contents_end, first_change, is_log, list_files, read_from,

@@ -7,17 +7,17 @@
 
 use std::collections::BTreeSet;
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use crate::event::{EventSource, LabEventKind, Role};
 
 /// Set of the epochs that have been reported.
 #[derive(Debug, Default)]
-pub(crate) struct EpochTracker(BTreeSet<i64>);
+pub struct EpochTracker(BTreeSet<i64>);
 
 impl EpochTracker {
     /// Returns an `EpochBumped` event if `kind` shows an epoch that has not been reported yet.
-    pub(crate) fn event_if_new_epoch(
+    pub fn event_if_new_epoch(
         &mut self,
         src: EventSource,
         kind: &LabEventKind,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::Ensemble;
 use super::target::Target;

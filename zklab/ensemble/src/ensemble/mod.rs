@@ -6,11 +6,11 @@
 //! from new probes instead (`ensemble::status`).
 
 pub mod apps;
-pub(crate) mod epochs;
+pub mod epochs;
 pub mod event_log;
 pub mod faults;
 mod members;
-pub(crate) mod poll;
+pub mod poll;
 mod relay;
 pub mod select;
 pub mod status;
@@ -27,7 +27,8 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Child;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use zkd::event::FeedLine;
+use zkd_proto::event::FeedLine;
+use zkd_proto::log;
 
 use self::apps::{App, AppRequest};
 use self::epochs::EpochTracker;
@@ -422,7 +423,7 @@ impl Ensemble {
         let mut clocks = self.clock_skews();
         let Some(skew) = clocks.get(&id) else { return };
         if let Err(failure) = clock_skew::set_process_skew(process.pid(), Some(*skew)) {
-            tracing::error!(%id, %failure, "failed to reapply the clock fault");
+            log::error!(%id, %failure, "failed to reapply the clock fault");
             clocks.remove(&id);
             drop(clocks);
             self.end_faults_of(Target::Node(id), now_us(), |what| what == FaultKind::Clock);

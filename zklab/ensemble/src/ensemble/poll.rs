@@ -23,7 +23,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Results of the earlier polls of one server process.
 #[derive(Debug, Default)]
-pub(crate) struct PollHistory {
+pub struct PollHistory {
     role: Option<Role>,
     /// The newest epoch in which the process was seen to lead, or 0.
     led_epoch: i64,
@@ -33,7 +33,7 @@ pub(crate) struct PollHistory {
 
 impl PollHistory {
     /// Returns the events that explain the change from the previous poll to this one.
-    pub(crate) fn events_since_last_poll(
+    pub fn events_since_last_poll(
         &mut self,
         role: Role,
         epoch: i64,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::apps::AppStatus;
 use super::faults::Fault;
@@ -364,7 +364,7 @@ fn exit_note(view: &ReportedState, faults: &[Fault]) -> Option<String> {
 }
 
 /// Returns the leader with the highest epoch, and adds a note to any stale leaders.
-pub(crate) fn find_leader_and_mark_stale(nodes: &mut [NodeStatus]) -> Option<NodeId> {
+pub fn find_leader_and_mark_stale(nodes: &mut [NodeStatus]) -> Option<NodeId> {
     let leader = nodes
         .iter()
         .filter(|node| node.is_leader())
@@ -380,7 +380,7 @@ pub(crate) fn find_leader_and_mark_stale(nodes: &mut [NodeStatus]) -> Option<Nod
 
 /// Sets each node's lag behind the leader. The lag is a transaction count, so it is defined only
 /// within the leader's epoch.
-pub(crate) fn fill_lag(nodes: &mut [NodeStatus], leader: Option<NodeId>) {
+pub fn fill_lag(nodes: &mut [NodeStatus], leader: Option<NodeId>) {
     let newest = nodes
         .iter()
         .find(|node| Some(node.id) == leader)

@@ -3,7 +3,7 @@
 //! Every amount is an integer: durations in microseconds, probabilities in parts per million.
 //! Random choices are therefore identical on every host, and can be saved without loss.
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::links::change;
 use crate::clock;

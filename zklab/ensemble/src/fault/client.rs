@@ -396,7 +396,7 @@ fn parse_action<'a, 'b>(
 }
 
 /// Returns the action that delays a `request`, `response` or `event`.
-pub(crate) fn delay_action(what: &str, ms: u64) -> Result<ClientAction, StepParseError> {
+pub fn delay_action(what: &str, ms: u64) -> Result<ClientAction, StepParseError> {
     match what {
         "request" => Ok(ClientAction::DelayRequest { ms }),
         "response" => Ok(ClientAction::DelayResponse { ms }),
@@ -413,7 +413,7 @@ fn parse_ms(text: &str) -> Result<u64, String> {
 }
 
 /// Applies the option `for`, which is the length of a pause and the lifetime of any other rule.
-pub(crate) fn set_duration(fault: &mut ClientFault, duration_ms: u64) {
+pub fn set_duration(fault: &mut ClientFault, duration_ms: u64) {
     match &mut fault.action {
         ClientAction::Pause { ms, .. } => *ms = Some(duration_ms),
         _ => fault.for_ms = Some(duration_ms),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::action::{ActionReport, NodeAction, build_action_report, select_nodes};
 use super::amount::Unit;
@@ -282,12 +282,16 @@ pub(super) fn end_fault(lab: &Ensemble, fault_id: &str) -> Result<(), LabError> 
 
 /// Effect of a disk fault that an event records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DiskEffect {
+pub enum DiskEffect {
+    /// Writes that were not fsynced are lost.
     PowerCut,
+    /// A stored bit is flipped.
     BitFlip,
     /// System calls fail or, if neither flag is set, are only slow.
     FaultyIo {
+        /// True if fsync returns an error.
         fails_fsync: bool,
+        /// True if writes that need new blocks fail.
         is_full: bool,
     },
 }
@@ -297,7 +301,7 @@ impl DiskEffect {
     ///
     /// An event has only the description from one of this file's `describe` functions. If one of
     /// them is reworded, its old text must still match, because saved runs contain it.
-    pub(crate) fn of(fault: &FaultDetails) -> Option<Self> {
+    pub fn of(fault: &FaultDetails) -> Option<Self> {
         (fault.what == FaultKind::Disk).then(|| Self::from_description(&fault.fault))
     }
 
@@ -324,7 +328,7 @@ fn describe_bit_flip(id: NodeId, bit: &impl Display) -> String {
 }
 
 /// Describes a disk fault that Chaos Mesh injects.
-pub(crate) fn describe_cluster_fault(disk: &DiskRequest) -> String {
+pub fn describe_cluster_fault(disk: &DiskRequest) -> String {
     let effects = [
         (disk.slow_fsync_ms > 0).then(|| format!("fsync slower by {} ms", disk.slow_fsync_ms)),
         (disk.fail_every > 0).then(|| format!("1 in {} fsyncs fails", disk.fail_every)),

@@ -163,7 +163,7 @@ fn describe_match(rule: &str, message: &InterceptedMessage) -> String {
 }
 
 /// Returns the id of a `drop` or `hold` fault if the event shows that it intercepted a message.
-pub(crate) fn matched_fault_id(event: &LabEventKind) -> Option<&String> {
+pub fn matched_fault_id(event: &LabEventKind) -> Option<&String> {
     let (fault, has_matched) = match event {
         LabEventKind::FaultOn(fault) => (fault, fault.fault.contains(": matched at")),
         // A match just before the fault was registered appears only at the fault's end.
@@ -589,7 +589,7 @@ fn parse_step(
             "nth" => selection.nth = number()?,
             "count" => selection.count = number()?,
             "zxid" => {
-                let zkd::ids::Zxid(zxid) = value.parse().map_err(StepParseError::new)?;
+                let zkd_proto::ids::Zxid(zxid) = value.parse().map_err(StepParseError::new)?;
                 selection.zxid = Some(HexZxid(zxid));
             }
             other => {

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
+use zkd_proto::log;
 
 use self::clock::ClockRequest;
 use self::disk::DiskRequest;
@@ -192,7 +193,7 @@ impl HealTimer {
             for id in ids {
                 let healed = heal(id.clone()).await;
                 if let Err(failure) = &healed {
-                    tracing::error!(%failure, fault = id, "failed to heal the fault");
+                    log::error!(%failure, fault = id, "failed to heal the fault");
                 }
                 result = result.and(healed);
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::amount::Unit;
 use super::links::active::{FaultLayer, LinkEffect};
@@ -71,7 +71,7 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 /// Name of the partition kind that is repeatedly switched on and off.
 const FLAP: &str = "flap";
 /// Name of the partition kind in which a node can connect to the others, but not the reverse.
-pub(crate) const FIREWALL: &str = "firewall";
+pub const FIREWALL: &str = "firewall";
 
 /// Default mean time from one cut of a flapping partition to the next, in milliseconds.
 pub const FLAP_PERIOD_MS: u64 = 1000;

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use zkd_proto::log;
 
 use super::process::{FailureMode, STOP_TIMEOUT};
 use super::{FaultContext, network};
@@ -165,7 +166,7 @@ pub(crate) async fn terminate(
         // nothing after the links are healed.
         let discarded = lab.signal(id, Signal::SIGSTOP).map(|_| lab.net.forget(id));
         if let Ok(Err(error)) = discarded {
-            tracing::warn!(%id, %error, "failed to discard the connections of the failed host");
+            log::warn!(%id, %error, "failed to discard the connections of the failed host");
         }
     }
     let sent = lab.signal_target(target, how.signal);

@@ -4,28 +4,28 @@ use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use zkd::client::SaslCredentials;
-use zkd::record::proto::AuthPacket;
-use zkd::runtime::TlsClient;
+use zkd_proto::client::SaslCredentials;
+use zkd_proto::record::proto::AuthPacket;
+use zkd_runtime::runtime::TlsClient;
 
 /// Settings for reaching an ensemble. The default suits a lab: plaintext, without authentication.
 #[derive(Default)]
-pub(crate) struct ConnectionSettings {
+pub struct ConnectionSettings {
     /// Znode below which the workload creates its root. Empty if there is no chroot.
-    pub(crate) chroot: String,
+    pub chroot: String,
     /// TLS connector, or `None` for plaintext.
-    pub(crate) tls: Option<TlsClient>,
+    pub tls: Option<TlsClient>,
     /// Host name from which each address was resolved, for verifying the server's certificate.
-    pub(crate) host_names: HashMap<SocketAddr, String>,
+    pub host_names: HashMap<SocketAddr, String>,
     /// SASL credentials.
-    pub(crate) login: Option<SaslCredentials>,
+    pub login: Option<SaslCredentials>,
     /// Credentials that every connection sends in `auth` requests.
-    pub(crate) identities: Vec<AuthPacket>,
+    pub identities: Vec<AuthPacket>,
 }
 
 impl ConnectionSettings {
     /// Returns true if connections use TLS or authentication, which only the built-in client does.
-    pub(crate) fn uses_tls_or_auth(&self) -> bool {
+    pub fn uses_tls_or_auth(&self) -> bool {
         self.tls.is_some() || self.login.is_some() || !self.identities.is_empty()
     }
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use zkd::client::SessionState;
-use zkd::error::ErrorCode;
-use zkd::ids::Xid;
-use zkd::jute::{Reader, Record, Writer};
-use zkd::prng::Prng;
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{ReplyHeader, SetDataRequest, xid};
+use zkd_proto::client::SessionState;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Xid;
+use zkd_proto::jute::{Reader, Record, Writer};
+use zkd_proto::prng::Prng;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ReplyHeader, SetDataRequest, xid};
 
 use super::access::ConnectionSettings;
 use super::client::CONNECT_TIMEOUT;
@@ -37,55 +37,63 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Configuration of the canaries of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct CanaryConfig {
+pub struct CanaryConfig {
     /// For each of these timeouts, every server gets one idle and one writing canary.
-    pub(crate) session_timeouts_us: Vec<u64>,
-    pub(crate) burst: Option<BurstConfig>,
+    pub session_timeouts_us: Vec<u64>,
+    /// A burst of writes, if the scenario has one.
+    pub burst: Option<BurstConfig>,
 }
 
 /// Series of writes that one additional canary sends without waiting for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BurstConfig {
+pub struct BurstConfig {
     /// Time from the start of the canaries to the first write.
-    pub(crate) at_us: u64,
+    pub at_us: u64,
     /// The server to which the canary first connects.
-    pub(crate) node: NodeId,
-    pub(crate) count: u64,
+    pub node: NodeId,
+    /// Number of writes.
+    pub count: u64,
     /// Size of each write, in bytes.
-    pub(crate) size: usize,
+    pub size: usize,
 }
 
 /// Connection that a canary lost.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Disconnect {
-    pub(crate) at_us: u64,
-    pub(crate) node: NodeId,
+pub struct Disconnect {
+    /// When the connection was lost.
+    pub at_us: u64,
+    /// The server at the other end.
+    pub node: NodeId,
     /// Whether the session was never resumed afterwards.
-    pub(crate) is_expired: bool,
+    pub is_expired: bool,
 }
 
 /// Observations of one canary. Times are on the system's monotonic clock.
 #[derive(Debug, Default)]
-pub(crate) struct CanaryLog {
+pub struct CanaryLog {
     /// Times at which writes were acknowledged.
-    pub(crate) acks_us: Vec<u64>,
-    pub(crate) disconnects: Vec<Disconnect>,
+    pub acks_us: Vec<u64>,
+    /// The connections that the canary lost.
+    pub disconnects: Vec<Disconnect>,
     /// Number of writes of the burst that were sent.
-    pub(crate) burst_sent: u64,
+    pub burst_sent: u64,
     /// Number of writes of the burst that were acknowledged.
-    pub(crate) burst_acked: u64,
+    pub burst_acked: u64,
     /// Paths of the znodes whose creation was acknowledged.
     created: Vec<String>,
 }
 
 /// Observations of all canaries of a run.
 #[derive(Debug)]
-pub(crate) struct CanaryResults {
-    pub(crate) begin_us: u64,
-    pub(crate) end_us: u64,
-    pub(crate) logs: Vec<CanaryLog>,
+pub struct CanaryResults {
+    /// When the canaries started.
+    pub begin_us: u64,
+    /// When the canaries stopped.
+    pub end_us: u64,
+    /// One entry for each canary.
+    pub logs: Vec<CanaryLog>,
     /// Number of acknowledged creates whose znode is missing, if the znodes could be listed.
-    pub(crate) lost_writes: Option<usize>,
+    pub lost_writes: Option<usize>,
 }
 
 /// State that all canaries share.
@@ -101,7 +109,7 @@ struct CanaryContext {
 
 /// The running canaries of a lab. Dropping this value aborts them.
 #[derive(Debug)]
-pub(crate) struct Canaries {
+pub struct Canaries {
     context: Arc<CanaryContext>,
     root: String,
     begin_us: u64,
@@ -110,7 +118,7 @@ pub(crate) struct Canaries {
 
 impl Canaries {
     /// Connects all canaries and starts them. They run until `workload` is stopped.
-    pub(crate) async fn start(
+    pub async fn start(
         config: &CanaryConfig,
         servers: Vec<(NodeId, SocketAddr)>,
         workload: &LoadHandle,
@@ -162,7 +170,7 @@ impl Canaries {
 
     /// Waits for the canaries of a stopped workload, counts their lost writes and deletes their
     /// znodes.
-    pub(crate) async fn finish(self) -> CanaryResults {
+    pub async fn finish(self) -> CanaryResults {
         let context = &self.context;
         let since_stop = context.workload.deadline().elapsed();
         let end_us = now_us().saturating_sub(since_stop.as_micros() as u64);

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use zkd::client::SessionState;
-use zkd::error::ErrorCode;
-use zkd::ids::{SessionId, Xid, Zxid};
-use zkd::jute::{DecodeError, Reader, Record, Writer};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{ReplyHeader, WatcherEvent, xid};
+use zkd_proto::client::SessionState;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ReplyHeader, WatcherEvent, xid};
 
 use super::access::ConnectionSettings;
 use super::connection::{Connection, describe};

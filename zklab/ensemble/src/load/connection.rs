@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use zkd::auth::sasl::{CLIENT_REALM, digest_md5};
-use zkd::client::{SaslCredentials, SessionState, request};
-use zkd::ids::{ConnId, Xid};
-use zkd::jute::{Reader, Record, Writer};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{ConnectResponse, ReplyHeader, SaslToken, xid};
+use zkd_proto::client::{SaslCredentials, SessionState, request};
+use zkd_proto::ids::{ConnId, Xid};
+use zkd_proto::jute::{Reader, Record, Writer};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ConnectResponse, ReplyHeader, SaslToken, xid};
+use zkd_proto::sasl::{CLIENT_REALM, digest_md5};
 
 use super::access::ConnectionSettings;
 use super::transport::{TimedFrame, Transport};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::mix::WorkloadOp;
 use super::request::{LoadRequest, RequestPart};

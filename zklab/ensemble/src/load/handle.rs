@@ -58,17 +58,17 @@ impl LoadHandle {
     }
 
     /// Returns true if a stop has been requested.
-    pub(crate) fn is_stopped(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         self.lock().is_stopped
     }
 
     /// Returns true once the initial znodes exist and the clients start.
-    pub(crate) fn is_setup_done(&self) -> bool {
+    pub fn is_setup_done(&self) -> bool {
         self.lock().is_setup_done
     }
 
     /// Copies the progress of a workload that runs in another process.
-    pub(crate) fn set_progress(&self, is_setup_done: bool, writes: u64) {
+    pub fn set_progress(&self, is_setup_done: bool, writes: u64) {
         self.lock().is_setup_done |= is_setup_done;
         self.writes.store(writes, Ordering::Relaxed);
     }

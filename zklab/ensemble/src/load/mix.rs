@@ -1,6 +1,6 @@
 //! Operation mix of a workload, such as `cas=3,set=3,get=3,watch=1,create`.
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use crate::error::{LabError, closest_match};
 

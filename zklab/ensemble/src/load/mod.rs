@@ -3,7 +3,7 @@
 //! measure availability in a scenario.
 
 mod access;
-pub(crate) mod canaries;
+pub mod canaries;
 mod client;
 mod client_kind;
 mod connection;
@@ -28,10 +28,10 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use zkd::ids::Zxid;
-use zkd::prng::Prng;
+use zkd_proto::ids::Zxid;
+use zkd_proto::prng::Prng;
 
-pub(crate) use self::access::ConnectionSettings;
+pub use self::access::ConnectionSettings;
 use self::client::BuiltinClient;
 pub use self::client_kind::ClientKind;
 use self::generator::{MULTI_PAIR_COUNT, OpGenerator, REGISTER_COUNT};
@@ -39,7 +39,7 @@ pub use self::handle::LoadHandle;
 pub use self::mix::{OpMix, WorkloadOp};
 use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
-pub(crate) use self::subtree::{SubtreeClient, probe_server};
+pub use self::subtree::{SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, LabError};
@@ -125,7 +125,7 @@ pub async fn run(plan: &LoadConfig, handle: &LoadHandle) -> Result<LoadSummary, 
 
 /// Like [`run`], but with a chroot, TLS and credentials. The history's header records `keep`:
 /// whether the caller leaves the workload's znodes in place.
-pub(crate) async fn run_with(
+pub async fn run_with(
     plan: &LoadConfig,
     access: &Arc<ConnectionSettings>,
     keep: bool,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use std::sync::Mutex;
 
-use zkd::error::ErrorCode;
+use zkd_proto::error::ErrorCode;
 
 use super::handle::LoadHandle;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};

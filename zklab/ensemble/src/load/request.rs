@@ -1,11 +1,11 @@
 //! Encodes the workload's requests and decodes their responses.
 
 use bytes::Bytes;
-use zkd::ids::{SessionId, Zxid};
-use zkd::jute::{DecodeError, Reader, Record, Writer};
-use zkd::record::data::{Acl, Stat};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::record::data::{Acl, Stat};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{
     AddWatchRequest, ChildrenStatResponse, CreateRequest, DataResponse, MultiHeader,
     OptPathRequest, PathResponse, PathVersionRequest, PathWatchRequest, SetDataRequest, SetWatches,
     SetWatches2,

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use zkd::client::SessionState;
-use zkd::error::ErrorCode;
-use zkd::ids::{Xid, Zxid};
-use zkd::jute::{DecodeError, Reader, Record, Writer};
-use zkd::prng::Prng;
-use zkd::record::data::Acl;
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{
+use zkd_proto::client::SessionState;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::prng::Prng;
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{
     AddWatchRequest, CreateRequest, DataResponse, OptPathRequest, PathWatchRequest,
 };
 
@@ -39,10 +39,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const BATCH_SIZE: usize = 200;
 
 /// Opens, authenticates and closes a session at one server. The error describes what failed.
-pub(crate) async fn probe_server(
-    address: SocketAddr,
-    access: &ConnectionSettings,
-) -> Result<(), String> {
+pub async fn probe_server(address: SocketAddr, access: &ConnectionSettings) -> Result<(), String> {
     let mut session = SessionState::default();
     let opened = Connection::open(
         address,
@@ -60,18 +57,14 @@ pub(crate) async fn probe_server(
 
 /// Client for the operations on a workload's whole subtree.
 #[derive(Debug)]
-pub(crate) struct SubtreeClient {
+pub struct SubtreeClient {
     client: BuiltinClient,
     access: Arc<ConnectionSettings>,
 }
 
 impl SubtreeClient {
     /// Creates a client that connects to any of `addresses` when it is first used.
-    pub(crate) fn new(
-        addresses: &[SocketAddr],
-        access: &Arc<ConnectionSettings>,
-        prng: Prng,
-    ) -> Self {
+    pub fn new(addresses: &[SocketAddr], access: &Arc<ConnectionSettings>, prng: Prng) -> Self {
         let recorder = Recorder::new(std::io::sink(), LoadHandle::default());
         let client = BuiltinClient::new(
             0,
@@ -86,7 +79,7 @@ impl SubtreeClient {
     }
 
     /// Closes the session.
-    pub(crate) async fn close(mut self) {
+    pub async fn close(mut self) {
         self.client.close(Instant::now() + CONNECT_TIMEOUT).await;
     }
 
@@ -175,7 +168,7 @@ impl SubtreeClient {
     }
 
     /// Returns the root znodes of all workloads, or `None` if they cannot be listed.
-    pub(crate) async fn list_workload_roots(&mut self) -> Option<Vec<String>> {
+    pub async fn list_workload_roots(&mut self) -> Option<Vec<String>> {
         let chroot = self.access.chroot.clone();
         let parent = if chroot.is_empty() { "/" } else { &chroot };
         let (_, mut children) = self.list_children(parent).await?;
@@ -184,13 +177,13 @@ impl SubtreeClient {
     }
 
     /// Returns whether `root` exists after a `sync` request, or `None` if no server responds.
-    pub(crate) async fn root_exists(&mut self, root: &str) -> Option<bool> {
+    pub async fn root_exists(&mut self, root: &str) -> Option<bool> {
         self.sync(root).await?;
         Some(self.get_data(root).await?.is_some())
     }
 
     /// Deletes `root` and its descendants. Returns true if `root` no longer exists.
-    pub(crate) async fn delete(&mut self, root: &str) -> bool {
+    pub async fn delete(&mut self, root: &str) -> bool {
         // A batch fails as a whole if one of its znodes is gone, for example after a retry.
         for _ in 0..3 {
             if self.delete_once(root).await.is_none() {
@@ -231,7 +224,7 @@ impl SubtreeClient {
     /// Waits for the ephemerals of sessions with this timeout to be deleted, then passes every
     /// znode and the `end` line to `emit`. Returns the zxid of the state, if it was read
     /// completely.
-    pub(crate) async fn read_final_state(
+    pub async fn read_final_state(
         &mut self,
         root: &str,
         session_timeout: Duration,

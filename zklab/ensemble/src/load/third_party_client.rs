@@ -24,9 +24,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
-use zkd::error::ErrorCode;
-use zkd::ids::{SessionId, Zxid};
-use zkd::record::data::Stat;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::record::data::Stat;
 use zookeeper_client::{
     Acls, Client, Connector, CreateMode, Error, EventType, MultiWriteError, MultiWriteResult,
     OneshotWatcher, SessionInfo, SessionState, StateWatcher, WatchedEvent,

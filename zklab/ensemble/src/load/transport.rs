@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use zkd::client::FrameDecoder;
-use zkd::runtime::{SecureStream, TlsClient};
+use zkd_proto::client::FrameDecoder;
+use zkd_runtime::runtime::{SecureStream, TlsClient};
 
 use super::access::ConnectionSettings;
 use crate::clock::now_us;

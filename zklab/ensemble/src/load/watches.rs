@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::request::{LoadRequest, RequestPart};
 use crate::history::{OpKind, WatchEventType};

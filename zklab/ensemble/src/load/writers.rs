@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
-use zkd::client::SessionState;
-use zkd::ids::Zxid;
+use zkd_proto::client::SessionState;
+use zkd_proto::ids::Zxid;
+use zkd_proto::log;
 
 use crate::clock::{ms, now_us};
 use crate::ensemble::{Ensemble, status};
@@ -349,7 +350,7 @@ impl ContinuousWriters {
                     findings.extend(found.iter().map(|text| format!("{node}: {text}")));
                     read_on.push(*node);
                 }
-                Err(error) => tracing::warn!(%node, %error, "failed to verify the writers' znodes"),
+                Err(error) => log::warn!(%node, %error, "failed to verify the writers' znodes"),
             }
         }
         self.stop.send_replace(true);

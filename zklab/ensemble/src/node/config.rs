@@ -33,12 +33,6 @@ pub struct CommonConfig<'a> {
     pub is_dynamic: bool,
 }
 
-impl std::fmt::Debug for dyn Network + '_ {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} network", self.kind())
-    }
-}
-
 /// Renders the `zoo.cfg` of `node`.
 #[must_use]
 pub fn zoo_cfg(node: &NodeSpec, common: CommonConfig<'_>) -> String {

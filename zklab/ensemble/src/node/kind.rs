@@ -66,7 +66,7 @@ impl ServerKind {
     }
 
     /// Checks that the proxy network can redirect this server's connections.
-    pub(crate) fn check_proxy_support(&self) -> Result<(), LabError> {
+    pub fn check_proxy_support(&self) -> Result<(), LabError> {
         let Self::Zkd(path) = self else {
             return Ok(());
         };

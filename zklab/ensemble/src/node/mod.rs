@@ -5,7 +5,6 @@ pub mod config;
 pub mod descendants;
 pub mod kind;
 mod maven;
-pub(crate) mod open_sockets;
 pub mod process;
 pub mod settings;
 

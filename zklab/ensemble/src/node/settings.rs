@@ -6,7 +6,7 @@
 //!   and are not reachable from outside.
 
 use serde::{Deserialize, Serialize};
-use zkd::config::Config;
+use zkd_config::config::Config;
 
 use super::SERVER_JVMFLAGS;
 use crate::error::LabError;
@@ -136,7 +136,7 @@ impl Settings {
 
     /// Returns true if the servers may use addresses that the lab does not know, such as those of a
     /// KDC or a debugger, which network namespaces would cut off.
-    pub(crate) fn may_need_host_network(&self) -> bool {
+    pub fn may_need_host_network(&self) -> bool {
         let mut address_keys = PORT_AND_ADDRESS_KEYS.iter();
         !self.jvm.is_empty()
             || !self.env.is_empty()

@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zkd::event::SyncMode;
-use zkd::ids::Zxid;
-use zkd::record::quorum::packet;
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::quorum::packet;
 
 use crate::event::{DeliveryStatus, HexZxid, LabEventKind, Role, WireMessageDetails, node_name};
 use crate::id::NodeId;
@@ -489,7 +489,7 @@ pub fn matches_message(obs: &Observation, message_type: MessageType, zxid: Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zkd::record::quorum::packet::{
+    use zkd_proto::record::quorum::packet::{
         ACK, ACKEPOCH, COMMIT, DIFF, FOLLOWERINFO, LEADERINFO, NEWLEADER, OBSERVERINFO, PROPOSAL,
         SNAP, UPTODATE,
     };

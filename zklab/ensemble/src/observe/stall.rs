@@ -77,7 +77,7 @@ impl StallMeter {
     }
 
     /// Returns the stalls since `origin_us`, with times relative to it.
-    pub(crate) fn lost_since(&self, origin_us: u64) -> LostTime {
+    pub fn lost_since(&self, origin_us: u64) -> LostTime {
         let stalls = self.stalls.lock().expect("the stalls lock is not poisoned");
         let stalls = stalls.iter();
         LostTime::new(stalls.map(|stall| (stall.end_us.saturating_sub(origin_us), stall.length_us)))
@@ -104,11 +104,11 @@ impl StallMeter {
 /// Periods in which a task was ready to run but did not run, in microseconds. They are sorted and
 /// do not overlap.
 #[derive(Clone, Debug)]
-pub(crate) struct LostTime(Vec<Range<u64>>);
+pub struct LostTime(Vec<Range<u64>>);
 
 impl LostTime {
     /// Merges stalls, each given by its end time and its length.
-    pub(crate) fn new(stalls: impl IntoIterator<Item = (u64, u64)>) -> Self {
+    pub fn new(stalls: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let stalls = stalls.into_iter();
         let mut periods: Vec<_> = stalls
             .map(|(end, length)| end.saturating_sub(length)..end)
@@ -125,7 +125,7 @@ impl LostTime {
     }
 
     /// Returns the time that was lost during `period`.
-    pub(crate) fn total_us(&self, period: &Range<u64>) -> u64 {
+    pub fn total_us(&self, period: &Range<u64>) -> u64 {
         let first = self.0.partition_point(|lost| lost.end <= period.start);
         let inside = self.0[first..]
             .iter()
@@ -140,7 +140,7 @@ impl LostTime {
     }
 
     /// Returns the most time that was lost in any window of `window_us` during `period`.
-    pub(crate) fn worst_window_us(&self, period: &Range<u64>, window_us: u64) -> u64 {
+    pub fn worst_window_us(&self, period: &Range<u64>, window_us: u64) -> u64 {
         let starts = self.0.iter().filter(|lost| lost.end > period.start);
         let starts = starts.map(|lost| lost.start.max(period.start));
         let windows = starts.map(|start| start..period.end.min(start.saturating_add(window_us)));
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn lost_time_equals_a_count_of_the_stalled_microseconds() {
         for seed in 0..300 {
-            let mut random = zkd::prng::Prng::new(seed);
+            let mut random = zkd_proto::prng::Prng::new(seed);
             let stalls: Vec<_> = (0..seed % 9)
                 .map(|_| (random.below(100), random.below(20)))
                 .collect();

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-use zkd::ids::Zxid;
-use zkd::record::quorum::packet;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::quorum::packet;
 
 use crate::event::{DeliveryStatus, HexZxid};
 use crate::id::NodeId;

@@ -6,8 +6,8 @@
 //! never from both.
 
 use serde::{Deserialize, Serialize};
-use zkd::event::SyncMode;
-use zkd::ids::Zxid;
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::Zxid;
 
 use crate::clock::ms;
 use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
@@ -85,13 +85,13 @@ pub struct Reelection {
     /// Time from the kill until every surviving server was synchronized with the new leader and
     /// serving. `None` if one of them was not in time.
     #[serde(default)]
-    pub(crate) converged_ms: Option<f64>,
+    pub converged_ms: Option<f64>,
     /// The surviving servers that did not join the new leader in time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) not_converged: Vec<NodeId>,
+    pub not_converged: Vec<NodeId>,
     /// The servers that did not serve before the kill, and were therefore not waited for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) absent: Vec<NodeId>,
+    pub absent: Vec<NodeId>,
     /// Number of election rounds.
     pub rounds: u64,
     /// Number of notifications that the winner received.

@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use zkd::storage::{RETAIN_MIN, RealDisk, Storage, StorageError, StorageOptions};
+use zkd_replication::storage::{RETAIN_MIN, RealDisk, Storage, StorageError, StorageOptions};
 
 use super::protocol::ImportedData;
 use crate::clock::{ms, now_us};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
@@ -308,9 +308,12 @@ fn choose_phase_timings(
 
 /// Typed value of [`Reelection::verdict`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BudgetVerdict {
+pub enum BudgetVerdict {
+    /// The failover met its budget.
     Pass,
+    /// A host stall may explain why it did not.
     Inconclusive,
+    /// The failover took longer than its budget.
     Exceeded,
 }
 
@@ -325,7 +328,8 @@ impl std::fmt::Display for BudgetVerdict {
 }
 
 impl Reelection {
-    pub(crate) fn has_verdict(&self, verdict: BudgetVerdict) -> bool {
+    /// Returns true if this is the election's verdict.
+    pub fn has_verdict(&self, verdict: BudgetVerdict) -> bool {
         self.verdict == verdict.to_string()
     }
 }

@@ -98,7 +98,7 @@ pub enum DataLocation {
 
 impl DataLocation {
     /// Returns the default location: tmpfs, unless it is small and the disk has more space.
-    pub(crate) fn with_enough_space() -> Self {
+    pub fn with_enough_space() -> Self {
         let [tmpfs, disk] = DATA_PARENT_DIRS.map(|dir| writable_bytes(Path::new(dir)));
         if tmpfs >= disk.min(TMPFS_BYTES_MIN) {
             Self::Tmpfs

@@ -10,7 +10,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use tokio::net::{UnixListener, UnixStream};
-use zkd::runtime::local_socket_name;
+use zkd_proto::log;
+use zkd_runtime::runtime::local_socket_name;
 
 use super::Lab;
 use crate::ensemble::Ensemble;
@@ -33,7 +34,7 @@ pub(super) fn forward(lab: &Lab, node: NodeId) {
                 node,
                 own,
             ))),
-            Err(error) => tracing::warn!(%error, ?path, "failed to create a socket for `zkd top`"),
+            Err(error) => log::warn!(%error, ?path, "failed to create a socket for `zkd top`"),
         }
     }
 }

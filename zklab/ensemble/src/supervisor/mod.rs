@@ -41,6 +41,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
+use zkd_proto::log;
 
 use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
 use self::owner::OwnerProcess;
@@ -56,8 +57,9 @@ use crate::fault::network::new_link_fault_set;
 use crate::fault::{FaultContext, LinkProfile};
 use crate::id::NodeId;
 use crate::net::{self, NetKind};
-use crate::node::{descendants, open_sockets};
+use crate::node::descendants;
 use crate::observe::stall::StallMeter;
+use crate::probe::open_sockets;
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor::*;
@@ -257,7 +259,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
     let Some(request) = connection.read_request().await else {
         return;
     };
-    tracing::info!(?request, "received request");
+    log::info!(?request, "received request");
     let progress = connection.progress();
     let ensemble = &lab.ensemble;
     match request {

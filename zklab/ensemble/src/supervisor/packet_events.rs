@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
+use zkd_proto::log;
 
 use super::protocol::{Frame, MessageSelection, WriteTraceReport, WriteTraceRequest};
 use super::{CommandConnection, Lab};
@@ -119,11 +120,11 @@ fn on_observation(
             .process
             .map(|process| process.pid()),
         ObservationKind::Missed => {
-            tracing::warn!(?observed, "some messages were not captured");
+            log::warn!(?observed, "some messages were not captured");
             None
         }
         ObservationKind::Unreadable(why) => {
-            tracing::warn!(?observed, why, "cannot decode a connection");
+            log::warn!(?observed, why, "cannot decode a connection");
             None
         }
         _ => None,

@@ -74,8 +74,7 @@ pub use self::seed::HexSeed;
 pub use crate::compat::in_supervisor_protocol::*;
 
 /// Message for the user after [`Request::InterceptDisks`] or the first disk fault.
-pub(crate) const INTERCEPTION_NOTE: &str =
-    "the servers were restarted once to intercept their disk calls";
+pub const INTERCEPTION_NOTE: &str = "the servers were restarted once to intercept their disk calls";
 
 /// Request from a command to the supervisor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -321,12 +320,13 @@ pub struct NodeStateAfterStart {
 
 /// What makes a program a part of a node or an application.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct EndpointAccess {
+pub struct EndpointAccess {
     /// The namespaces to enter, if the lab has any.
     #[serde(flatten)]
-    pub(crate) namespaces: Option<NamespacePaths>,
+    pub namespaces: Option<NamespacePaths>,
+    /// Environment variables to set for the program.
     #[serde(default)]
-    pub(crate) environment: Vec<(String, String)>,
+    pub environment: Vec<(String, String)>,
 }
 
 /// Report of the `up` command.

@@ -25,7 +25,7 @@ use nix::unistd::{Pid, dup2_stdin, setsid};
 
 use super::client::SUPERVISE_SUBCOMMAND;
 use super::lab_dir::RuntimeDir;
-use crate::node::open_sockets;
+use crate::probe::open_sockets;
 
 /// Hidden subcommand that runs the reaper. Its argument is the lab's kind of network.
 pub const REAPER_SUBCOMMAND: &str = "__guard";

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::lab_dir::{DataLocation, RuntimeDir};
 use super::protocol::{

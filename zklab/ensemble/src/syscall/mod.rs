@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use zkd_proto::log;
 
 use self::seccomp::PendingSyscall;
 
@@ -33,7 +34,7 @@ pub fn handle_calls_until_exit(listener: &OwnedFd, mut handle: impl FnMut(Pendin
             Ok(WaitOutcome::Called) => {}
             Ok(WaitOutcome::Over | WaitOutcome::TimedOut) => return,
             Err(error) => {
-                return tracing::error!(%error, "stopped intercepting a server's system calls");
+                return log::error!(%error, "stopped intercepting a server's system calls");
             }
         }
         match seccomp::receive(listener) {
@@ -42,7 +43,7 @@ pub fn handle_calls_until_exit(listener: &OwnedFd, mut handle: impl FnMut(Pendin
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
-                return tracing::error!(%error, "stopped intercepting a server's system calls");
+                return log::error!(%error, "stopped intercepting a server's system calls");
             }
         }
     }

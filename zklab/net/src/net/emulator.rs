@@ -5,7 +5,6 @@
 //! a fault acts on individual packets, segmentation offload is disabled on the sender's device.
 
 use std::fmt;
-use std::io;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -367,14 +366,4 @@ impl Drop for Emulator {
 
 fn new_counters(count: usize) -> Vec<Arc<LinkCounters>> {
     (0..count).map(|_| Arc::default()).collect()
-}
-
-/// Converts the error from awaiting a change after the emulator has stopped.
-impl From<oneshot::error::RecvError> for LabError {
-    fn from(_: oneshot::error::RecvError) -> Self {
-        Self::environment(format!(
-            "the emulator has stopped: {}",
-            io::Error::from(io::ErrorKind::BrokenPipe)
-        ))
-    }
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::time::TimeSpec;
+use zkd_proto::log;
 
 use super::capture::{CaptureSender, Disposition};
 use super::checksum::{self, VIRTIO_HEADER};
@@ -355,7 +356,7 @@ impl Forwarder {
             if segmented != was_segmented
                 && let Err(error) = device.set_segmentation_offload(!segmented)
             {
-                tracing::error!(%error, "cannot change a device's offload settings");
+                log::error!(%error, "cannot change a device's offload settings");
             }
         }
         for (from, to) in matrix.pairs() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use zkd_proto::log;
 
 use super::system;
 
@@ -100,7 +101,7 @@ impl GatedListener {
         });
         match changed {
             Ok(()) => self.state = state,
-            Err(error) => tracing::error!(%error, %self.address, ?state, "failed to change a port"),
+            Err(error) => log::error!(%error, %self.address, ?state, "failed to change a port"),
         }
     }
 

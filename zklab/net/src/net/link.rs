@@ -5,7 +5,7 @@
 //! regardless of the traffic on other links.
 
 use serde::{Deserialize, Serialize};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 #[doc(hidden)]
 pub use crate::compat::in_net_link::*;

@@ -20,8 +20,8 @@ pub mod matrix;
 mod namespace;
 mod namespaced;
 pub mod pcapng;
-pub(crate) mod port_forward;
-pub(crate) mod proxy;
+pub mod port_forward;
+pub mod proxy;
 mod rtnetlink;
 mod socket_destroy;
 mod system;
@@ -87,7 +87,7 @@ impl NetKind {
     }
 
     /// Returns what this backend means for the user, as one line.
-    pub(crate) fn description(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Tun | Self::Packet => "a network namespace per node; all network faults work",
             Self::Proxy => "no namespaces; all network faults work except corruption",
@@ -97,7 +97,7 @@ impl NetKind {
     }
 
     /// Checks that the links of this backend can imitate these faults.
-    pub(crate) fn check_faults(self, faults: &LinkFaults) -> Result<(), LabError> {
+    pub fn check_faults(self, faults: &LinkFaults) -> Result<(), LabError> {
         if self == Self::Proxy && faults.corrupt > 0.0 {
             return Err(LabError::environment(
                 "corrupting packets needs network namespaces, because the proxy network carries \
@@ -296,6 +296,12 @@ pub trait Network: Send + Sync {
     /// Returns the paths of an endpoint's namespaces, if it has any.
     fn door(&self, _endpoint: usize) -> Option<NamespacePaths> {
         None
+    }
+}
+
+impl std::fmt::Debug for dyn Network + '_ {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} network", self.kind())
     }
 }
 

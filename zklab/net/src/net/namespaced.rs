@@ -139,7 +139,7 @@ impl NamespacedNetwork {
     }
 
     /// Like [`Self::forward_ports`], for any choice of ports.
-    pub(crate) fn forward(&mut self, ports: &PortRequest) -> Result<(), LabError> {
+    pub fn forward(&mut self, ports: &PortRequest) -> Result<(), LabError> {
         let addresses: Vec<Ipv4Addr> = self
             .nodes
             .iter()

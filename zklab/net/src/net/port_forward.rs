@@ -45,7 +45,7 @@ pub enum ForwardState {
 
 /// Forwarding state of a node, with the number of host failures so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PortStatus {
+pub struct PortStatus {
     state: ForwardState,
     /// Whether the node's server has exited.
     is_down: bool,
@@ -71,15 +71,16 @@ impl PortStatus {
 
 /// The ports to forward, besides the client port at each node's address.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PortRequest {
-    pub(crate) localhost: LocalhostPorts,
+pub struct PortRequest {
+    /// The ports on 127.0.0.1.
+    pub localhost: LocalhostPorts,
     /// Names and numbers of further ports that every server opens.
-    pub(crate) others: Vec<(&'static str, u16)>,
+    pub others: Vec<(&'static str, u16)>,
 }
 
 /// Choice of the consecutive client ports on 127.0.0.1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LocalhostPorts {
+pub enum LocalhostPorts {
     /// No ports are opened there.
     None,
     /// The first free range, from 2181 on.
@@ -91,13 +92,13 @@ pub(crate) enum LocalhostPorts {
 
 /// Port that every node has at its own address.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NodePort {
+pub struct NodePort {
     /// Purpose of the port, such as `admin`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The port in the server's configuration.
     pub(crate) inside: u16,
     /// The port on the host. It differs if another process has `inside` on all addresses.
-    pub(crate) host: u16,
+    pub host: u16,
 }
 
 /// Function that prepares a connection from the host's clients to an address inside the lab.
@@ -263,12 +264,12 @@ impl PortForwarder {
     }
 
     /// Returns a receiver of the node's status, for other ports that stand for the node.
-    pub(crate) fn watch_status(&self, index: usize) -> Option<watch::Receiver<PortStatus>> {
+    pub fn watch_status(&self, index: usize) -> Option<watch::Receiver<PortStatus>> {
         Some(self.nodes().get(&index)?.status.subscribe())
     }
 
     /// Returns the ports at the nodes' own addresses, the client port first.
-    pub(crate) fn node_ports(&self) -> &[NodePort] {
+    pub fn node_ports(&self) -> &[NodePort] {
         &self.node_ports
     }
 
@@ -278,7 +279,7 @@ impl PortForwarder {
     }
 
     /// Returns the node's address on 127.0.0.1, if it has one.
-    pub(crate) fn localhost_address(&self, index: usize) -> Option<SocketAddr> {
+    pub fn localhost_address(&self, index: usize) -> Option<SocketAddr> {
         self.nodes().get(&index)?.localhost
     }
 

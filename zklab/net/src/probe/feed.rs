@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{ErrorKind, Read};
 
 use tokio::net::unix::pipe;
-use zkd::event::FeedLine;
+use zkd_proto::event::FeedLine;
+use zkd_proto::log;
 
 #[doc(hidden)]
 pub use crate::compat::in_probe_feed::*;
@@ -79,7 +80,7 @@ impl LineBuffer {
         self.bytes.drain(..self.consumed);
         self.consumed = 0;
         if self.bytes.len() > LINE_MAX {
-            tracing::warn!("unterminated line in the event feed");
+            log::warn!("unterminated line in the event feed");
             self.bytes.clear();
         }
         self.bytes.extend_from_slice(chunk);
@@ -99,7 +100,7 @@ impl Iterator for LineBuffer {
                 Ok(line) => return Some(line),
                 Err(error) => {
                     let line = String::from_utf8_lossy(line);
-                    tracing::warn!(%error, %line, "invalid line in the event feed");
+                    log::warn!(%error, %line, "invalid line in the event feed");
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::{Digest, ProbeResult};
 use crate::event::{HexZxid, Role};

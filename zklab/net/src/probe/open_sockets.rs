@@ -12,7 +12,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 static PARENT: OnceLock<Mutex<BufReader<UnixStream>>> = OnceLock::new();
 
 /// Makes [`inodes`] ask the process at the other end of `stream`.
-pub(crate) fn delegate_to(stream: UnixStream) {
+pub fn delegate_to(stream: UnixStream) {
     PARENT.get_or_init(|| Mutex::new(BufReader::new(stream)));
 }
 
@@ -30,7 +30,7 @@ fn ask_parent(pid: u32) -> Option<Vec<String>> {
 }
 
 /// Responds to each line that holds a pid with a line of inode numbers, until the stream closes.
-pub(crate) fn serve(mut stream: &UnixStream) -> io::Result<()> {
+pub fn serve(mut stream: &UnixStream) -> io::Result<()> {
     for line in BufReader::new(stream).lines() {
         let pid = line?.parse().map_err(io::Error::other)?;
         writeln!(stream, "{}", read_inodes(pid).join(" "))?;

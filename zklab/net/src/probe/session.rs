@@ -12,13 +12,13 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use zkd::client::{SessionState, request};
-use zkd::error::ErrorCode;
-use zkd::ids::{Xid, Zxid};
-use zkd::jute::{DecodeError, Reader, Record, Writer};
-use zkd::record::data::{Acl, Id, Stat};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{
+use zkd_proto::client::{SessionState, request};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::record::data::{Acl, Id, Stat};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{
     ChildrenStatResponse, ConnectResponse, CreateRequest, DataResponse, OptPathRequest,
     PathWatchRequest, ReconfigRequest, ReplyHeader, SetDataRequest,
 };
@@ -135,7 +135,7 @@ impl Session {
     }
 
     /// Like [`Self::open`], on the connection that `connect` establishes.
-    pub(crate) async fn open_with(
+    pub async fn open_with(
         connect: impl Future<Output = io::Result<TcpStream>>,
         session_timeout: Duration,
         resume: Option<&SessionState>,
@@ -323,9 +323,7 @@ impl Session {
 
 /// Reads one length-prefixed frame and returns its body. Not cancel safe: a partly read frame is
 /// lost.
-pub(crate) async fn read_frame(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> Result<Vec<u8>, SessionError> {
+pub async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, SessionError> {
     let length = stream.read_i32().await?;
     let length = usize::try_from(length)
         .ok()

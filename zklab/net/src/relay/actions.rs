@@ -23,7 +23,7 @@ impl Relay {
     ///
     /// # Errors
     /// Fails if an immediate fault hits no session, or cannot be applied to one.
-    pub(crate) async fn inject(
+    pub async fn inject(
         self: &Arc<Self>,
         id: &str,
         text: &str,
@@ -109,7 +109,7 @@ impl Relay {
     }
 
     /// Returns true if the session has connected through the relay and has not ended.
-    pub(crate) fn has_live_session(&self, id: HexSessionId) -> bool {
+    pub fn has_live_session(&self, id: HexSessionId) -> bool {
         self.session(id).is_some()
     }
 }

@@ -5,8 +5,8 @@
 
 use std::net::SocketAddr;
 
-use zkd::error::ErrorCode;
-use zkd::jute::{DecodeError, Reader};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::jute::{DecodeError, Reader};
 
 use super::record::{HexSessionId, TraceOp, TraceRecord};
 use crate::event::HexZxid;
@@ -313,7 +313,7 @@ pub(super) fn rewrite_config_addresses(
     let text = lines.collect::<Vec<_>>().join("\n");
     let length = i32::try_from(text.len()).ok()?;
     stat[DATA_LENGTH_AT..DATA_LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
-    Some(zkd::client::frame(|out| {
+    Some(zkd_proto::client::frame(|out| {
         out.raw(&frame[4..RESPONSE_HEADER_BYTES]);
         out.string(&text);
         out.raw(&stat);

@@ -14,8 +14,8 @@ mod process;
 mod record;
 mod rules;
 mod sessions;
-pub(crate) mod spec;
-pub(crate) mod trace;
+pub mod spec;
+pub mod trace;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -65,7 +65,7 @@ pub struct RelayInfo {
 }
 
 /// Services that the relay needs from its lab.
-pub(crate) trait RelayHost: Send + Sync + std::fmt::Debug {
+pub trait RelayHost: Send + Sync + std::fmt::Debug {
     /// Returns the current nodes.
     fn nodes(&self) -> Vec<NodeId>;
 
@@ -88,11 +88,11 @@ pub(crate) trait RelayHost: Send + Sync + std::fmt::Debug {
 
 /// Clients that share their relay ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ClientGroup {
+pub struct ClientGroup {
     /// The application name in rules and trace records.
-    pub(crate) app: String,
+    pub app: String,
     /// Whether the ports are in the nodes' networks instead of on the host.
-    pub(crate) is_in_node_network: bool,
+    pub is_in_node_network: bool,
 }
 
 /// Listening relay port. Dropping it closes the port.
@@ -110,7 +110,7 @@ impl Drop for RelayPort {
 
 /// The relay of one lab. Listing and expiring sessions also works while it has no ports.
 #[derive(Debug)]
-pub(crate) struct Relay {
+pub struct Relay {
     host: Box<dyn RelayHost>,
     /// Origin of the event timeline on the system clock, in microseconds.
     start_us: u64,
@@ -125,13 +125,14 @@ pub(crate) struct Relay {
     active_pauses: Mutex<Vec<Arc<ProcessPause>>>,
     tls_connections: AtomicU64,
     /// Port of the first node on 127.0.0.1, if the user's programs need a fixed address.
-    pub(crate) published_port: OnceLock<u16>,
+    pub published_port: OnceLock<u16>,
     /// Whether clients reach the relay at the servers' addresses, which the network forwards to it.
-    pub(crate) is_transparent: AtomicBool,
+    pub is_transparent: AtomicBool,
 }
 
 impl Relay {
-    pub(crate) fn new(host: Box<dyn RelayHost>, start_us: u64) -> Arc<Self> {
+    /// Creates a relay without listeners. `start_us` is the start of the lab's timeline.
+    pub fn new(host: Box<dyn RelayHost>, start_us: u64) -> Arc<Self> {
         Arc::new(Self {
             host,
             start_us,
@@ -149,19 +150,19 @@ impl Relay {
     }
 
     /// Starts recording to a new trace file.
-    pub(crate) fn start_recording(&self, trace: &Path) -> io::Result<()> {
+    pub fn start_recording(&self, trace: &Path) -> io::Result<()> {
         // A second call keeps the first file.
         let _ = self.trace.set(TraceWriter::start(trace)?);
         Ok(())
     }
 
     /// Returns the path of the trace file, or `None` if the relay is not enabled.
-    pub(crate) fn trace_path(&self) -> Option<&Path> {
+    pub fn trace_path(&self) -> Option<&Path> {
         self.trace.get().map(|trace| trace.path.as_path())
     }
 
     /// Writes all records so far to the trace file.
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         if let Some(trace) = self.trace.get() {
             trace.flush();
         }
@@ -169,7 +170,7 @@ impl Relay {
 
     /// Opens a port that relays the group's connections to `node`, and returns its address. Port 0
     /// selects a free one.
-    pub(crate) fn listen(
+    pub fn listen(
         self: &Arc<Self>,
         group: ClientGroup,
         node: NodeId,
@@ -203,18 +204,18 @@ impl Relay {
     }
 
     /// Closes the ports of a node.
-    pub(crate) fn remove_node(&self, node: NodeId) {
+    pub fn remove_node(&self, node: NodeId) {
         lock(&self.ports).retain(|(_, other), _| *other != node);
     }
 
     /// Returns the address at which the group reaches a node.
-    pub(crate) fn address(&self, group: &ClientGroup, node: NodeId) -> Option<SocketAddr> {
+    pub fn address(&self, group: &ClientGroup, node: NodeId) -> Option<SocketAddr> {
         let ports = lock(&self.ports);
         ports.get(&(group.clone(), node)).map(|port| port.address)
     }
 
     /// Returns the number of TLS connections that were forwarded without decoding.
-    pub(crate) fn tls_connections(&self) -> u64 {
+    pub fn tls_connections(&self) -> u64 {
         self.tls_connections.load(Ordering::Relaxed)
     }
 

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
-use crate::node::open_sockets;
+use crate::probe::open_sockets;
 
 /// Fields of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
 const PARENT_FIELD: usize = 4;
@@ -55,19 +55,19 @@ impl Drop for StoppedProcesses {
 
 impl Relay {
     /// Returns true if `pause-client` holds a process of the application.
-    pub(crate) fn has_pause(&self, app: &str) -> bool {
+    pub fn has_pause(&self, app: &str) -> bool {
         lock(&self.active_pauses).iter().any(|hold| hold.app == app)
     }
 
     /// Ends the pauses of an application's processes.
-    pub(crate) fn end_pauses(&self, app: &str) {
+    pub fn end_pauses(&self, app: &str) {
         for hold in lock(&self.active_pauses).extract_if(.., |hold| hold.app == app) {
             hold.released.notify_one();
         }
     }
 
     /// Resumes the members of a process group that `pause-client` does not hold.
-    pub(crate) fn resume_group(&self, group: u32) {
+    pub fn resume_group(&self, group: u32) {
         let members = process_trees(vec![group]).into_iter();
         self.resume_unless_held(members.filter(|pid| is_in_group(*pid, group)));
     }
@@ -81,7 +81,7 @@ impl Relay {
     }
 
     /// Allows pausing a process and its descendants. Returns false if the process does not exist.
-    pub(crate) fn allow_pausing(&self, pid: u32) -> bool {
+    pub fn allow_pausing(&self, pid: u32) -> bool {
         let started = stat_field(pid, START_TIME_FIELD);
         lock(&self.pausable_process_roots).extend(started.map(|started| (pid, started)));
         started.is_some()

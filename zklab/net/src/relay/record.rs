@@ -25,7 +25,7 @@ impl FromStr for HexSessionId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        text.parse().map(|zkd::ids::SessionId(id)| Self(id))
+        text.parse().map(|zkd_proto::ids::SessionId(id)| Self(id))
     }
 }
 

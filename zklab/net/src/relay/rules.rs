@@ -38,7 +38,7 @@ pub struct RuleStatus {
 
 impl RuleStatus {
     /// Describes what the fault has hit so far, such as `armed` or `hit session 0x1`.
-    pub(crate) fn describe_hits(&self) -> String {
+    pub fn describe_hits(&self) -> String {
         match (self.fired, &self.sessions[..]) {
             (0, _) => "armed".to_owned(),
             (_, []) => "hit a new connection".to_owned(),
@@ -225,7 +225,7 @@ impl Relay {
 
     /// Disarms a rule and ends its effects: delayed messages are forwarded and paused processes are
     /// resumed. Returns when that is done.
-    pub(crate) async fn heal(&self, id: &str) {
+    pub async fn heal(&self, id: &str) {
         let index = {
             let RuleTable {
                 rules,
@@ -245,14 +245,14 @@ impl Relay {
     }
 
     /// Heals all active rules.
-    pub(crate) async fn heal_all(&self) {
+    pub async fn heal_all(&self) {
         for status in self.rules().iter().filter(|status| status.active) {
             self.heal(&status.id).await;
         }
     }
 
     /// Waits until the status of a rule satisfies `condition`.
-    pub(crate) async fn wait_for_rule(&self, id: &str, condition: impl Fn(&RuleStatus) -> bool) {
+    pub async fn wait_for_rule(&self, id: &str, condition: impl Fn(&RuleStatus) -> bool) {
         let mut changes = self.rules_changed.subscribe();
         while self.rule(id).is_some_and(|status| !condition(&status)) {
             // The sender lives as long as `self`.
@@ -260,14 +260,15 @@ impl Relay {
         }
     }
 
-    pub(crate) fn rule(&self, id: &str) -> Option<RuleStatus> {
+    /// Returns the status of the latest rule with this id.
+    pub fn rule(&self, id: &str) -> Option<RuleStatus> {
         let table = lock(&self.rules);
         let rule = table.rules.iter().rfind(|rule| rule.status.id == id)?;
         Some(rule.status.clone())
     }
 
     /// Returns the status of all rules, including finished ones.
-    pub(crate) fn rules(&self) -> Vec<RuleStatus> {
+    pub fn rules(&self) -> Vec<RuleStatus> {
         let table = lock(&self.rules);
         table.rules.iter().map(|rule| rule.status.clone()).collect()
     }

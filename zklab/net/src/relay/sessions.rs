@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use zkd::auth::session_password;
-use zkd::client::{SessionState, request};
-use zkd::ids::{SessionId, Xid};
-use zkd::jute::{Reader, Record};
-use zkd::record::opcode::OpCode;
-use zkd::record::proto::{ConnectResponse, ReplyHeader};
+use zkd_proto::client::{SessionState, request};
+use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
+use zkd_state::auth::session_password;
 
 use super::record::HexSessionId;
 use super::spec::is_glob_match;
@@ -66,7 +66,7 @@ impl Relay {
     ///
     /// # Errors
     /// Fails if no server reports its ephemeral znodes.
-    pub(crate) async fn sessions(&self) -> Result<Vec<SessionStatus>, LabError> {
+    pub async fn sessions(&self) -> Result<Vec<SessionStatus>, LabError> {
         let mut queries = JoinSet::new();
         for node in self.host.nodes() {
             let dials = ["srvr", "dump", "cons"].map(|word| (word, self.host.dial(node, true)));
@@ -104,7 +104,7 @@ impl Relay {
     ///
     /// # Errors
     /// Fails if there is no such ephemeral znode.
-    pub(crate) async fn ephemeral_owner_of(&self, pattern: &str) -> Result<HexSessionId, LabError> {
+    pub async fn ephemeral_owner_of(&self, pattern: &str) -> Result<HexSessionId, LabError> {
         let sessions = self.sessions().await?;
         let children = format!("{}/*", pattern.trim_end_matches('/'));
         let holder = |pattern: &str| {

@@ -373,9 +373,7 @@ impl fmt::Display for ClientFault {
 }
 
 /// Parses the arguments `[OP] [PATH]` into operation names and a path pattern.
-pub(crate) fn parse_request_selector(
-    arguments: &[&str],
-) -> Result<(Vec<String>, Option<String>), String> {
+pub fn parse_request_selector(arguments: &[&str]) -> Result<(Vec<String>, Option<String>), String> {
     let (ops, path) = match *arguments {
         [] => (None, None),
         [path] if path.starts_with('/') => (None, Some(path)),
@@ -394,7 +392,7 @@ pub(crate) fn parse_request_selector(
 }
 
 /// Parses the value of `times`: a count, or `all` for no limit.
-pub(crate) fn parse_times(text: &str) -> Result<Option<u32>, String> {
+pub fn parse_times(text: &str) -> Result<Option<u32>, String> {
     if text == "all" {
         return Ok(None);
     }
@@ -420,7 +418,7 @@ fn unknown_name_message(what: &str, word: &str, known: &[&str]) -> String {
 }
 
 /// Returns true if one of `names` selects the record's operation. No names means `any`.
-pub(crate) fn has_operation(names: &[String], record: &TraceRecord) -> bool {
+pub fn has_operation(names: &[String], record: &TraceRecord) -> bool {
     let Some(op) = record.op.as_deref() else {
         return false;
     };
@@ -436,7 +434,7 @@ pub(crate) fn has_operation(names: &[String], record: &TraceRecord) -> bool {
 
 /// Returns true if the pattern matches a path of the record. A sequential create also matches by
 /// its path followed by a sequence number.
-pub(crate) fn has_path(pattern: &str, record: &TraceRecord) -> bool {
+pub fn has_path(pattern: &str, record: &TraceRecord) -> bool {
     let matches = |path: &Option<String>, mode: &Option<String>| {
         let is_sequential = mode.as_ref().is_some_and(|m| m.ends_with("sequential"));
         path.as_ref().is_some_and(|path| {

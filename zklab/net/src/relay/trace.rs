@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use zkd_proto::log;
+
 use super::lock;
 use super::record::TraceRecord;
 
@@ -50,7 +52,7 @@ impl TraceWriter {
     /// Writes all queued records.
     pub(super) fn flush(&self) {
         if let Err(error) = self.write_queue() {
-            tracing::error!(%error, "failed to write the client trace");
+            log::error!(%error, "failed to write the client trace");
         }
     }
 
@@ -73,7 +75,7 @@ impl TraceWriter {
 }
 
 /// Returns the path of the file with the records from before the last rotation.
-pub(crate) fn rotated_file_path(path: &Path) -> PathBuf {
+pub fn rotated_file_path(path: &Path) -> PathBuf {
     path.with_extension("1.ndjson")
 }
 
@@ -92,26 +94,28 @@ pub fn read_trace(path: &Path) -> io::Result<Vec<TraceRecord>> {
 
 /// Reader of a trace file that may still grow.
 #[derive(Debug)]
-pub(crate) struct TraceReader {
+pub struct TraceReader {
     reader: BufReader<File>,
     /// The start of a line that is not completely written yet.
     line: Vec<u8>,
 }
 
 impl TraceReader {
-    pub(crate) fn new(file: File) -> Self {
+    /// Creates a reader that starts at the file's current position.
+    pub fn new(file: File) -> Self {
         Self {
             reader: BufReader::new(file),
             line: Vec::new(),
         }
     }
 
-    pub(crate) fn file(&self) -> &File {
+    /// Returns the file that is being read.
+    pub fn file(&self) -> &File {
         self.reader.get_ref()
     }
 
     /// Calls `each` for every complete record that has not been read yet.
-    pub(crate) fn read_available(&mut self, mut each: impl FnMut(TraceRecord)) -> io::Result<()> {
+    pub fn read_available(&mut self, mut each: impl FnMut(TraceRecord)) -> io::Result<()> {
         while self.reader.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
             each(serde_json::from_slice(&self.line)?);
             self.line.clear();
@@ -122,14 +126,14 @@ impl TraceReader {
 
 /// Reader of a trace that continues across its rotations.
 #[derive(Debug)]
-pub(crate) struct TraceFollower {
+pub struct TraceFollower {
     path: PathBuf,
     reader: TraceReader,
 }
 
 impl TraceFollower {
     /// Starts at the first record of the current file.
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
             reader: TraceReader::new(File::open(path)?),
@@ -137,7 +141,7 @@ impl TraceFollower {
     }
 
     /// Calls `each` for every complete record that has not been read yet.
-    pub(crate) fn read_available(&mut self, mut each: impl FnMut(TraceRecord)) -> io::Result<()> {
+    pub fn read_available(&mut self, mut each: impl FnMut(TraceRecord)) -> io::Result<()> {
         let inode = |file: &File| file.metadata().map(|file| file.ino()).ok();
         // Open the files first: once a file has a successor, it no longer grows.
         let current = File::open(&self.path).ok();

@@ -20,11 +20,11 @@ const POST_FAULT_CLOSE_WINDOW_US: u64 = 1_000_000;
 
 /// The periods of a run in which a fault affected the servers or their network.
 #[derive(Debug, Default)]
-pub(crate) struct FaultPeriods(Vec<RangeInclusive<u64>>);
+pub struct FaultPeriods(Vec<RangeInclusive<u64>>);
 
 impl FaultPeriods {
     /// Reads the periods from the events in a run directory. A sweep's case has none.
-    pub(crate) fn read(dir: &Path) -> Self {
+    pub fn read(dir: &Path) -> Self {
         let Ok(file) = File::open(dir.join("events.ndjson")) else {
             return Self::default();
         };
@@ -57,8 +57,9 @@ impl FaultPeriods {
 
 /// What the applications experienced in one or more runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExperiencedFaultCounts {
-    pub(crate) sessions: usize,
+pub struct ExperiencedFaultCounts {
+    /// Number of sessions that the applications opened.
+    pub sessions: usize,
     pub(crate) requests: usize,
     /// Established connections that were closed by a client fault, or during another fault.
     pub(crate) disconnections: usize,
@@ -71,14 +72,14 @@ pub(crate) struct ExperiencedFaultCounts {
 
 impl ExperiencedFaultCounts {
     /// Counts the events of a trace.
-    pub(crate) fn of(trace: &[TraceRecord], faults: &FaultPeriods) -> Self {
+    pub fn of(trace: &[TraceRecord], faults: &FaultPeriods) -> Self {
         let mut counter = ExperienceCounter::default();
         trace.iter().for_each(|record| counter.observe(record));
         counter.finish(faults)
     }
 
     /// Adds the counts of another run.
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         self.sessions += other.sessions;
         self.requests += other.requests;
         self.disconnections += other.disconnections;
@@ -88,7 +89,7 @@ impl ExperiencedFaultCounts {
     }
 
     /// Returns true if any fault reached an application.
-    pub(crate) fn has_fault(&self) -> bool {
+    pub fn has_fault(&self) -> bool {
         self.disconnections + self.lost_requests + self.lost_responses + self.expired_sessions > 0
     }
 }
@@ -194,7 +195,7 @@ impl fmt::Display for ExperiencedFaultCounts {
 }
 
 /// Returns the limits of a run that the user may not expect.
-pub(crate) fn run_limitation_notices(trace: &[TraceRecord]) -> Vec<String> {
+pub fn run_limitation_notices(trace: &[TraceRecord]) -> Vec<String> {
     let has_tls = trace.iter().any(|record| record.kind == TraceKind::Tls);
     let tls = has_tls.then(|| "request faults are unavailable for TLS connections".to_owned());
     shortened_timeout(trace).into_iter().chain(tls).collect()

@@ -8,16 +8,16 @@ use crate::relay::{TraceKind, TraceRecord};
 
 /// A fault as one session experienced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Incident {
+pub struct Incident {
     /// Index of the fault's record in the trace.
-    pub(crate) index: usize,
+    pub index: usize,
     /// Description as a clause, such as `session 0x1 expired`.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 /// Returns the incidents of a trace in time order. The closing of a connection that follows from
 /// another incident is not one.
-pub(crate) fn incidents_of(trace: &[TraceRecord]) -> Vec<Incident> {
+pub fn incidents_of(trace: &[TraceRecord]) -> Vec<Incident> {
     let (mut healthy, mut expired) = (HashSet::new(), HashSet::new());
     let mut incidents = Vec::new();
     for (index, record) in trace.iter().enumerate() {
@@ -57,7 +57,7 @@ pub(crate) fn incidents_of(trace: &[TraceRecord]) -> Vec<Incident> {
 }
 
 /// Describes a request with its options, such as `create /a (ephemeral)`.
-pub(crate) fn describe_request(record: &TraceRecord) -> String {
+pub fn describe_request(record: &TraceRecord) -> String {
     let parts = record.ops.iter();
     let parts = parts.map(|part| format!("{} {}", part.op, part.path.as_deref().unwrap_or("")));
     let version = record.version.filter(|_| is_versioned(record.version));

@@ -6,7 +6,7 @@ const HEX_ID_MIN: usize = 6;
 const UUID_LEN: usize = 36;
 
 /// Returns the pattern of a path: numbers, UUIDs and hexadecimal ids become `*`.
-pub(crate) fn of_path(path: &str) -> String {
+pub fn of_path(path: &str) -> String {
     let mut pattern = String::new();
     let mut rest = path;
     while let Some(first) = rest.chars().next() {
@@ -42,7 +42,7 @@ fn generated_part_len(text: &str, is_word_start: bool) -> usize {
 }
 
 /// Returns a pattern that matches both patterns, or `None` if their depths differ.
-pub(crate) fn merge(left: &str, right: &str) -> Option<String> {
+pub fn merge(left: &str, right: &str) -> Option<String> {
     let (left, right): (Vec<_>, Vec<_>) = (left.split('/').collect(), right.split('/').collect());
     let segments = left.iter().zip(&right);
     let segments = segments.map(|(left, right)| if left == right { *left } else { "*" });
@@ -50,7 +50,7 @@ pub(crate) fn merge(left: &str, right: &str) -> Option<String> {
 }
 
 /// Returns true if `text` matches a pattern in which `*` stands for any characters.
-pub(crate) fn is_match(pattern: &str, text: &str) -> bool {
+pub fn is_match(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = text.strip_prefix(parts.next().unwrap_or_default()) else {
         return false;

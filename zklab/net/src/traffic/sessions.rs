@@ -8,17 +8,20 @@ use crate::relay::{HexSessionId, TraceKind, TraceRecord};
 
 /// One session of an application, and its records.
 #[derive(Debug)]
-pub(crate) struct SessionHistory<'t> {
-    pub(crate) id: HexSessionId,
-    pub(crate) app: &'t str,
-    pub(crate) records: Vec<&'t TraceRecord>,
+pub struct SessionHistory<'t> {
+    /// The session's id.
+    pub id: HexSessionId,
+    /// Name of the application that owns the session.
+    pub app: &'t str,
+    /// The session's records in the order of the trace.
+    pub records: Vec<&'t TraceRecord>,
     /// The expired session that this one replaces. The protocol does not link them, so it is the
     /// session of the same application whose reconnect was rejected just before.
-    pub(crate) replaces: Option<HexSessionId>,
+    pub replaces: Option<HexSessionId>,
 }
 
 /// Returns the sessions of a trace in the order of their creation.
-pub(crate) fn histories(trace: &[TraceRecord]) -> Vec<SessionHistory<'_>> {
+pub fn histories(trace: &[TraceRecord]) -> Vec<SessionHistory<'_>> {
     let mut sessions: Vec<SessionHistory<'_>> = Vec::new();
     let mut index: HashMap<HexSessionId, usize> = HashMap::new();
     let mut rejected: HashMap<&str, Vec<HexSessionId>> = HashMap::new();
@@ -45,7 +48,7 @@ pub(crate) fn histories(trace: &[TraceRecord]) -> Vec<SessionHistory<'_>> {
 }
 
 /// Returns true if the record shows that its session has expired.
-pub(crate) fn is_expiry(record: &TraceRecord) -> bool {
+pub fn is_expiry(record: &TraceRecord) -> bool {
     match record.kind {
         TraceKind::Fault => record.fault.as_deref() == Some("expire"),
         TraceKind::Response => record.error.as_deref() == Some("SessionExpired"),
@@ -54,12 +57,12 @@ pub(crate) fn is_expiry(record: &TraceRecord) -> bool {
 }
 
 /// Returns true if the record completes a handshake, so that its connection has a session.
-pub(crate) fn completes_handshake(record: &TraceRecord) -> bool {
+pub fn completes_handshake(record: &TraceRecord) -> bool {
     is_success(record) && op(record) == "connect" && !record.dropped
 }
 
 /// Returns the longest timeout that a session of the trace was granted.
-pub(crate) fn longest_timeout(trace: &[TraceRecord]) -> Duration {
+pub fn longest_timeout(trace: &[TraceRecord]) -> Duration {
     let handshakes = trace.iter().filter(|record| completes_handshake(record));
     let longest_ms = handshakes.filter_map(|record| record.timeout_ms).max();
     Duration::from_millis(longest_ms.unwrap_or(0))
@@ -67,7 +70,7 @@ pub(crate) fn longest_timeout(trace: &[TraceRecord]) -> Duration {
 
 /// The ephemeral znodes that exist at one point of a trace.
 #[derive(Debug, Default)]
-pub(crate) struct Ephemerals {
+pub struct Ephemerals {
     /// For each session, its znodes with their creation times and whether they are sequential.
     owned: HashMap<HexSessionId, BTreeMap<String, (u64, bool)>>,
     owners: HashMap<String, HexSessionId>,
@@ -75,7 +78,7 @@ pub(crate) struct Ephemerals {
 
 impl Ephemerals {
     /// Applies the next record of the trace.
-    pub(crate) fn observe(&mut self, record: &TraceRecord) {
+    pub fn observe(&mut self, record: &TraceRecord) {
         let Some(session) = record.session else {
             return;
         };
@@ -108,16 +111,13 @@ impl Ephemerals {
     }
 
     /// Returns the creation time of a session's oldest ephemeral znode.
-    pub(crate) fn oldest_us(&self, session: HexSessionId) -> Option<u64> {
+    pub fn oldest_us(&self, session: HexSessionId) -> Option<u64> {
         let znodes = self.owned.get(&session)?.values();
         znodes.map(|(created_us, _)| *created_us).min()
     }
 
     /// Returns the paths of a session's ephemeral znodes, and whether each is sequential.
-    pub(crate) fn owned_by(
-        &self,
-        session: Option<HexSessionId>,
-    ) -> impl Iterator<Item = (&str, bool)> {
+    pub fn owned_by(&self, session: Option<HexSessionId>) -> impl Iterator<Item = (&str, bool)> {
         let owned = session.and_then(|session| self.owned.get(&session));
         let owned = owned.into_iter().flatten();
         owned.map(|(path, (_, is_sequential))| (path.as_str(), *is_sequential))

@@ -17,7 +17,7 @@ use super::{applied_writes, incidents, is_ephemeral, op, path};
 use crate::relay::TraceRecord;
 
 /// Name of the summary's file in a run directory.
-pub(crate) const SUMMARY_FILE: &str = "traffic.json";
+pub const SUMMARY_FILE: &str = "traffic.json";
 /// Approximate size of the window, in bytes.
 const WINDOW_BYTES: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
 /// Number of warnings after which further ones are discarded.
@@ -25,18 +25,21 @@ const WARNINGS_MAX: usize = 1000;
 
 /// What the traffic of a whole run shows about its applications.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct TrafficSummary {
-    pub(crate) by_app: BTreeMap<String, ExperiencedFaultCounts>,
-    pub(crate) warnings: Vec<TrafficWarning>,
-    pub(crate) notices: Vec<String>,
+pub struct TrafficSummary {
+    /// What each application experienced, by its name.
+    pub by_app: BTreeMap<String, ExperiencedFaultCounts>,
+    /// The suspicious patterns that were found.
+    pub warnings: Vec<TrafficWarning>,
+    /// What this run could not test, as sentences for the user.
+    pub notices: Vec<String>,
     /// Description of the last fault that hit an application.
-    pub(crate) last_fault: Option<String>,
+    pub last_fault: Option<String>,
 }
 
 impl TrafficSummary {
     /// Reads the summary in a run directory, or else derives it from the trace there. Returns
     /// `None` if the run had no relay.
-    pub(crate) fn read(dir: &Path) -> Option<Self> {
+    pub fn read(dir: &Path) -> Option<Self> {
         let saved = std::fs::read(dir.join(SUMMARY_FILE)).unwrap_or_default();
         serde_json::from_slice(&saved).ok().or_else(|| {
             let mut analyzer = TrafficAnalyzer::default();
@@ -48,7 +51,7 @@ impl TrafficSummary {
     }
 
     /// Returns the counts of all applications together.
-    pub(crate) fn total(&self) -> ExperiencedFaultCounts {
+    pub fn total(&self) -> ExperiencedFaultCounts {
         let mut total = ExperiencedFaultCounts::default();
         self.by_app.values().for_each(|own| total.add(*own));
         total
@@ -57,7 +60,7 @@ impl TrafficSummary {
 
 /// Builder of a [`TrafficSummary`] from a stream of records.
 #[derive(Debug, Default)]
-pub(crate) struct TrafficAnalyzer {
+pub struct TrafficAnalyzer {
     window: Vec<TraceRecord>,
     window_bytes: usize,
     counters: BTreeMap<String, ExperienceCounter>,
@@ -65,7 +68,8 @@ pub(crate) struct TrafficAnalyzer {
 }
 
 impl TrafficAnalyzer {
-    pub(crate) fn observe(&mut self, record: TraceRecord) {
+    /// Adds the next record of the trace.
+    pub fn observe(&mut self, record: TraceRecord) {
         let counter = self.counters.entry(record.app.clone()).or_default();
         counter.observe(&record);
         self.window_bytes += approximate_bytes(&record);
@@ -81,7 +85,8 @@ impl TrafficAnalyzer {
         }
     }
 
-    pub(crate) fn finish(mut self, faults: &FaultPeriods) -> TrafficSummary {
+    /// Examines the remaining records, and returns the summary.
+    pub fn finish(mut self, faults: &FaultPeriods) -> TrafficSummary {
         self.examine_until(u64::MAX);
         let counters = self.counters.into_iter();
         self.summary.by_app = counters

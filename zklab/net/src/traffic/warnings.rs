@@ -23,26 +23,32 @@ const LOOP_WINDOW_US: u64 = 500_000;
 /// The pattern that a warning reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum WarningKind {
+pub enum WarningKind {
+    /// A write was applied again after its response was lost.
     DuplicateWrite,
+    /// A znode whose create response was lost stayed behind.
     OrphanedZnode,
+    /// A client wrote after its session had lost a lock.
     StaleLockHolder,
+    /// A client reconnects without back-off.
     ReconnectLoop,
 }
 
 /// A suspicious pattern in the traffic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TrafficWarning {
-    pub(crate) kind: WarningKind,
+pub struct TrafficWarning {
+    /// The pattern that was found.
+    pub kind: WarningKind,
     /// Pattern of the affected path, or the application's name for a reconnect loop.
-    pub(crate) path: String,
-    pub(crate) message: String,
+    pub path: String,
+    /// What happened and what to change, for the user.
+    pub message: String,
     /// When the pattern appeared, in microseconds on the event timeline.
-    pub(crate) t_us: u64,
+    pub t_us: u64,
 }
 
 /// Returns the first warning of each kind and path pattern, in time order.
-pub(crate) fn detect(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
+pub fn detect(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
     let sessions = histories(trace);
     let mut warnings = lost_response_warnings(trace, &sessions);
     warnings.extend(stale_lock_holders(trace, &sessions));

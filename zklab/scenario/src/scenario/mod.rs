@@ -31,12 +31,12 @@ pub use self::artifacts::timestamp::utc_timestamp;
 pub use self::plan::Plan;
 pub use self::runner::existing_lab::ExistingLab;
 pub use self::runner::host_monitor::HostMonitor;
-pub(crate) use self::runner::shell_path;
+pub use self::runner::shell_path;
 pub use self::runner::user_command::{UserCommand, shell_join};
 pub use self::runner::{Case, ServerSelection, run};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;
-pub(crate) use self::verdict::exits::unexpected_exit;
+pub use self::verdict::exits::unexpected_exit;
 
 #[doc(hidden)]
 pub use crate::compat::in_scenario::*;

@@ -9,7 +9,7 @@ pub(crate) mod to_toml;
 
 use std::collections::HashMap;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::spec::action;
 use super::spec::condition::{AfterTrigger, WhenCondition};
@@ -71,7 +71,7 @@ pub struct Plan {
     /// The session timeout in microseconds.
     pub session_timeout_us: u64,
     /// The clients that measure availability, if the scenario has any.
-    pub(crate) canaries: Option<CanaryConfig>,
+    pub canaries: Option<CanaryConfig>,
     /// The explicit steps, followed by the random faults.
     pub steps: Vec<PlannedStep>,
     /// Whether the scenario asks for random faults and none was drawn.
@@ -250,7 +250,7 @@ impl Plan {
     }
 
     /// Checks that this kind of network can imitate the link faults of all steps.
-    pub(crate) fn check_link_faults(&self, net: NetKind) -> Result<(), LabError> {
+    pub fn check_link_faults(&self, net: NetKind) -> Result<(), LabError> {
         for (step, parsed) in self.parsed_steps() {
             if let Request::Network(NetworkRequest::LinkSet { change, .. }) = parsed.request {
                 let mut link = LinkFaults::default();

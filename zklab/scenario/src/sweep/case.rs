@@ -39,11 +39,13 @@ const TAIL_LINES: usize = 3;
 
 /// The lab and the command that all cases of a sweep share.
 #[derive(Debug)]
-pub(crate) struct CaseTemplate {
+pub struct CaseTemplate {
     /// A case without steps, which describes the lab.
-    pub(crate) case: Case,
-    pub(crate) options: TestOptions,
-    pub(crate) command: UserCommand,
+    pub case: Case,
+    /// The options of `zklab test` that a case cannot express.
+    pub options: TestOptions,
+    /// The user's command.
+    pub command: UserCommand,
 }
 
 /// How a run of the command ended.

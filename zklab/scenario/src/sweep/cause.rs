@@ -47,10 +47,10 @@ pub(crate) enum FailureKind {
 
 /// The cause of a failed run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct FailureCause {
+pub struct FailureCause {
     pub(crate) kind: FailureKind,
     /// The line of output that decided the kind, or a description if there is none.
-    pub(crate) cause: String,
+    pub cause: String,
 }
 
 impl FailureCause {
@@ -111,7 +111,7 @@ impl FailureCause {
     }
 
     /// Returns true if two failures differ only in numbers and generated ids.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub fn is_like(&self, other: &Self) -> bool {
         self.kind == other.kind && pattern::of_path(&self.cause) == pattern::of_path(&other.cause)
     }
 }

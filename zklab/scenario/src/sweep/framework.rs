@@ -45,7 +45,7 @@ use crate::traffic::count_noun;
 use crate::traffic::sessions::longest_timeout;
 
 /// Hidden subcommand that runs [`serve`].
-pub(crate) const SUBCOMMAND: &str = "__sweep";
+pub const SUBCOMMAND: &str = "__sweep";
 /// Time limit of a single case, for which there is no run without faults to derive one from.
 const SINGLE_CASE_LIMIT: Duration = Duration::from_secs(180);
 
@@ -57,7 +57,7 @@ struct Framework {
 }
 
 /// Sweeps one test over standard input and output.
-pub(crate) fn serve() -> Result<(), LabError> {
+pub fn serve() -> Result<(), LabError> {
     let (sender, lines) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         let mut input = std::io::stdin().lock().lines().map_while(Result::ok);

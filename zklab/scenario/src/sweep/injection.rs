@@ -21,7 +21,7 @@ pub(super) const SHORT_ABSENCE: Duration = Duration::from_millis(500);
 
 /// A fault that the sweep aims at a request, in the order in which the sweep tries them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum RequestFault {
+pub enum RequestFault {
     /// The server applies the request, and the connection closes before the response.
     DropResponse,
     /// The client is disconnected after the response, and kept away until its session has expired.
@@ -90,7 +90,7 @@ impl FromStr for RequestFault {
 
 /// A fault, and the request that triggers it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Injection {
+pub struct Injection {
     pub(crate) fault: RequestFault,
     pub(crate) kind: RequestKind,
     /// Which request of this kind triggers the fault, counted from 1 over all sessions.

@@ -12,7 +12,7 @@ mod case;
 mod cause;
 mod error_output;
 mod faults;
-pub(crate) mod framework;
+pub mod framework;
 mod injection;
 mod kind;
 mod outcome;
@@ -29,13 +29,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-pub(crate) use self::case::CaseTemplate;
+pub use self::case::CaseTemplate;
 use self::case::{CaseRun, RunRequest};
-pub(crate) use self::injection::Injection;
-pub(crate) use self::outcome::{FailedRun, FailureGroup, SweepOutcome};
+pub use self::injection::Injection;
+pub use self::outcome::{FailedRun, FailureGroup, SweepOutcome};
 use self::outcome::{Observations, OutcomeWriter};
-pub(crate) use self::plan::CaseFilter;
-pub(crate) use self::queue::FailurePolicy;
+pub use self::plan::CaseFilter;
+pub use self::queue::FailurePolicy;
 use self::queue::{CaseQueue, CaseResults, Job};
 use crate::error::{ErrorContext, LabError};
 use crate::scenario::runner::user_command::Signals;
@@ -59,42 +59,54 @@ const BUSY_HOST_DIVISOR_MAX: f64 = 3.0;
 
 /// Settings of a sweep.
 #[derive(Debug)]
-pub(crate) struct SweepConfig {
-    pub(crate) template: Arc<CaseTemplate>,
-    pub(crate) filter: CaseFilter,
+pub struct SweepConfig {
+    /// The lab and the command.
+    pub template: Arc<CaseTemplate>,
+    /// The faults and requests to try.
+    pub filter: CaseFilter,
     /// Time after which all runs are stopped. `None` selects the default.
-    pub(crate) budget: Option<Duration>,
+    pub budget: Option<Duration>,
     /// Number of parallel cases. `None` derives it from the command's CPU usage.
-    pub(crate) jobs: Option<usize>,
+    pub jobs: Option<usize>,
     /// Whether the sweep ends at the first finding.
-    pub(crate) is_fail_fast: bool,
-    pub(crate) policy: FailurePolicy,
+    pub is_fail_fast: bool,
+    /// Which results count as failures.
+    pub policy: FailurePolicy,
     /// Directory for the run directories of the failed cases.
-    pub(crate) failures_dir: PathBuf,
+    pub failures_dir: PathBuf,
     /// The command line that reproduces a case, before and after its `--inject` options.
-    pub(crate) repro_prefix_and_suffix: (String, String),
+    pub repro_prefix_and_suffix: (String, String),
 }
 
 /// Progress of a sweep.
 #[derive(Debug)]
-pub(crate) enum SweepProgress<'a> {
+pub enum SweepProgress<'a> {
     /// The run without faults has passed, and the cases start.
     Planned {
+        /// Duration of the run without faults.
         baseline_ms: f64,
+        /// Number of kinds of requests that the command sent.
         kinds: usize,
+        /// Number of planned cases.
         cases: usize,
+        /// Number of cases that run in parallel.
         jobs: usize,
-        /// Expected time for the cases, and the part of the budget that is left for them.
+        /// Expected time for the cases.
         estimate: Duration,
+        /// The part of the time budget that is left.
         time_left: Duration,
     },
     /// A run has ended.
     RunEnded {
+        /// The faults of the run.
         injections: &'a [Injection],
         /// How the command ended.
         end: &'a str,
+        /// Number of cases that have ended.
         finished: usize,
+        /// Number of all cases.
         planned: usize,
+        /// Number of cases that have failed.
         failed: usize,
     },
     /// The command failed without a fault next to other cases, so the sweep restarts with one job.
@@ -117,10 +129,7 @@ impl SweepConfig {
     ///
     /// # Errors
     /// Fails if a lab or the command cannot be started, or a server exits.
-    pub(crate) fn run(
-        &self,
-        report: &mut dyn FnMut(SweepProgress<'_>),
-    ) -> Result<SweepOutcome, LabError> {
+    pub fn run(&self, report: &mut dyn FnMut(SweepProgress<'_>)) -> Result<SweepOutcome, LabError> {
         block_on(async {
             let mut runner = SweepRunner::new(self, self.budget.unwrap_or(DEFAULT_BUDGET))?;
             let cpu_before = children_cpu_s();
@@ -153,7 +162,7 @@ impl SweepConfig {
     ///
     /// # Errors
     /// Fails like [`Self::run`].
-    pub(crate) fn run_one(&self, injections: &[Injection]) -> Result<SweepOutcome, LabError> {
+    pub fn run_one(&self, injections: &[Injection]) -> Result<SweepOutcome, LabError> {
         block_on(async {
             let mut runner = SweepRunner::new(self, UNLIMITED)?;
             let run = runner.run_alone(injections.to_vec()).await?;

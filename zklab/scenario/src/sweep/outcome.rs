@@ -64,32 +64,37 @@ impl Observations {
 
 /// A run in which the command failed.
 #[derive(Debug, Serialize)]
-pub(crate) struct FailedRun {
+pub struct FailedRun {
     /// Names of the faults, joined by `+`. Empty if the run had none.
     fault: String,
     /// The kind of request that the last fault hit, and its parts.
     request: String,
     op: String,
     path: String,
-    pub(crate) message: String,
+    /// What failed, as one sentence for the user.
+    pub message: String,
+    /// The classification of the failure.
     #[serde(flatten)]
-    pub(crate) cause: FailureCause,
+    pub cause: FailureCause,
     /// The known bug that such a failure usually is, and its fix.
-    pub(crate) usual_fix: Option<&'static str>,
+    pub usual_fix: Option<&'static str>,
     /// Advice for a test whose deadline may be shorter than the fault.
-    pub(crate) hint: Option<String>,
+    pub hint: Option<String>,
     /// How the command ended.
-    pub(crate) end: String,
-    pub(crate) ms: f64,
+    pub end: String,
+    /// Duration of the run.
+    pub ms: f64,
     /// The last lines of the command's output.
     pub(crate) tail: Vec<String>,
-    pub(crate) repro: String,
-    pub(crate) folder: String,
+    /// The command that repeats the run.
+    pub repro: String,
+    /// The run directory.
+    pub folder: String,
 }
 
 impl FailedRun {
     /// Returns the line that shows the cause, or the last lines if the output does not show it.
-    pub(crate) fn decisive_lines(&self) -> &[String] {
+    pub fn decisive_lines(&self) -> &[String] {
         if self.cause.cause == self.end {
             return &self.tail;
         }
@@ -99,45 +104,46 @@ impl FailedRun {
 
 /// A traffic warning, and the run in which it first appeared.
 #[derive(Debug, Serialize)]
-pub(crate) struct SweepWarning {
+pub struct SweepWarning {
     #[serde(flatten)]
-    pub(crate) warning: TrafficWarning,
-    pub(crate) repro: String,
+    pub warning: TrafficWarning,
+    pub repro: String,
 }
 
 /// The cases of a sweep, by result.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct CasesByResult {
+pub struct CasesByResult {
     /// Result of the run without faults.
     baseline: Option<ProgramResult>,
     kinds: Vec<String>,
-    pub(crate) runs: usize,
+    pub runs: usize,
     planned: usize,
     passed: usize,
     /// The passed cases in which the command succeeded.
-    pub(crate) recovered: Vec<String>,
+    pub recovered: Vec<String>,
     pub(crate) findings: Vec<FailedRun>,
     pub(crate) unconfirmed: Vec<FailedRun>,
     /// The passed cases in which the command gave up.
-    pub(crate) gave_up: Vec<FailedRun>,
+    pub gave_up: Vec<FailedRun>,
     coverage: Coverage,
     /// A run that failed although no fault had taken effect.
     pub(crate) without_fault: Option<FailedRun>,
-    pub(crate) not_fired: Vec<String>,
+    pub not_fired: Vec<String>,
     not_run: Vec<String>,
 }
 
 /// Failures with the same cause.
 #[derive(Debug)]
-pub(crate) struct FailureGroup<'o> {
+pub struct FailureGroup<'o> {
     /// The failures, the simplest one first.
-    pub(crate) runs: Vec<&'o FailedRun>,
-    pub(crate) is_confirmed: bool,
+    pub runs: Vec<&'o FailedRun>,
+    /// True if a repetition failed as well.
+    pub is_confirmed: bool,
 }
 
 impl CasesByResult {
     /// Returns the misbehavior by cause, confirmed failures first.
-    pub(crate) fn misbehavior(&self) -> Vec<FailureGroup<'_>> {
+    pub fn misbehavior(&self) -> Vec<FailureGroup<'_>> {
         let mut groups: Vec<FailureGroup<'_>> = Vec::new();
         let confirmed = self.without_fault.iter().chain(&self.findings);
         let all = (confirmed.map(|run| (run, true)))
@@ -159,13 +165,13 @@ impl CasesByResult {
     }
 
     /// Returns all saved runs.
-    pub(crate) fn failed_runs(&self) -> impl Iterator<Item = &FailedRun> {
+    pub fn failed_runs(&self) -> impl Iterator<Item = &FailedRun> {
         let failed = self.findings.iter().chain(&self.unconfirmed);
         failed.chain(&self.without_fault).chain(&self.gave_up)
     }
 
     /// Returns the runs in which the command gave up, whether or not that is allowed.
-    pub(crate) fn all_that_gave_up(&self) -> Vec<&FailedRun> {
+    pub fn all_that_gave_up(&self) -> Vec<&FailedRun> {
         let runs = self.failed_runs();
         runs.filter(|run| run.cause.kind == FailureKind::GaveUp)
             .collect()
@@ -174,18 +180,24 @@ impl CasesByResult {
 
 /// Result of a sweep, or of one run with `--inject`.
 #[derive(Debug, Serialize)]
-pub(crate) struct SweepOutcome {
+pub struct SweepOutcome {
     v: u32,
     cmd: &'static str,
-    pub(crate) verdict: Verdict,
+    /// The verdict of the whole sweep.
+    pub verdict: Verdict,
     exit: u8,
-    pub(crate) message: String,
-    pub(crate) ms: f64,
-    pub(crate) sweep: CasesByResult,
-    pub(crate) experience: ExperiencedFaultCounts,
-    pub(crate) warnings: Vec<SweepWarning>,
+    /// The reason for the verdict.
+    pub message: String,
+    /// Duration of the sweep.
+    pub ms: f64,
+    /// The cases, grouped by their result.
+    pub sweep: CasesByResult,
+    /// What the application experienced in all runs.
+    pub experience: ExperiencedFaultCounts,
+    /// The suspicious patterns in the traffic.
+    pub warnings: Vec<SweepWarning>,
     /// Limits of the run that the user may not expect, such as a shortened session timeout.
-    pub(crate) notices: Vec<String>,
+    pub notices: Vec<String>,
 }
 
 /// Builder of a [`SweepOutcome`].

@@ -16,17 +16,17 @@ use crate::traffic::{self, pattern};
 
 /// The user's restrictions of a sweep.
 #[derive(Clone, Debug)]
-pub(crate) struct CaseFilter {
+pub struct CaseFilter {
     /// The faults that the user chose. Empty means all.
-    pub(crate) faults: Vec<RequestFault>,
+    pub faults: Vec<RequestFault>,
     /// The faults that the test was not written for.
-    pub(crate) waived: Vec<RequestFault>,
+    pub waived: Vec<RequestFault>,
     /// If not empty, only kinds that match one of these patterns are targets.
-    pub(crate) only: Vec<String>,
+    pub only: Vec<String>,
     /// Kinds that match one of these patterns are not targets.
-    pub(crate) ignore: Vec<String>,
+    pub ignore: Vec<String>,
     /// Number of requests of each kind that are targets.
-    pub(crate) targets_per_kind: usize,
+    pub targets_per_kind: usize,
 }
 
 impl CaseFilter {

@@ -29,12 +29,13 @@ const CASE_OVERHEAD: Duration = Duration::from_millis(500);
 
 /// Which results of a run count as failures.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FailurePolicy {
-    pub(crate) fails_on_traffic_warning: bool,
+pub struct FailurePolicy {
+    /// True if a warning about the traffic fails the run.
+    pub fails_on_traffic_warning: bool,
     /// Whether a case passes if the command only gave up.
-    pub(crate) allows_errors: bool,
+    pub allows_errors: bool,
     /// Pattern of the line with which the command declares that it gave up.
-    pub(crate) declaration: Option<Regex>,
+    pub declaration: Option<Regex>,
 }
 
 impl FailurePolicy {

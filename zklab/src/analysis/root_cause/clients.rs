@@ -2,7 +2,7 @@
 //! received, from which server, and which they missed.
 
 use serde_json::Value;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::findings::Finding;
 use super::{Evidence, path_of, session_and_xid, zxid};

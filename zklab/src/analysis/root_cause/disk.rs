@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use zkd::ids::{SessionId, Xid, Zxid};
+use zkd_proto::ids::{SessionId, Xid, Zxid};
 
 use crate::check::logs::{self, LoggedTxn, OnDiskState};
 

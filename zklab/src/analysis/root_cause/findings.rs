@@ -1,8 +1,8 @@
 //! Findings about the servers, derived from their disks, event feeds and packets. A finding is
 //! reported only if the run directory proves it.
 
-use zkd::event::SyncMode;
-use zkd::ids::Zxid;
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::Zxid;
 
 use super::disk::TxnPresence;
 use super::servers::LearnerSync;

@@ -16,7 +16,7 @@ mod trace;
 
 use serde::Deserialize;
 use serde_json::Value;
-use zkd::ids::{SessionId, Xid, Zxid};
+use zkd_proto::ids::{SessionId, Xid, Zxid};
 
 use self::disk::SavedDisks;
 pub(crate) use self::disk::TxnPresence;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::findings::Finding;
 use super::{Evidence, decode};

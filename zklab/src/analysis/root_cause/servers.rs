@@ -1,8 +1,8 @@
 //! Per-server part of the root-cause analysis: the messages about the write, the restarts and the
 //! synchronizations.
 
-use zkd::event::SyncMode;
-use zkd::ids::Zxid;
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::Zxid;
 
 use super::disk::TxnPresence;
 use super::{Evidence, decode};

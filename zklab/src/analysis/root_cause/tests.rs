@@ -2,7 +2,7 @@
 //! it.
 
 use serde_json::{Value, json};
-use zkd::ids::{SessionId, Xid, Zxid};
+use zkd_proto::ids::{SessionId, Xid, Zxid};
 
 use super::*;
 use crate::check::logs::{LoggedTxn, OnDiskState};

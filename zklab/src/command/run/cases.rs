@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::{nothing_started_error, supported_network_for_plan};
 use crate::cli::run::{FirstSeed, RunArgs};

@@ -78,3 +78,16 @@ impl crate::config::TlsConfig {
         &self, admin: &crate::config::AdminConfig
     ) -> Option<TlsSettings>);
 }
+
+#[doc(hidden)]
+impl Config {
+    /// Does what `runtime::latest_list_version` does, which this crate cannot call.
+    pub fn latest_list_version(&self) -> i64 {
+        let stored = || {
+            let text = std::fs::read(self.data_dir.join("zoo.cfg.dynamic.state")).ok()?;
+            let state: serde_json::Value = serde_json::from_slice(&text).ok()?;
+            crate::config::Membership::parse_text(state["members"].as_str()?).ok()
+        };
+        (stored().map_or(0, |list| list.version)).max(self.servers.version)
+    }
+}

@@ -372,7 +372,7 @@ impl Config {
     }
 
     /// Like [`Config::with_jaas`], and replaces `${name}` with the value in `properties`.
-    pub(crate) fn with_expanded_jaas(
+    pub fn with_expanded_jaas(
         mut self,
         text: &str,
         file: &str,

@@ -23,11 +23,11 @@ pub struct KerberosSettings {
     /// The `krb5.conf` to use instead of the system's (`java.security.krb5.conf`).
     pub file: Option<PathBuf>,
     /// The default realm, which overrides `krb5.conf` (`java.security.krb5.realm`).
-    pub(crate) default_realm: Option<String>,
+    pub default_realm: Option<String>,
     /// The hosts of that realm's KDCs, separated by `:` (`java.security.krb5.kdc`).
-    pub(crate) kdcs: Option<String>,
+    pub kdcs: Option<String>,
     /// Uses the canonical names of hosts in principals (`kerberos.canonicalizeHostNames`).
-    pub(crate) canonicalizes_hosts: bool,
+    pub canonicalizes_hosts: bool,
 }
 
 impl Default for KerberosSettings {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::SettingSource::{StrictProperty, ZooCfgOnly};
 use super::{EXPECTED_BOOLEAN, Setting, boolean, path};
-use crate::config::{AdminConfig, Config};
+use crate::config::{AdminConfig, Config, Secret};
 
 /// The supported cipher suites by their Java names: first those of TLS 1.3, then those of TLS 1.2.
 pub const CIPHER_SUITES: [&str; 9] = [
@@ -165,7 +165,7 @@ impl TlsSettings {
     }
 
     /// Returns true for the settings of the client ports (`ssl.*`).
-    pub(crate) fn is_for_clients(&self) -> bool {
+    pub fn is_for_clients(&self) -> bool {
         self.prefix == "ssl."
     }
 
@@ -210,16 +210,6 @@ pub struct StoreFile {
     pub password_path: Option<PathBuf>,
     /// The declared format (`type`). The contents take precedence.
     pub kind: Option<String>,
-}
-
-/// A string, such as a password, that `Debug` output hides.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
-    }
 }
 
 /// Whether a connecting peer must present a certificate.

@@ -6,6 +6,7 @@
 //! reading from clients with too many requests in flight, which slows the writers down.
 
 use bytes::Bytes;
+use zkd_proto::log;
 
 use super::Leading;
 use crate::error::ErrorCode;
@@ -109,7 +110,7 @@ impl Leading {
                 };
                 self.on_request(core, request);
             }
-            _ => tracing::warn!(
+            _ => log::warn!(
                 link = link.0,
                 op,
                 "ignoring a request forwarded by a learner: the operation is not a write"

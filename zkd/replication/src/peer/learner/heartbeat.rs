@@ -4,6 +4,8 @@
 //! Silence alone ends no role. The learner only *suspects* the leader, and leaves once a quorum of
 //! voters does ([`crate::election::Election::is_leader_opposed`]).
 
+use zkd_proto::log;
+
 use super::LearnerRole;
 use crate::election::LeaderSilence;
 use crate::election::timing::{
@@ -114,7 +116,7 @@ impl LearnerRole {
                         + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
                 if echo.grace.ms() > 0 && heartbeat.echo.is_none_or(|last| last.grace.ms() == 0) {
-                    tracing::info!("all voters exchange heartbeats, so leaderTimeoutMs applies");
+                    log::info!("all voters exchange heartbeats, so leaderTimeoutMs applies");
                 }
                 if heartbeat.echo.replace(echo).is_none() {
                     // Responses are matched by order, so all renewals move to this link together.

@@ -3,6 +3,8 @@
 //! The probe is a REVALIDATE for the reserved session of the lease probe, with another argument.
 //! Apache ZooKeeper and earlier releases of zkd respond "invalid".
 
+use zkd_proto::log;
+
 use super::LearnerRole;
 use super::pending_requests::Requester;
 use crate::peer::PeerCore;
@@ -36,7 +38,7 @@ impl LearnerRole {
         let or_master = self.observer_master_id.map_or(String::new(), |master| {
             format!(" or the observer master (server {master})")
         });
-        tracing::warn!(
+        log::warn!(
             "offering only the reads of clickhouseKeeperExtensions: the leader \
              (server {}){or_master} lacks the writes; run zkd with this setting on every voter",
             self.leader

@@ -5,6 +5,8 @@
 //! sees a follower and all its observers as one server, so it cannot detect a move between them.
 //! Apache's follower does not make this check.
 
+use zkd_proto::log;
+
 use super::LearnerRole;
 use super::pending_requests::Requester;
 use crate::event::ServerState;
@@ -140,7 +142,7 @@ impl LearnerRole {
             core.read_txns(read, u64::MAX);
         }
         for (link, reason) in self.observers.close.drain(..) {
-            tracing::info!("closing an observer's connection: {reason}");
+            log::info!("closing an observer's connection: {reason}");
             core.close_learners([link]);
         }
     }

@@ -87,7 +87,7 @@ pub fn read_snapshot<D: Disk>(disk: &D, name: &str) -> Result<SalvagedSnapshot, 
 
 /// Works like [`read_snapshot`], but calls `has_capacity` after every [`IO_CHUNK_BYTES`] of
 /// uncompressed input, and returns `None` as soon as that returns false.
-pub(crate) fn read_snapshot_if_it_fits<D: Disk>(
+pub fn read_snapshot_if_it_fits<D: Disk>(
     disk: &D,
     name: &str,
     mut has_capacity: impl FnMut() -> bool,

@@ -16,10 +16,11 @@ use crate::tree::{DataTree, SnapshotCursor};
 pub struct FuzzySnapshot<D: Disk> {
     /// `None` once the snapshot is written or abandoned.
     writer: Option<SnapshotWriter<D>>,
-    pub(crate) cursor: SnapshotCursor,
+    /// The position in the tree up to which the snapshot is written.
+    pub cursor: SnapshotCursor,
     start_zxid: Zxid,
     /// Another zxid of the tree at `start_zxid`: the start of an epoch that has no transaction yet.
-    pub(crate) start_alias: Zxid,
+    pub start_alias: Zxid,
     chunk: Vec<u8>,
     has_digest: bool,
 }
@@ -68,7 +69,7 @@ impl<D: Disk> FuzzySnapshot<D> {
     }
 
     /// Works like [`Self::with_options`], for a thread that runs beside the storage thread.
-    pub(crate) fn in_background(
+    pub fn in_background(
         disk: D,
         zxid: Zxid,
         options: &StorageOptions,

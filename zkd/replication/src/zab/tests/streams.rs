@@ -64,7 +64,7 @@ fn packets(path: &Path) -> Vec<QuorumPacket> {
 }
 
 fn streams() -> Vec<Stream> {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/streams/quorum");
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../testdata/streams/quorum");
     let mut out = Vec::new();
     let mut runs: Vec<_> = std::fs::read_dir(&root)
         .unwrap()

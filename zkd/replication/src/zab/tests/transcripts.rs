@@ -481,7 +481,7 @@ impl TranscriptRunner {
 
 #[test]
 fn transcripts() {
-    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/zab");
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/zab");
     let mut files: Vec<_> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())

@@ -12,6 +12,7 @@ use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode};
 use tokio::io::AsyncWriteExt;
+use zkd_proto::log;
 
 use super::body::Body;
 use super::commands::{AdminServer, json_response};
@@ -45,7 +46,7 @@ struct ScratchDir(PathBuf);
 impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(%error, "failed to remove the temporary directory {}; it can be deleted by hand", self.0.display());
+            log::warn!(%error, "failed to remove the temporary directory {}; it can be deleted by hand", self.0.display());
         }
     }
 }
@@ -110,7 +111,7 @@ async fn take_snapshot(server: &AdminServer) -> Result<SnapshotDownload, String>
         let copy = snapshots.run_in_background(work).await;
         copy.ok_or("failed to prepare the snapshot: no worker thread is available")?
             .inspect_err(|error| {
-                tracing::warn!("failed to prepare a snapshot for download: {error}");
+                log::warn!("failed to prepare a snapshot for download: {error}");
                 metrics.snapshot_error_count.increment();
             })
             .map_err(|error| error.to_string())
@@ -155,14 +156,14 @@ pub(super) async fn handle_restore_command(
             let took = started.elapsed();
             let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             metrics.restore_time.record_us(took_us);
-            tracing::warn!(%zxid, took_ms = took.as_millis(), "Restored to a new database from a snapshot (admin command restore)");
+            log::warn!(%zxid, took_ms = took.as_millis(), "Restored to a new database from a snapshot (admin command restore)");
             let mut response = admin::bare_response(name, None);
             response["last_zxid"] = zxid.0.into();
             json_response(StatusCode::OK, &response)
         }
         Err((status, error)) => {
             metrics.restore_error_count.increment();
-            tracing::warn!(error, "failed to restore the database");
+            log::warn!(error, "failed to restore the database");
             failed(status, &error)
         }
     }

@@ -10,6 +10,7 @@ use hyper::header::AUTHORIZATION;
 use hyper::{Method, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use zkd_proto::log;
 
 use super::backup;
 use super::body::Body;
@@ -237,7 +238,7 @@ impl AdminServer {
         let is_world_ignored = name == DiagnosticCommand::EndSession.name();
         self.authorize(request, is_world_ignored)
             .inspect_err(|(_, error)| {
-                tracing::warn!(peer = %request.peer, "rejected the admin command {name}: {error}");
+                log::warn!(peer = %request.peer, "rejected the admin command {name}: {error}");
             })
     }
 
@@ -360,9 +361,7 @@ impl AdminServer {
         let mut prng = Prng::new(clock::monotonic_us());
         let server = &self.status.server;
         let shed = server.shed_connections(|| prng.below(100) < percentage);
-        tracing::info!(
-            "closed {shed} client connections: shed_connections requested {percentage} %"
-        );
+        log::info!("closed {shed} client connections: shed_connections requested {percentage} %");
         let mut response = admin::bare_response(name, None);
         response["connections_shed"] = json!(shed);
         response["percentage_requested"] = json!(percentage);

@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use zkd_proto::log;
+
 use crate::auth;
 use crate::event::ServerState;
 use crate::ids::SessionId;
@@ -83,16 +85,16 @@ pub(super) async fn run(
         }
     };
     let source = ip.as_deref().unwrap_or("the local socket");
-    tracing::info!("end_session: user {user} at {source} requests the end of session {session}");
+    log::info!("end_session: user {user} at {source} requests the end of session {session}");
     log_audit(Outcome::Invoked);
     let result = end_and_wait(status, session).await;
     match result {
         Ok(()) => {
-            tracing::info!("end_session: session {session} has ended");
+            log::info!("end_session: session {session} has ended");
             log_audit(Outcome::Success);
         }
         Err(error) => {
-            tracing::warn!("end_session: {error}");
+            log::warn!("end_session: {error}");
             // An unconfirmed session may still expire, so `invoked` remains the last record.
             if error != EndSessionError::Unconfirmed(session) {
                 log_audit(Outcome::Failure);

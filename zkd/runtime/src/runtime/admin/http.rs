@@ -21,6 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use zkd_proto::log;
 
 use super::acceptor::{AcceptedConnection, HttpAcceptor};
 use super::body::Body;
@@ -114,7 +115,7 @@ pub(super) fn spawn_http_server(
                 tokio::select! {
                     () = server.serve_connection(stream, peer, &permit, &*handler) => {}
                     () = permit.wait_until_evicted() => {
-                        tracing::debug!(%peer, "evicted an idle HTTP connection to admit a new one");
+                        log::debug!(%peer, "evicted an idle HTTP connection to admit a new one");
                     }
                 }
             });
@@ -178,7 +179,7 @@ impl HttpServer {
             .keep_alive(refused.is_none())
             .serve_connection(TokioIo::new(stream), service);
         if let Err(error) = poll_fn(|cx| connection.poll_without_shutdown(cx)).await {
-            tracing::debug!(%peer, %error, "HTTP connection closed with an error");
+            log::debug!(%peer, %error, "HTTP connection closed with an error");
         }
         drain_and_close(connection.into_parts().io.into_inner()).await;
     }

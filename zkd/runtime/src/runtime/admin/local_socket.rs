@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
+use zkd_proto::log;
 
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
@@ -101,7 +102,7 @@ async fn listen(
 
 /// Logs a failure, which is no reason to stop a server.
 fn log_failure(object: &str, error: &io::Error) {
-    tracing::warn!(
+    log::warn!(
         "failed to create {object}: {error}; `zkd top` and `zkd end-session` can reach this server \
          only through the admin server"
     );

@@ -1,5 +1,7 @@
 //! Opens a server's database: collects the facts for [`crate::data_state`], and acts on its verdict.
 
+use zkd_proto::log;
+
 use crate::config::{Config, SnapshotCompression};
 use crate::data_state::{
     ClientWrites, DataReason, DataReport, DataStatus, ProtectedData, StartFacts,
@@ -147,12 +149,12 @@ impl Database {
     pub(super) fn publish_state(&self, status: &DataStatus) {
         let report = &self.report;
         match report.reason {
-            DataReason::Intact => tracing::info!("{report}"),
+            DataReason::Intact => log::info!("{report}"),
             // A joining pod has no database, and needs no advice.
             DataReason::NoDatabase if self.files.record.stateful_set.is_some() => {
-                tracing::info!("{}", report.finding())
+                log::info!("{}", report.finding())
             }
-            _ => tracing::warn!("{report}"),
+            _ => log::warn!("{report}"),
         }
         let mut facts = status.facts();
         (facts.reason, facts.ensemble_id) = (report.reason, report.ensemble_id.clone());
@@ -172,7 +174,7 @@ fn recover(
             let data = salvage::read(&read_only_disk(config), &options, ReadMode::Salvage)?;
             let mut aside = SetAside::default();
             replace_database(disk, &data, &options, &mut aside)?;
-            tracing::warn!(
+            log::warn!(
                 "{error}; using the data up to transaction {} because of history.trust.damaged; {}",
                 data.last_zxid,
                 aside.describe().unwrap_or_default()

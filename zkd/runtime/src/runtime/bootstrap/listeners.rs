@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{Semaphore, mpsc};
+use zkd_proto::log;
 
 use crate::config::{Config, JaasRole};
 use crate::event::ServerState;
@@ -54,7 +55,7 @@ pub(crate) async fn open_ensemble_ports(
     // Slow name lookups must not delay the start.
     let copy = config.clone();
     tokio::task::spawn_blocking(move || {
-        own_address_warning(&copy).map(|text| tracing::warn!("{text}"))
+        own_address_warning(&copy).map(|text| log::warn!("{text}"))
     });
     let quorum = reserve_quorum_port(config, spec, config.election_port_bind_retry).await?;
     let (election, events) = ElectionPort::open_with_handshake(
@@ -219,7 +220,7 @@ impl ClientPortKind {
                 never = accepting => never,
             };
             if let Some((host, port)) = self.endpoint(&config) {
-                tracing::info!(
+                log::info!(
                     "reconfigured the {} port: binding to port {host}:{port}",
                     self.name()
                 );

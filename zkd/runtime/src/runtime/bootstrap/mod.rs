@@ -11,6 +11,7 @@ use std::time::{Duration, Instant as StdInstant};
 
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedReceiver;
+use zkd_proto::log;
 
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
@@ -175,7 +176,7 @@ fn emit_recovered(
 ) {
     metrics.startup_txns_loaded.record(recovered.replayed);
     for note in &recovered.notes {
-        tracing::warn!("{note}");
+        log::warn!("{note}");
         if matches!(note, RecoveryNote::DigestMismatchAccepted(_)) {
             metrics.digest_mismatches_count.increment();
         }
@@ -370,17 +371,17 @@ fn spawn_signal_handler(
                 () = &mut terminated => break,
                 _ = interrupt.recv() => break,
                 _ = step_down.recv() => {
-                    tracing::info!("received SIGUSR1; transferring leadership if this server is the leader");
+                    log::info!("received SIGUSR1; transferring leadership if this server is the leader");
                     driver.send_input(Input::HandOver);
                 }
                 // SIGHUP comes from a closed terminal or a reload request, so it does not stop the
                 // server.
-                _ = hangup.recv() => tracing::info!(
+                _ = hangup.recv() => log::info!(
                     "received SIGHUP; reloading TLS certificates (zoo.cfg is read only at startup)"
                 ),
             }
         }
-        tracing::info!("Shutting down: received a stop signal; finishing the requests in flight");
+        log::info!("Shutting down: received a stop signal; finishing the requests in flight");
         if let Some(user) = &auditor {
             audit::log_server_event(user, "serverStop", Outcome::Invoked);
         }

@@ -8,7 +8,7 @@ use super::database::{assess, read_only_disk, replace_database, storage_options}
 use crate::config::Config;
 use crate::data_state::{DataReason, has_no_client_changes};
 use crate::ids::Epoch;
-use crate::runtime::driver::dynamic_config::files_of_other_ensemble;
+use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
 use crate::runtime::driver::identity::files::{IdentityFiles, find_database_elsewhere};
 use crate::runtime::storage::set_aside::SetAside;
 use crate::storage::salvage::{self, ReadMode, ReadableData};
@@ -120,7 +120,7 @@ impl StoppedData {
             .iter()
             .try_for_each(|file| aside.move_file(file))?;
         // The zxids of a restored database must pass the version of the member list.
-        let version = crate::ids::Zxid(self.config.latest_list_version());
+        let version = crate::ids::Zxid(latest_list_version(&self.config));
         if self.config.reconfig_enabled
             && version.epoch() > salvage::stored_epochs(disk).0.max(Epoch(1))
         {

@@ -18,6 +18,8 @@ mod writer;
 
 use std::collections::BTreeSet;
 
+use zkd_proto::log;
+
 use self::files::IdentityFiles;
 use self::writer::IdentityWriter;
 use super::RuntimeDriver;
@@ -110,7 +112,7 @@ impl RuntimeDriver {
         };
         let own = self.identity.own.get();
         if own.conflicts_with(&theirs) {
-            tracing::warn!(
+            log::warn!(
                 "closed a quorum connection: the other server belongs to another ensemble \
                  ({theirs}) than this server ({own}); check the addresses of both"
             );
@@ -172,7 +174,7 @@ impl RuntimeDriver {
     }
 
     fn adopt_ensemble_id(&mut self, id: String) {
-        tracing::info!("this server belongs to the ensemble with the id {id}");
+        log::info!("this server belongs to the ensemble with the id {id}");
         self.identity.has_ensemble_id = true;
         self.identity.own.set_ensemble(id);
         self.identity.writer.wake();

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
+use zkd_proto::log;
 
 use crate::config::Config;
 use crate::peer::Input;
@@ -31,14 +32,14 @@ pub(crate) fn spawn_poller(config: &Config, driver: DriverSender) {
                 let name = path.display();
                 match value {
                     Ok(true) => {
-                        tracing::warn!(
+                        log::warn!(
                             "Oracle {name} allows this server to continue without the other server"
                         )
                     }
                     Ok(false) => {
-                        tracing::info!("Oracle {name} does not allow this server to continue alone")
+                        log::info!("Oracle {name} does not allow this server to continue alone")
                     }
-                    Err(error) => tracing::warn!(
+                    Err(error) => log::warn!(
                         "failed to read {name} (oraclePath): {error}; expected 1 or 0, assuming 0"
                     ),
                 }

@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use zkd_proto::log;
+
 use super::RuntimeDriver;
 use crate::config::{Config, Membership, ServerAddress, ServerSpec};
 use crate::quorum::{CommittedAndNextViews, QuorumVerifier, View};
@@ -97,7 +99,7 @@ impl RuntimeDriver {
             election.set_addresses(*id, endpoints::of_server(server, |at| at.election_port));
         }
         let Some(my_spec) = config.my_spec().cloned() else {
-            tracing::warn!(
+            log::warn!(
                 "this server is not a member of the ensemble (member list version {:x}): it was \
                  removed or has not been added yet, and follows without a vote. Stop it, or add it \
                  with `reconfig -add`",
@@ -108,7 +110,7 @@ impl RuntimeDriver {
         let election_moves = needs_rebind(&config, &self.own_peer_addresses, |at| at.election_port);
         let quorum_moves = needs_rebind(&config, &self.own_peer_addresses, |at| at.quorum_port);
         if election_moves || quorum_moves {
-            tracing::info!("rebinding this server's ports to {my_spec}");
+            log::info!("rebinding this server's ports to {my_spec}");
             self.own_peer_addresses.clone_from(&my_spec.addresses);
         }
         if election_moves {
@@ -132,7 +134,7 @@ impl RuntimeDriver {
             tokio::select! {
                 biased;
                 Ok(_) = current.wait_for(is_withdrawn) => {
-                    tracing::info!("cancelled the move of the quorum port to {my_spec}");
+                    log::info!("cancelled the move of the quorum port to {my_spec}");
                 }
                 Ok(reserved) = endpoints::reserve_quorum_port(&config, &my_spec, 0) => {
                     driver.send_bound_quorum_port(reserved);

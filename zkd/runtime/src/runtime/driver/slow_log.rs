@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
+use zkd_proto::log;
+
 use crate::event::ServerState;
 use crate::ids::Zxid;
 use crate::metrics::Metrics;
@@ -93,7 +95,7 @@ impl SlowLog {
             slow.requests.iter().for_each(|request| self.log(request));
             if slow.omitted > 0 {
                 // The field `peer` makes the message subject to the log's rate limit.
-                tracing::warn!(peer = "several", "{} more slow requests", slow.omitted);
+                log::warn!(peer = "several", "{} more slow requests", slow.omitted);
             }
         }
         let last_zxid = applied.iter().rev().find_map(|delivery| match delivery {
@@ -106,7 +108,7 @@ impl SlowLog {
 
     fn log(&self, request: &SlowRequest) {
         let phases = self.phases(request);
-        tracing::warn!(
+        log::warn!(
             peer = %request.requester.address,
             session = %request.requester.session,
             operation = %operation_name(request.op),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use zkd_proto::log::{info, warn};
 
 use super::super::net::{ReadHalf, WriteHalf};
 use super::{ElectionEvent, PortState, REPLACED_DRAIN_TIMEOUT, Stream};

@@ -42,7 +42,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, timeout};
-use tracing::{debug, error, info, warn};
+use zkd_proto::log::{debug, error, info, warn};
 
 use self::connection::{ConnectionSignals, serve_connection};
 use self::initial_message::InitialMessage;

@@ -384,7 +384,7 @@ async fn a_dropped_port_closes_its_connections() {
 /// observers, two addresses per server, groups and weights.
 #[tokio::test]
 async fn captured_streams_are_read_and_written_to_the_same_bytes() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/streams/election");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../testdata/streams/election");
     let mut notifications = 0;
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();

@@ -78,6 +78,6 @@ impl SaslExchange for ClientExchange {
                 HelperResponse::FinalToken(token) => (token, true),
                 _ => return Err("unexpected response from the Kerberos helper process".to_owned()),
             };
-        Ok(SaslResponse { token, is_last })
+        Ok(SaslResponse::new(token, is_last))
     }
 }

@@ -33,6 +33,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
+use zkd_proto::log;
 
 use self::frame::{HEADER_LEN, NOTICE_ID};
 pub(super) use self::frame::{HelperResponse, TOKEN_MAX};
@@ -111,8 +112,8 @@ impl KerberosHelperHandle {
                 JaasRole::LogsIn => "this server cannot authenticate with Kerberos",
             };
             match self_test.step(&[]).await {
-                Ok(_) => tracing::info!("Kerberos is ready ({source})"),
-                Err(error) => tracing::error!("{failure} ({source}): {error}"),
+                Ok(_) => log::info!("Kerberos is ready ({source})"),
+                Err(error) => log::error!("{failure} ({source}): {error}"),
             }
         });
         Some(kerberos)
@@ -188,7 +189,7 @@ async fn run_helper_supervisor(
         let (read, write) = stream.into_split();
         tokio::select! {
             _ = read_responses(read, &pending) => {
-                tracing::warn!("{}, and needs the KDC for new tickets", ExchangeError::HelperExited);
+                log::warn!("{}, and needs the KDC for new tickets", ExchangeError::HelperExited);
             }
             _ = send_requests(write, first, &mut requests, &pending) => {}
         }
@@ -227,7 +228,7 @@ async fn read_responses(mut read: OwnedReadHalf, pending: &PendingRequests) -> i
         read.read_exact(&mut body).await?;
         let response = HelperResponse::decode(&body)?;
         if let (NOTICE_ID, HelperResponse::Failed(notice)) = (exchange, &response) {
-            tracing::warn!("{}", hints::with_hint(notice));
+            log::warn!("{}", hints::with_hint(notice));
         }
         let reply = pending.lock().remove(&exchange);
         if let Some(reply) = reply {

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use zkd_proto::log;
+
 use super::api::ApiError;
 use super::{POLL_INTERVAL, PodContext};
 use crate::ids::ServerId;
@@ -22,7 +24,7 @@ pub(super) async fn run(context: Arc<PodContext>, driver: DriverSender) {
         ids.retain(|id| is_requested || !status.is_serving && status.view.server(*id).is_some());
         for id in ids {
             if let Err(error) = refresh(&context, id).await {
-                tracing::debug!(%error, "failed to read the addresses of the pods; relying on DNS");
+                log::debug!(%error, "failed to read the addresses of the pods; relying on DNS");
                 break;
             }
         }

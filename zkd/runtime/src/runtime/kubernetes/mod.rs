@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
+use zkd_proto::log;
 
 use self::api::StatefulSetApi;
 use super::driver::dynamic_config;
@@ -206,8 +207,8 @@ impl WaitLog {
         let reason = reason.to_string();
         match &self.last {
             Some((last, at)) if *last == reason && at.elapsed() < LOG_INTERVAL => return,
-            Some((last, _)) if *last == reason => tracing::warn!("waiting to {activity}: {reason}"),
-            _ => tracing::info!("waiting to {activity}: {reason}"),
+            Some((last, _)) if *last == reason => log::warn!("waiting to {activity}: {reason}"),
+            _ => log::info!("waiting to {activity}: {reason}"),
         }
         self.last = Some((reason, Instant::now()));
     }

@@ -16,7 +16,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use tracing::info;
+use zkd_proto::log;
+use zkd_proto::log::info;
 
 use super::api::{ApiError, ClaimState, STATIC_ANNOTATION, VolumeClaim};
 use super::{FIRST, LOG_INTERVAL, POLL_INTERVAL, PodContext, WaitLog};
@@ -271,7 +272,7 @@ pub(super) async fn keep_claim_annotated(context: Arc<PodContext>, driver: Drive
             match context.api.mark_claim_used(context.my_id, version).await {
                 Ok(()) => recorded = Some(version),
                 Err(error) => {
-                    tracing::warn!("failed to annotate this pod's claim: {error}; retrying");
+                    log::warn!("failed to annotate this pod's claim: {error}; retrying");
                     tokio::time::sleep(LOG_INTERVAL).await;
                 }
             }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use zkd_proto::log;
 
 use super::api::{ApiError, StatefulSetSize};
 use super::resize::CHECK_INTERVAL;
@@ -80,7 +81,7 @@ pub(super) async fn wait_until_dispensable(context: &PodContext, driver: &Driver
             Ok(false) => {}
             Err(StopObstacle::Api(error)) if error.is_permanent() => return,
             Err(obstacle) if termination.started_at.elapsed() >= termination.delay_max => {
-                return tracing::warn!("timed out waiting to stop; stopping although {obstacle}");
+                return log::warn!("timed out waiting to stop; stopping although {obstacle}");
             }
             Err(obstacle) => log.report("stop", &obstacle),
         }

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use zkd_proto::log;
 
 use crate::data_state::{DataStatus, are_different_ids};
 use crate::ids::ServerId;
@@ -130,7 +131,7 @@ impl SharedIdentity {
         } else {
             format!("staying out of the ensemble of server {sid}")
         };
-        tracing::warn!(
+        log::warn!(
             %peer,
             "{outcome}: it belongs to another ensemble ({theirs}) than this server ({own}). Check \
              the addresses and the volumes of both. To discard a server's data and let it join, \

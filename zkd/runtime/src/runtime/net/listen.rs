@@ -14,7 +14,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use zkd_proto::log::{info, warn};
 
 use super::HostPort;
 use crate::config::bracket_host;

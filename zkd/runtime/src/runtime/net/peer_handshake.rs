@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
+use zkd_proto::log;
 
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsMode};
 use super::quorum_auth::QuorumSasl;
@@ -214,9 +215,9 @@ impl QuorumTls {
 /// logged only at debug level.
 pub(in crate::runtime) fn log_rejected(port: &str, peer: SocketAddr, error: &io::Error) {
     if error.kind() == ErrorKind::UnexpectedEof {
-        tracing::debug!(%peer, "{port} connection closed before its handshake");
+        log::debug!(%peer, "{port} connection closed before its handshake");
     } else {
-        tracing::warn!(%peer, "{port} connection refused: {error}");
+        log::warn!(%peer, "{port} connection refused: {error}");
     }
 }
 

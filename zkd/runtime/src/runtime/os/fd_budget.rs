@@ -10,6 +10,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use zkd_proto::log;
 
 /// Descriptors that connections may not use. They cover the transaction log and its next file, a
 /// snapshot, a purge, the event feed, the event loops, the listeners and directory listings.
@@ -64,7 +65,7 @@ impl FdBudget {
         let raised = getrlimit(Resource::RLIMIT_NOFILE).map(|(soft, hard)| {
             let raised = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
             if let Err(error) = &raised {
-                tracing::warn!(%error, soft, "failed to raise the open-file limit");
+                log::warn!(%error, soft, "failed to raise the open-file limit");
             }
             if raised.is_ok() { hard } else { soft }
         });
@@ -117,7 +118,7 @@ impl ClientSlots {
             .is_none_or(|at| at.elapsed() >= WARN_INTERVAL)
         {
             self.last_warning = Some(Instant::now());
-            tracing::warn!(
+            log::warn!(
                 clients = self.capacity,
                 "too many connections for the open-file limit, so new clients must wait; raise \
                  the limit (ulimit -n, LimitNOFILE), or set maxClientCnxns or maxCnxns"

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nix::unistd::{SysconfVar, sysconf};
+use zkd_proto::log;
 
 use super::memory_budget::{MemoryBudget, default_client_budget};
 use super::memory_limit::heap_limit;
@@ -53,7 +54,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
             }
             if limit.limit != budget.soft_limit {
                 limit = SoftLimit::new(budget.soft_limit);
-                tracing::info!(
+                log::info!(
                     "the memory limit has changed; memorySoftLimitBytes is now {}",
                     limit.limit
                 );
@@ -90,7 +91,7 @@ fn set_client_ceiling(server: &ZkServer, budget: MemoryBudget, resident_bytes: u
 
 fn log_limit_crossing(is_full: bool, bytes: u64, limit: u64) {
     if is_full {
-        tracing::error!(
+        log::error!(
             bytes,
             limit,
             "this process has reached memorySoftLimitBytes: while it leads or runs standalone, \
@@ -98,7 +99,7 @@ fn log_limit_crossing(is_full: bool, bytes: u64, limit: u64) {
              until enough data is deleted"
         );
     } else {
-        tracing::warn!(
+        log::warn!(
             bytes,
             limit,
             "memory is available again (memorySoftLimitBytes); accepting creates"

@@ -5,6 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use zkd_proto::log;
+
 use crate::config::ThrottleConfig;
 
 /// Spawns the pause monitor if it is enabled. It runs on the driver's thread, whose pauses matter
@@ -22,13 +24,13 @@ pub(crate) fn spawn_monitor(config: &ThrottleConfig) {
             let over = begin.elapsed().saturating_sub(sleep);
             let paused_ms = u64::try_from(over.as_millis()).unwrap_or(u64::MAX);
             if paused_ms > warn {
-                tracing::warn!(
+                log::warn!(
                     paused_ms,
                     "Detected pause in JVM or host machine: this process was stalled \
                      (jvm.pause.monitor)"
                 );
             } else if paused_ms > info {
-                tracing::info!(
+                log::info!(
                     paused_ms,
                     "Detected pause in JVM or host machine: this process was stalled \
                      (jvm.pause.monitor)"

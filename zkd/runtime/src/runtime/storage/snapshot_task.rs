@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::statvfs::statvfs;
 use parking_lot::{Mutex, RwLock};
+use zkd_proto::log;
 
 use super::{SNAPSHOT_CHUNK_NODES, SnapshotPause, SnapshotReply, micros};
 use crate::ids::Zxid;
@@ -98,7 +99,7 @@ impl SnapshotTask {
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
+            log::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
         }
     }
 
@@ -124,16 +125,16 @@ impl SnapshotTask {
         let (begin, metrics) = (Instant::now(), self.server.metrics());
         let result = self.write(cursor);
         match &result {
-            Ok(None) => tracing::info!("abandoned the snapshot"),
+            Ok(None) => log::info!("abandoned the snapshot"),
             Ok(Some(written)) => {
                 let took_ms = micros(begin.elapsed()) / 1000;
                 metrics.snapshottime.record_us(took_ms * 1000);
-                tracing::info!(zxid = %written.start_zxid, took_ms, "Snapshot taken");
+                log::info!(zxid = %written.start_zxid, took_ms, "Snapshot taken");
                 *self.failed_at.lock() = None;
             }
             Err(error) => {
                 metrics.snapshot_error_count.increment();
-                tracing::error!(
+                log::error!(
                     %error,
                     "failed to take a snapshot; still serving, and a restart needs the older \
                      files. Retrying after {} s",

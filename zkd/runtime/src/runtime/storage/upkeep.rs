@@ -8,6 +8,8 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use zkd_proto::log;
+
 use super::queue::JobQueue;
 use super::set_aside::{SetAside, outlasts_database};
 use super::snapshot_task::{EpochStart, SNAPSHOT_RETRY, SnapshotTask};
@@ -100,7 +102,7 @@ impl Worker {
             Some(DueAction::TakeSnapshot) if !self.may_snapshot() => {}
             Some(DueAction::TakeSnapshot) if self.is_snapshotting() => {
                 self.batch_executor.storage_mut().restart_schedule();
-                tracing::warn!(
+                log::warn!(
                     "Too busy to snap, skipping: the previous snapshot is still being written"
                 );
             }
@@ -166,7 +168,7 @@ impl Worker {
         let mut aside = SetAside::default();
         aside.move_database(self.batch_executor.storage().disk(), outlasts_database)?;
         if let Some(place) = aside.describe() {
-            tracing::warn!("copying the leader's data; {place}");
+            log::warn!("copying the leader's data; {place}");
         }
         Ok(())
     }
@@ -188,7 +190,7 @@ impl Worker {
             storage.start_log_chain();
         }
         if let Err(error) = storage.replace_epoch_files(is_deleted) {
-            tracing::warn!(%error, "failed to replace a deleted epoch file");
+            log::warn!(%error, "failed to replace a deleted epoch file");
         }
     }
 
@@ -244,7 +246,7 @@ impl Worker {
 }
 
 fn warn_of_deletion(disk: &RealDisk, dir: Dir, name: &str) {
-    tracing::warn!(
+    log::warn!(
         "{} was deleted, but a restart would need it; taking a new snapshot. Check the job that \
          removes old files, or use autopurge.purgeInterval",
         disk.path(dir, name).display()

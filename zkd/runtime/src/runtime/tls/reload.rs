@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing::{error, info, warn};
 use x509_parser::time::ASN1Time;
+use zkd_proto::log::{error, info, warn};
 
 use super::expiry::{self, Validity};
 use super::keystore;

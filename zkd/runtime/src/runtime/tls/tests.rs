@@ -135,7 +135,7 @@ async fn handshake(
 }
 
 fn test_store(name: &str, password: &str) -> StoreFile {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tls");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/tls");
     StoreFile {
         location: Some(dir.join(name)),
         password: Secret(password.to_owned()),

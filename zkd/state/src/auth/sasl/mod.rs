@@ -7,31 +7,21 @@
 //!
 //! Apache counterparts: `ZooKeeperSaslServer`, `SaslServerCallbackHandler`.
 
-pub mod digest_md5;
 pub mod kerberos;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use sha2::{Digest, Sha256};
+pub use zkd_proto::sasl::{CLIENT_REALM, NonceKey, SaslError, digest_md5};
 
 use crate::config::Secret;
-use crate::ids::ConnId;
 use crate::record::data::Id;
 
-use self::digest_md5::{Challenge, Realm};
+use self::digest_md5::Challenge;
 use self::kerberos::{GssOutcome, PrincipalMapping};
 
 #[doc(hidden)]
 pub use crate::compat::in_auth_sasl::*;
 
-/// DIGEST-MD5 realm for client connections.
-pub const CLIENT_REALM: Realm = Realm {
-    name: "zk-sasl-md5",
-    uri: "zookeeper/zk-sasl-md5",
-};
 /// Name of the superuser, whose password can be overridden in `zoo.cfg`.
 const SUPERUSER_NAME: &str = "super";
 
@@ -69,23 +59,6 @@ pub enum Mechanism {
     Kerberos(PrincipalMapping),
 }
 
-/// Secret key from which nonces are derived. It is generated randomly once per process.
-#[derive(Clone, Copy, Default)]
-pub struct NonceKey(pub [u8; 32]);
-
-impl NonceKey {
-    /// Derives the nonce for a connection. A connection has at most one exchange, so no nonce is
-    /// reused.
-    #[must_use]
-    pub fn nonce(&self, conn: ConnId) -> String {
-        let digest = Sha256::new()
-            .chain_update(self.0)
-            .chain_update(conn.0.to_be_bytes())
-            .finalize();
-        BASE64.encode(digest)
-    }
-}
-
 /// State of one client's SASL exchange.
 #[derive(Debug, Default)]
 pub enum Exchange {
@@ -117,37 +90,6 @@ pub enum SaslStep {
     Ask,
     /// SASL is not configured on this server.
     Absent,
-}
-
-/// Reason why a token was rejected. The message goes to the server log and contains no secrets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SaslError {
-    /// The token is not valid DIGEST-MD5, for the given reason.
-    Malformed(&'static str),
-    /// The user is unknown. The fields are the user name and the JAAS section that was searched.
-    UnknownUser(String, String),
-    /// The password is wrong for this user.
-    WrongPassword(String),
-    /// The client sent a token after the exchange had ended.
-    Over,
-    /// The configured mechanism cannot be used.
-    Unusable(String),
-    /// Kerberos rejected the token, for the given reason.
-    Kerberos(String),
-}
-
-impl fmt::Display for SaslError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed(what) => write!(f, "malformed DIGEST-MD5 token: {what}"),
-            Self::UnknownUser(user, place) => {
-                write!(f, "unknown user {user:?}: not found in {place}")
-            }
-            Self::WrongPassword(user) => write!(f, "wrong password for user {user:?}"),
-            Self::Over => f.write_str("received a SASL token after the exchange had ended"),
-            Self::Unusable(why) | Self::Kerberos(why) => f.write_str(why),
-        }
-    }
 }
 
 impl Exchange {

@@ -3,18 +3,6 @@
 use super::*;
 
 #[doc(hidden)]
-impl Challenge {
-    forward!(read => parse_response(&self, token: &[u8]) -> Result<DigestResponse, SaslError>);
-}
-
-#[doc(hidden)]
-impl DigestResponse {
-    forward!(check => verify_and_build_rspauth(
-        &self, password: &crate::config::Secret
-    ) -> Result<Vec<u8>, SaslError>);
-}
-
-#[doc(hidden)]
 impl Exchange {
     forward!(prove => set_gss_outcome(&mut self, proof: Result<GssOutcome, String>));
     forward!(proved => take_step_from_gss_outcome(

@@ -34,9 +34,10 @@ use self::heavy_hitters::HeavyHitters;
 pub(crate) use self::ranking::{ActivitySnapshot, OpenConnection};
 pub use self::report::{ActivityReport, Load, Member, Row, ServerReport, SortKey, Table};
 pub use self::request::printable;
-pub(crate) use self::request::{operation_name, operations, path_text};
+pub use self::request::{operation_name, operations, path_text};
+pub use self::sample::Requester;
 use self::sample::Sampler;
-pub(crate) use self::sample::{Requester, Sample, SampleTicket};
+pub(crate) use self::sample::{Sample, SampleTicket};
 use self::window::Window;
 use crate::ids::{SessionId, Zxid};
 use crate::record::opcode::OpCode;
@@ -49,7 +50,7 @@ const SLOW_REQUESTS_PER_SESSION_MAX: usize = 8;
 
 /// Server-wide record of recent client activity.
 #[derive(Debug, Default)]
-pub(crate) struct Activity {
+pub struct Activity {
     pub(crate) sampler: Sampler,
     closed: Mutex<Window<ClosedConnections>>,
     /// Latency in ms from which a request is slow; 0 if slow requests are not recorded.
@@ -57,7 +58,7 @@ pub(crate) struct Activity {
     slow: Mutex<SlowRequests>,
     has_slow: AtomicBool,
     /// The clock with which costly reads are timed. A simulated server has none.
-    pub(crate) clock: OnceLock<fn() -> Instant>,
+    pub clock: OnceLock<fn() -> Instant>,
 }
 
 /// Activity of the connections that were closed or rejected.
@@ -70,26 +71,31 @@ struct ClosedConnections {
 
 /// Request whose latency reached the threshold of the slow-request log.
 #[derive(Clone, Debug)]
-pub(crate) struct SlowRequest {
-    pub(crate) requester: Requester,
-    pub(crate) op: OpCode,
+pub struct SlowRequest {
+    /// The client that sent the request.
+    pub requester: Requester,
+    /// The request's operation.
+    pub op: OpCode,
     /// The request's first path, if it has one.
-    pub(crate) path: Option<String>,
+    pub path: Option<String>,
     /// The zxid in the response, which for a write is that of its transaction.
-    pub(crate) zxid: Zxid,
-    pub(crate) received: Instant,
-    pub(crate) completed: Instant,
+    pub zxid: Zxid,
+    /// When the server read the request.
+    pub received: Instant,
+    /// When the server had the response.
+    pub completed: Instant,
     /// False for a read that took its time without waiting for an earlier request.
-    pub(crate) was_queued: bool,
+    pub was_queued: bool,
 }
 
 /// Slow requests that have not been logged yet.
 #[derive(Debug, Default)]
-pub(crate) struct SlowRequests {
-    pub(crate) requests: Vec<SlowRequest>,
+pub struct SlowRequests {
+    /// The requests that were kept for the server log.
+    pub requests: Vec<SlowRequest>,
     count_by_session: BTreeMap<SessionId, usize>,
     /// Number of requests beyond the limits.
-    pub(crate) omitted: u64,
+    pub omitted: u64,
 }
 
 impl Activity {
@@ -111,13 +117,13 @@ impl Activity {
     }
 
     /// Counts a connection attempt that a connection limit rejected.
-    pub(crate) fn record_rejected(&self, address: IpAddr, now: Instant) {
+    pub fn record_rejected(&self, address: IpAddr, now: Instant) {
         let attempt = ConnectionActivity::new(address.to_canonical(), 0, now);
         self.record_closed(&attempt, SessionId::NONE);
     }
 
     /// Sets the latency in ms from which requests are recorded as slow; 0 records none.
-    pub(crate) fn set_slow_threshold(&self, ms: u64) {
+    pub fn set_slow_threshold(&self, ms: u64) {
         self.slow_threshold_ms.store(ms, Ordering::Relaxed);
     }
 
@@ -139,7 +145,7 @@ impl Activity {
     }
 
     /// Takes the slow requests since the last call, if there are any.
-    pub(crate) fn take_slow(&self) -> Option<SlowRequests> {
+    pub fn take_slow(&self) -> Option<SlowRequests> {
         self.has_slow.load(Ordering::Relaxed).then(|| {
             let mut slow = self.slow.lock();
             self.has_slow.store(false, Ordering::Relaxed);

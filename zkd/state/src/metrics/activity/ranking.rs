@@ -10,20 +10,20 @@ use crate::ids::{ConnId, SessionId};
 
 /// Recent activity of an open connection.
 #[derive(Clone, Debug)]
-pub(crate) struct OpenConnection {
-    pub(crate) id: ConnId,
+pub struct OpenConnection {
+    pub id: ConnId,
     /// The client's address. The port is 0 if it is unknown.
-    pub(crate) peer: SocketAddr,
+    pub peer: SocketAddr,
     pub(crate) session: SessionId,
     pub(crate) counts: Counts,
 }
 
 /// Copy of everything that a report is computed from.
 #[derive(Debug)]
-pub(crate) struct ActivitySnapshot {
+pub struct ActivitySnapshot {
     window_ms: u64,
     closed: Vec<ClosedConnections>,
-    pub(crate) connections: Vec<OpenConnection>,
+    pub connections: Vec<OpenConnection>,
     /// The samples, each with the number of requests or watches that it stands for.
     pub(crate) samples: Vec<(Sample, f64)>,
     /// Whether the samples may be only a part of the requests or watches.
@@ -51,7 +51,7 @@ impl ActivitySnapshot {
     }
 
     /// Returns the `limit` busiest clients, sessions and paths by `sort`.
-    pub(crate) fn report(&self, server_id: i64, sort: SortKey, limit: usize) -> ActivityReport {
+    pub fn report(&self, server_id: i64, sort: SortKey, limit: usize) -> ActivityReport {
         let weigh = |(sample, weight): &(Sample, f64)| WeightedSample {
             requester: sample.requester,
             op: sample.op,

@@ -7,7 +7,7 @@ use crate::record::proto::MultiHeader;
 
 /// Returns the opcode and the path of each operation of a request that has a path. A multi has
 /// several. The list ends early at a malformed operation, or after one of ClickHouse Keeper's.
-pub(crate) fn operations(op: OpCode, body: &[u8]) -> impl Iterator<Item = (i32, &[u8])> {
+pub fn operations(op: OpCode, body: &[u8]) -> impl Iterator<Item = (i32, &[u8])> {
     let is_multi = matches!(op, OpCode::Multi | OpCode::MultiRead);
     let mut rest = has_path(op).then(|| Reader::new(body));
     std::iter::from_fn(move || {
@@ -66,14 +66,14 @@ fn skip_arguments(op: OpCode, from: &mut Reader<'_>) -> Result<bool, DecodeError
 }
 
 /// Returns the name of an operation as clients spell it, such as `getData`.
-pub(crate) fn operation_name(op: OpCode) -> String {
+pub fn operation_name(op: OpCode) -> String {
     let mut name = format!("{op:?}");
     name[..1].make_ascii_lowercase();
     name
 }
 
 /// Returns a path as printable text. A path that is too long for a sample ends in `...`.
-pub(crate) fn path_text(path: &[u8]) -> String {
+pub fn path_text(path: &[u8]) -> String {
     let kept = &path[..path.len().min(Sample::PATH_BYTES_MAX)];
     let text = printable(&String::from_utf8_lossy(kept));
     if kept.len() < path.len() {

@@ -28,9 +28,11 @@ const THRESHOLD_MAX: u64 = 1 << 31;
 
 /// Client that has sent a request or set a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Requester {
-    pub(crate) address: IpAddr,
-    pub(crate) session: SessionId,
+pub struct Requester {
+    /// The client's address.
+    pub address: IpAddr,
+    /// The client's session.
+    pub session: SessionId,
 }
 
 /// One request, one watch, or the events of one change.

@@ -27,11 +27,11 @@ use crate::pipeline::Waker;
 
 /// Bytes that each buffer of a connection may hold without a charge, so that small requests never
 /// wait and write to no shared counter. For input, see [`ClientBudget::input_allowance`].
-pub(crate) const ALLOWANCE_BYTES: usize = 16 << 10;
+pub const ALLOWANCE_BYTES: usize = 16 << 10;
 /// Size in bytes below which a copy is cheaper than a reference, and a buffer is kept for reuse.
-pub(crate) const SMALL_BYTES: usize = 1 << 10;
+pub const SMALL_BYTES: usize = 1 << 10;
 /// Bytes that a connection may receive, encode or send without waiting for a turn.
-pub(crate) const TURN_BYTES: usize = 64 << 10;
+pub const TURN_BYTES: usize = 64 << 10;
 /// Bytes of writes in flight, of reads between them, or of cached responses, beyond which more of
 /// them gain no speed. A commit takes about 20 ms to encode that many reads.
 pub(crate) const WORKING_SET_BYTES: usize = 16 << 20;
@@ -55,7 +55,7 @@ fn size_class(bytes: usize) -> usize {
 
 /// What charged bytes are used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Account {
+pub enum Account {
     /// Requests that are being received or have no response yet.
     Requests,
     /// Requests that their clients have stopped sending. They count toward no share.
@@ -64,6 +64,7 @@ pub(crate) enum Account {
     Responses,
     /// Responses that are yet to be encoded. They count toward the share of [`Self::Responses`].
     Reserved,
+    /// Watch events that are not sent yet.
     Events,
     /// Not memory, but the bytes that commits will have to encode for reads between two writes.
     QueuedReads,
@@ -90,7 +91,7 @@ struct WaitQueue {
 }
 
 /// Memory use of all client connections, and its limit. Its locks come last in the lock order.
-pub(crate) struct ClientBudget {
+pub struct ClientBudget {
     limit: AtomicUsize,
     /// See [`Self::set_ceiling`].
     ceiling: AtomicUsize,
@@ -98,7 +99,7 @@ pub(crate) struct ClientBudget {
     /// Number of open connections, which divide the input allowances among them.
     pub(in crate::pipeline) connections: AtomicUsize,
     /// Number of open connections that use TLS, whose record buffers hold no charge.
-    pub(crate) tls_connections: AtomicUsize,
+    pub tls_connections: AtomicUsize,
     /// Size in bytes of all requests that have been received and have no response yet.
     pub(super) pending_bytes: AtomicUsize,
     request_queue: WaitQueue,
@@ -137,7 +138,7 @@ impl Drop for Pass {
 }
 
 /// Position in a queue for memory. Its owner must drop it while it cannot react to a wake-up.
-pub(crate) struct WaitTicket {
+pub struct WaitTicket {
     budget: Arc<ClientBudget>,
     account: Account,
     number: u64,
@@ -164,7 +165,8 @@ impl ClientBudget {
         self.limit.load(SeqCst)
     }
 
-    pub(crate) fn set_limit(&self, bytes: usize) {
+    /// Changes the limit, and wakes waiting connections if it has grown.
+    pub fn set_limit(&self, bytes: usize) {
         if self.limit.swap(bytes, SeqCst) < bytes {
             self.wake_first(Account::Requests);
             self.wake_first(Account::Responses);
@@ -172,13 +174,13 @@ impl ClientBudget {
     }
 
     /// Returns the bytes that all buffers may take while one message is larger than its share.
-    pub(crate) fn ceiling(&self) -> usize {
+    pub fn ceiling(&self) -> usize {
         self.ceiling.load(SeqCst).max(self.limit())
     }
 
     /// Lets a single message exceed the limit, up to `max` bytes, if the process has `free` bytes for
     /// it and for the requests and responses that may be buffered beside it.
-    pub(crate) fn set_ceiling(&self, free: usize, max: usize) {
+    pub fn set_ceiling(&self, free: usize, max: usize) {
         let others = self.share(Account::Requests) + self.spare_share(Account::Responses);
         let bytes = free.saturating_add(self.total()).saturating_sub(others);
         self.ceiling.store(bytes.min(max), SeqCst);
@@ -191,7 +193,7 @@ impl ClientBudget {
 
     /// Returns the bytes of all buffers.
     #[inline]
-    pub(crate) fn total(&self) -> usize {
+    pub fn total(&self) -> usize {
         self.used(Account::Requests) + self.used(Account::Responses) + self.used_outside_shares()
     }
 
@@ -225,7 +227,7 @@ impl ClientBudget {
 
     /// Returns the bytes that a connection may receive without a reservation. The allowances of all
     /// connections together fit into the spare share, but each has space for a small request.
-    pub(crate) fn input_allowance(&self) -> usize {
+    pub fn input_allowance(&self) -> usize {
         let connections = self.connections.load(SeqCst).max(1);
         (self.spare_share(Account::Requests) / connections).clamp(SMALL_BYTES, ALLOWANCE_BYTES)
     }
@@ -281,7 +283,8 @@ impl ClientBudget {
         !first.has_been_first || self.can_fit(account, first.bytes)
     }
 
-    pub(crate) fn has_waiters(&self, account: Account) -> bool {
+    /// Returns true if a connection waits for memory of this account.
+    pub fn has_waiters(&self, account: Account) -> bool {
         self.queue(account).has_waiters.load(SeqCst)
     }
 

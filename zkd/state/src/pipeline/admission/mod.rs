@@ -1,6 +1,6 @@
 //! Admission control: backpressure, throttling and load shedding for client requests.
 
-pub(crate) mod budget;
+pub mod budget;
 pub(crate) mod flow_control;
 pub(crate) mod outstanding;
 pub(crate) mod shedding;

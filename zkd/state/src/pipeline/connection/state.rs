@@ -40,6 +40,8 @@ use bytes::Bytes;
 
 pub(crate) use self::activity::CompletedRequest;
 pub(crate) use self::counters::ConnectionCounters;
+use zkd_proto::log;
+
 use self::failover::FailoverState;
 use self::keeper::KeeperUsage;
 use self::queue::{PendingQueue, is_completed_by};
@@ -253,7 +255,7 @@ impl ConnectionState {
         self.phase = if session == SessionId::NONE {
             ConnectionPhase::Closing
         } else {
-            tracing::debug!(target: "session", "Established session {session} with negotiated \
+            log::debug!(target: "session", "Established session {session} with negotiated \
                  timeout {timeout_ms} for client {}", self.activity.address);
             ConnectionPhase::Serving
         };

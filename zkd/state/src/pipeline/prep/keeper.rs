@@ -14,6 +14,8 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::log;
+
 use super::multi::{OP_OVERHEAD, encode_multi_op};
 use super::operation::{CreateMode, CreateOp, KeeperWrite};
 use super::outstanding_changes::PendingNodeState;
@@ -45,7 +47,7 @@ impl SubtreeError {
     /// that the client did not choose, because some versions of ClickHouse give up instead.
     fn report(self, context: &RequestContext<'_>, root: &str) -> ErrorCode {
         if matches!(self, Self::AboveTxnSize) {
-            tracing::warn!(
+            log::warn!(
                 peer = %context.request.session,
                 "rejected RemoveRecursive of {root:?}: its deletes do not fit into one \
                  transaction; delete the subtree with `zkd cli deleteall`, or raise \

@@ -4,6 +4,7 @@
 //! `pRequest2Txn`, case `reconfig`.
 
 use bytes::Bytes;
+use zkd_proto::log;
 
 use super::{MALFORMED, Prep, RequestContext};
 use crate::error::ErrorCode;
@@ -93,7 +94,7 @@ impl Prep {
             // The response carries only an error code, so log the reason. Do so only for authorized
             // clients, so that others cannot flood the server log.
             if permitted.is_ok() {
-                tracing::warn!("rejected a reconfig request: {error}");
+                log::warn!("rejected a reconfig request: {error}");
             }
             error.code
         })?;

@@ -11,6 +11,7 @@
 //! name is a minus sign or part of the prefix.
 
 use hashbrown::HashMap;
+use zkd_proto::log;
 
 use crate::tree::{DataTree, NodeRef};
 
@@ -39,7 +40,7 @@ impl OverflowSequences {
         let next = match self.next.get_mut(parent) {
             Some(next) => next,
             None => {
-                tracing::warn!(
+                log::warn!(
                     parent,
                     "the sequence counter of this znode has overflowed: new children get negative \
                      numbers, which lock and queue recipes may sort wrongly; delete and recreate \

@@ -5,6 +5,7 @@
 //! response is sent in request order.
 
 use bytes::{Bytes, BytesMut};
+use zkd_proto::log;
 
 use super::FrameProcessor;
 use crate::auth;
@@ -155,7 +156,7 @@ impl FrameProcessor<'_, '_> {
             Err(error) if auth.sasl.failures_allowed && !is_required => {
                 self.server.metrics().auth_failed_count.increment();
                 let peer = self.peer;
-                tracing::warn!(%peer, "SASL authentication failed; serving the client without a SASL identity \
+                log::warn!(%peer, "SASL authentication failed; serving the client without a SASL identity \
                      because allowSaslFailedClients is set: {error}");
             }
             Err(error) => {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use zkd_proto::log;
 
 use super::{FrameProcessor, HEADER_LEN, take_frame_body};
 use crate::error::ErrorCode;
@@ -107,7 +108,7 @@ impl FrameProcessor<'_, '_> {
     #[cold]
     fn reject_oversized(&mut self, state: &mut ConnectionState, xid: Xid, code: i32, frame: &[u8]) {
         let length = frame.len() - 4;
-        tracing::warn!(
+        log::warn!(
             peer = %self.peer,
             "Len error: rejected a request of {length} bytes with BadArguments, because \
              jute.maxbuffer is {}; write less at once, or raise it on every server",

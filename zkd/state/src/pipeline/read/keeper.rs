@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zkd_proto::log;
 
 use super::{ReadContext, ReadError, ReadRequest};
 use crate::auth::Ids;
@@ -55,7 +56,7 @@ impl KeeperRead {
         } else {
             ""
         };
-        tracing::warn!(
+        log::warn!(
             peer = %self.peer,
             "rejected a ClickHouse Keeper read whose response exceeds {} bytes; {server_remedy}\
              lower ClickHouse's max_block_size",

@@ -21,7 +21,7 @@ impl ZkServer {
     }
 
     /// Copies the recent activity. The work is proportional to the number of connections.
-    pub(crate) fn activity(&self, now: Instant) -> ActivitySnapshot {
+    pub fn activity(&self, now: Instant) -> ActivitySnapshot {
         let registry = self.registry.lock();
         let mut snapshot = self.metrics.activity.snapshot(now);
         let connections = registry.by_id.values().map(|cnxn| {

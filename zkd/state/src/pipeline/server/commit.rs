@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
+use zkd_proto::log;
 
 use super::events::EventBlock;
 use super::{ConnectionRegistry, ZkServer};
@@ -179,7 +180,7 @@ impl<'a> CommitBatch<'a> {
                 "this server's znodes differ from the leader's digest; it will copy the leader's \
                  data tree unless the leader is Apache ZooKeeper"
             };
-            tracing::error!(
+            log::error!(
                 zxid = %record.header.zxid,
                 found = format_args!("{found:x}"),
                 expected = format_args!("{:x}", expected.tree_digest),

@@ -47,7 +47,7 @@ impl ZkServer {
     ///
     /// A known result wakes the connections that waited for it. If the leader lacks the writes, the
     /// connections that rely on them are closed before they can resend or submit one.
-    pub(crate) fn set_keeper_support(&self, support: KeeperSupport) {
+    pub fn set_keeper_support(&self, support: KeeperSupport) {
         let Some(extensions) = &self.keeper else {
             return;
         };

@@ -9,24 +9,26 @@ use crate::time::Instant;
 
 /// Summary of the leases that remain after [`ZkServer::close_lease_expired`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RemainingLeases {
+pub struct RemainingLeases {
     /// When the first of them ends unless it is renewed.
-    pub(crate) earliest_expiry: Instant,
-    pub(crate) shortest_session_timeout_ms: i32,
+    pub earliest_expiry: Instant,
+    pub shortest_session_timeout_ms: i32,
 }
 
 impl ZkServer {
-    pub(crate) fn leases(&self) -> &Leases {
+    /// Returns the leases of this server's connections.
+    pub fn leases(&self) -> &Leases {
         &self.leases
     }
 
-    pub(crate) fn has_connection(&self, session: SessionId) -> bool {
+    /// Returns true if the session has a connection to this server.
+    pub fn has_connection(&self, session: SessionId) -> bool {
         self.registry.lock().by_session.contains_key(&session)
     }
 
     /// Closes the connection of a session that an operator has ended. A connection that is resuming
     /// the session stays open, so that its client learns of the expiry.
-    pub(crate) fn disconnect_ended(&self, session: SessionId) {
+    pub fn disconnect_ended(&self, session: SessionId) {
         if let Some(cnxn) = self.registry.lock().by_session.get(&session) {
             // The leader may have confirmed a handshake before it ended the session.
             cnxn.touch().revoke_lease();
@@ -42,7 +44,7 @@ impl ZkServer {
     }
 
     /// Ends a session that only this server knows. Returns false if `session` is not one.
-    pub(crate) fn end_local_session(&self, session: SessionId) -> bool {
+    pub fn end_local_session(&self, session: SessionId) -> bool {
         let mut local = self.local_sessions.lock();
         let is_local = local.contains(session);
         local.remove(session);
@@ -66,7 +68,7 @@ impl ZkServer {
     }
 
     /// Closes every connection whose lease has ended. Returns `None` if no lease remains.
-    pub(crate) fn close_lease_expired(&self, now: Instant) -> Option<RemainingLeases> {
+    pub fn close_lease_expired(&self, now: Instant) -> Option<RemainingLeases> {
         let mut remaining: Option<RemainingLeases> = None;
         for cnxn in self.registry.lock().by_id.values() {
             let mut state = cnxn.state_mut();

@@ -29,8 +29,9 @@ impl ZkServer {
         }
     }
 
+    /// Returns the memory budget that all client connections share.
     #[inline]
-    pub(crate) fn budget(&self) -> &Arc<ClientBudget> {
+    pub fn budget(&self) -> &Arc<ClientBudget> {
         &self.outstanding_tracker.budget
     }
 
@@ -44,7 +45,7 @@ impl ZkServer {
 
     /// Handles a client that has made no progress for `stalled_ms`, with `unsent` bytes of output.
     /// Returns true if the connection was aborted.
-    pub(crate) fn close_if_blocking_others(
+    pub fn close_if_blocking_others(
         &self,
         cnxn: &ServerCnxn,
         unsent: usize,
@@ -66,7 +67,7 @@ impl ZkServer {
     /// Keeps alive a client whose pings are stuck behind a request that waits for memory. The client
     /// gets two ping responses per ping interval, because kazoo disconnects if none arrives between
     /// two of its pings.
-    pub(crate) fn keep_waiting_client_alive(&self, cnxn: &ServerCnxn, now: Instant) {
+    pub fn keep_waiting_client_alive(&self, cnxn: &ServerCnxn, now: Instant) {
         cnxn.touch_session(self, now);
         let tree = self.tree().read();
         let mut state = cnxn.state_mut();
@@ -83,7 +84,7 @@ impl ZkServer {
 
     /// Wakes throttled connections for which there is capacity, and enforces the memory limit.
     #[inline]
-    pub(crate) fn enforce_limits(&self) {
+    pub fn enforce_limits(&self) {
         let max = self.options.load.requests_max as usize;
         if max != 0 {
             let capacity = max.saturating_sub(self.outstanding_tracker.outstanding());

@@ -35,11 +35,11 @@ pub(in crate::tree) struct CompactionStep {
 
 /// Memory in bytes that a tree's znodes, names and data take.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TreeMemory {
+pub struct TreeMemory {
     /// The occupied slots.
-    pub(crate) used: u64,
+    pub used: u64,
     /// All slots and the index.
-    pub(crate) allocated: u64,
+    pub allocated: u64,
 }
 
 impl TreeMemory {

@@ -9,5 +9,5 @@ impl FaultKind {
 
 #[doc(hidden)]
 impl crate::event::LabEventKind {
-    forward!(of_server => from_peer_event(event: zkd::event::PeerEvent) -> Self);
+    forward!(of_server => from_peer_event(event: zkd_proto::event::PeerEvent) -> Self);
 }

@@ -18,7 +18,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use bytes::{Buf as _, BufMut as _};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::eventfd::EventFd;
-use zkd::record::opcode::OpCode;
+use zkd_proto::record::opcode::OpCode;
 
 use super::connection::Connection;
 use super::log::{LogWriter, RingFile};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use zkd::ids::{SessionId, Zxid};
-use zkd::prng::Prng;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::prng::Prng;
 
 use crate::history::{
     EventLine, FinalLine, History, HistoryLine, OpKind, OpLine, Outcome, PartLine, SessionLine,

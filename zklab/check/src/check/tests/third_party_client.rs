@@ -1,6 +1,6 @@
 //! Tests with histories of the third-party client (the zookeeper-client crate), which hides zxids.
 
-use zkd::ids::{SessionId, Zxid};
+use zkd_proto::ids::{SessionId, Zxid};
 
 use super::super::Rule;
 use super::{history, op, ops, register, stat, violated, with_outcome};

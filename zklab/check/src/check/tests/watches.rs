@@ -1,7 +1,7 @@
 //! Tests for child watches, persistent watches, and watches that are re-registered after a
 //! reconnect.
 
-use zkd::ids::{SessionId, Zxid};
+use zkd_proto::ids::{SessionId, Zxid};
 
 use super::super::Rule;
 use super::{history, op, register, stat, violated, with_outcome};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::oneshot;
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::change::LinkChange;
 use super::partition::{ClientScope, LATER_NODE, LinkEnds, PartitionStyle};

@@ -2,7 +2,7 @@
 //! their network slots.
 
 use serde::{Deserialize, Serialize};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use crate::net::ForwardState;
 use crate::net::link::LinkFaults;

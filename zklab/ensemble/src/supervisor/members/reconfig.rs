@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use zkd::config::Membership;
-use zkd::error::ErrorCode;
-use zkd::record::proto::ReconfigRequest;
+use zkd_config::config::Membership;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::record::proto::ReconfigRequest;
 
 use super::{FIRST_WRITE_TIMEOUT, Lab, SERVE_TIMEOUT, stop_writers_get_pause_ms};
 use crate::ensemble::Ensemble;
@@ -110,7 +110,7 @@ async fn reconfig_unless_applied(
     )
     .await?;
     let text = session
-        .get(zkd::path::CONFIG)
+        .get(zkd_proto::path::CONFIG)
         .await?
         .data
         .unwrap_or_default();

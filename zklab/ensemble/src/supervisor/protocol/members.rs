@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use zkd::event::SyncMode;
+use zkd_proto::event::SyncMode;
 
 use super::NodeAction;
 use crate::error::Exit;

@@ -27,7 +27,7 @@ mod tests;
 use std::fmt;
 use std::str::FromStr;
 
-use zkd::record::quorum::packet;
+use zkd_proto::record::quorum::packet;
 
 pub use self::rule::MessageRule;
 pub use self::tap::REPORT_DELAY_MAX;

@@ -126,7 +126,7 @@ impl Reassembler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zkd::prng::Prng;
+    use zkd_proto::prng::Prng;
 
     fn read(
         stream: &mut Reassembler,

@@ -87,7 +87,7 @@ impl ActiveRule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zkd::record::quorum::packet::{ACK, PROPOSAL};
+    use zkd_proto::record::quorum::packet::{ACK, PROPOSAL};
 
     #[test]
     fn rule_counts_per_link_and_stops_at_count() {

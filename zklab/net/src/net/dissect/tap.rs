@@ -310,9 +310,9 @@ fn run_decoder(shared: &TapState, mut sink: impl FnMut(&[Observation])) {
 mod tests {
     use std::sync::mpsc::{RecvTimeoutError, channel};
 
-    use zkd::ids::Zxid;
-    use zkd::jute::Record;
-    use zkd::record::quorum::{QuorumPacket, packet};
+    use zkd_proto::ids::Zxid;
+    use zkd_proto::jute::Record;
+    use zkd_proto::record::quorum::{QuorumPacket, packet};
 
     use super::super::ObservationKind;
     use super::super::segment::tests::frame;

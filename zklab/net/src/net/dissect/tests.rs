@@ -4,11 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use zkd::election::Notification;
-use zkd::event::ServerState;
-use zkd::peer::{LinkDecoder, LinkItem};
-use zkd::prng::Prng;
-use zkd::record::quorum::packet;
+use zkd_proto::event::ServerState;
+use zkd_proto::prng::Prng;
+use zkd_proto::record::quorum::packet;
+use zkd_replication::election::Notification;
+use zkd_replication::peer::{LinkDecoder, LinkItem};
 
 use super::decoder::{Decoder, FlowKey, SegmentInfo};
 use super::filter::MessageInterceptor;
@@ -23,7 +23,7 @@ const INITIATOR_PORT: u16 = 40_000;
 /// Returns each captured flow: its file, whether it is on the election port, and whether its sender
 /// opened the connection.
 fn captures() -> Vec<(PathBuf, bool, bool)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../zkd/testdata/streams");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../zkd/testdata/streams");
     let mut found = Vec::new();
     let mut scan_dir = |dir: PathBuf, election: bool| {
         for entry in fs::read_dir(dir).unwrap() {
@@ -319,10 +319,11 @@ fn random_input_does_not_panic() {
 #[test]
 fn close_is_reported_after_all_earlier_data() {
     let key = key(false, false);
-    let uptodate = zkd::jute::Record::to_vec(&zkd::record::quorum::QuorumPacket::without_payload(
-        packet::UPTODATE,
-        zkd::ids::Zxid(-1),
-    ));
+    let uptodate =
+        zkd_proto::jute::Record::to_vec(&zkd_proto::record::quorum::QuorumPacket::without_payload(
+            packet::UPTODATE,
+            zkd_proto::ids::Zxid(-1),
+        ));
     let mut decoder = Decoder::default();
     decoder.feed(segment_info(key, 0, SYN | ACK), &[]);
     decoder.feed(segment_info(key, 21, FIN | ACK), &[]);
@@ -503,9 +504,9 @@ fn delivers_exactly_the_bytes_before_withheld_message() {
 #[test]
 fn other_direction_and_new_connections_are_unaffected() {
     let ack = |zxid| {
-        zkd::jute::Record::to_vec(&zkd::record::quorum::QuorumPacket::without_payload(
+        zkd_proto::jute::Record::to_vec(&zkd_proto::record::quorum::QuorumPacket::without_payload(
             packet::ACK,
-            zkd::ids::Zxid(zxid),
+            zkd_proto::ids::Zxid(zxid),
         ))
     };
     let (forward, back) = (key(false, true), key(false, false));

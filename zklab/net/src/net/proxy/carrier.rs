@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use nix::sys::epoll::{EpollEvent, EpollTimeout};
+use zkd_proto::log;
 
 use super::connection::{Outbox, ProxiedConnection, READ_BYTES};
 use super::frame::{SYN, StreamSegment};
@@ -82,12 +83,12 @@ impl StreamCarrier {
         while let Some(accepted) = self.routes.accept(route) {
             let mut ids = self.ids.by_ref().take(CONNECTION_IDS.len());
             let Some(id) = ids.find(|id| !self.connections.contains_key(id)) else {
-                tracing::error!("closing a connection, because the proxy has too many");
+                log::error!("closing a connection, because the proxy has too many");
                 continue;
             };
             match ProxiedConnection::open(id, accepted, &self.routes.epoll, &mut self.outbox) {
                 Ok(connection) => drop(self.connections.insert(id, connection)),
-                Err(error) => tracing::error!(%error, "failed to accept a connection"),
+                Err(error) => log::error!(%error, "failed to accept a connection"),
             }
         }
     }

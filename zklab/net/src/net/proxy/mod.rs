@@ -46,13 +46,13 @@ use crate::error::{ErrorContext, LabError};
 use crate::id::NodeId;
 
 /// Environment variable with the UDP port at which a process looks up addresses.
-pub(crate) const LOOKUP_PORT_VAR: &str = "ZKLAB_PROXY_PORT";
+pub const LOOKUP_PORT_VAR: &str = "ZKLAB_PROXY_PORT";
 const PRELOAD_VAR: &str = "LD_PRELOAD";
 const PRELOAD_LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/libpreload.so"));
 
 /// Network of nodes on the host's loopback interface, whose connections cross an [`Emulator`].
 #[derive(Debug)]
-pub(crate) struct ProxyNetwork {
+pub struct ProxyNetwork {
     port_forwarder: PortForwarder,
     emulator: Emulator,
     routes: Arc<Routes>,
@@ -63,11 +63,7 @@ pub(crate) struct ProxyNetwork {
 
 impl ProxyNetwork {
     /// Creates the network, with fault-free links. Must be called inside a tokio runtime.
-    pub(crate) fn create(
-        nodes: &[NodeId],
-        ports: &PortRequest,
-        seed: u64,
-    ) -> Result<Self, LabError> {
+    pub fn create(nodes: &[NodeId], ports: &PortRequest, seed: u64) -> Result<Self, LabError> {
         let context = || "cannot start the proxy".to_owned();
         let subnet = SubnetClaim::claim()?;
         let routes = Arc::new(Routes::new().doing(context)?);
@@ -112,10 +108,7 @@ fn unconnected(to: SocketAddrV4) -> io::Result<UnconnectedSocket> {
 
 /// Adds the variables of [`Network::environment`] to a command, and keeps the libraries that the
 /// user preloads.
-pub(crate) fn extend_environment(
-    command: &mut std::process::Command,
-    variables: &[(String, String)],
-) {
+pub fn extend_environment(command: &mut std::process::Command, variables: &[(String, String)]) {
     for (name, value) in variables {
         let own = command
             .get_envs()

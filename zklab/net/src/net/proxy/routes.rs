@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use socket2::Socket;
+use zkd_proto::log;
 
 use crate::net::gate::{GateState, GatedListener, host_socket};
 use crate::net::link::LinkFaults;
@@ -261,7 +262,7 @@ impl Routes {
             let address = match kind {
                 b'b' => self.server_address(asked),
                 _ => self.route(endpoint, asked).unwrap_or_else(|error| {
-                    tracing::error!(%error, %asked, "failed to open a route");
+                    log::error!(%error, %asked, "failed to open a route");
                     // Port 0 refuses the connection, which must not bypass the link.
                     SocketAddrV4::new(*asked.ip(), 0)
                 }),

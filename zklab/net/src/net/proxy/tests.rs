@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::*;
 use crate::net::link::LinkFaults;

@@ -10,13 +10,13 @@ use super::record::{CheckResult, CheckStatus};
 pub(crate) const FILE: &str = "availability.json";
 
 /// Titles of the figures, in the order of [`Availability::figure`].
-pub(crate) const FIGURE_TITLES: [&str; 4] = ["no writes", "expired", "disconnected", "lost writes"];
+pub const FIGURE_TITLES: [&str; 4] = ["no writes", "expired", "disconnected", "lost writes"];
 
 /// Availability of an ensemble during one run. A server is healthy until a fault targets it,
 /// other than a pause or partition that ends before the final heal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Availability {
+pub struct Availability {
     /// Number of canaries.
     pub(crate) clients: usize,
     /// The longest time in which no write of any canary was acknowledged, in milliseconds.
@@ -39,12 +39,12 @@ pub(crate) struct Availability {
 
 impl Availability {
     /// Reads the figures of a run directory, if it has any.
-    pub(crate) fn read(dir: &Path) -> Option<Self> {
+    pub fn read(dir: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
     }
 
     /// Formats the figure with this index in [`FIGURE_TITLES`], or a dash if it is unknown.
-    pub(crate) fn figure(measured: Option<&Self>, index: usize) -> String {
+    pub fn figure(measured: Option<&Self>, index: usize) -> String {
         let text = measured.and_then(|one| match index {
             0 => {
                 let mark = if one.gap_lasted_until_heal { ">" } else { "" };

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
-use zkd::ids::{SessionId, Zxid};
+use zkd_proto::ids::{SessionId, Zxid};
 
 use crate::history::{HistoryLine, OpLine, Outcome, SessionLine};
 
@@ -200,7 +200,7 @@ impl LoadSeries {
     }
 
     /// Creates a series that contains only these connections, for tests.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-support"))]
     pub fn with_connections(connections: &[(i64, u32, &str)]) -> Self {
         let nodes = connections
             .iter()

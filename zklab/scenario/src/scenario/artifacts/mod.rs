@@ -3,12 +3,12 @@
 //! This module writes it from typed records. `read` and `load` parse it field by field, so that
 //! directories written by other versions can be read too.
 
-pub(crate) mod availability;
+pub mod availability;
 pub mod load_series;
-pub(crate) mod output;
+pub mod output;
 pub mod read;
 pub mod record;
-pub(crate) mod recovery;
+pub mod recovery;
 pub(crate) mod timestamp;
 
 use std::fs;

@@ -16,7 +16,7 @@ use crate::clock::now_us;
 use crate::error::LabError;
 
 /// Name of the plain text file in a run directory.
-pub(crate) const COMMAND_LOG_FILE: &str = "command.log";
+pub const COMMAND_LOG_FILE: &str = "command.log";
 /// Name of the file with the times in a run directory.
 const TIMED_LINES_FILE: &str = "command.ndjson";
 /// Number of lines that are kept of each stream. Older ones are discarded.
@@ -29,10 +29,11 @@ const READ_AFTER_EXIT_BYTES_MAX: usize = 1 << 20;
 
 /// One line of the command's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OutputLine {
+pub struct OutputLine {
     /// When the line was read, in microseconds on the event timeline.
-    pub(crate) t_us: u64,
-    pub(crate) text: String,
+    pub t_us: u64,
+    /// The line, without its line ending.
+    pub text: String,
 }
 
 /// Reader of a command's output streams.
@@ -128,7 +129,7 @@ pub(crate) fn save(run_dir: &RunDir, lines: &[OutputLine]) -> Result<(), LabErro
 }
 
 /// Reads the command's output from a run directory. Returns `None` if it was not recorded.
-pub(crate) fn read(dir: &Path) -> Option<Vec<OutputLine>> {
+pub fn read(dir: &Path) -> Option<Vec<OutputLine>> {
     let text = std::fs::read_to_string(dir.join(TIMED_LINES_FILE)).ok()?;
     let lines = text.lines().map(serde_json::from_str);
     Some(lines.filter_map(Result::ok).collect())

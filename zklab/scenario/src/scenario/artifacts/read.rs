@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use zkd::ids::Zxid;
+use zkd_proto::ids::Zxid;
 
 use super::load_series::{LoadSeries, WriteGap};
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
@@ -26,7 +26,7 @@ use crate::scenario::spec::expect::{ExpectationResult, Timing};
 pub(crate) const SWEEP_FILE_PLACEHOLDER: &str = "(sweep)";
 
 /// Value of `file` in the report of a running lab, which has no scenario and no verdict.
-pub(crate) const LIVE_FILE_PLACEHOLDER: &str = "(running lab)";
+pub const LIVE_FILE_PLACEHOLDER: &str = "(running lab)";
 
 /// Verdict of a run, as read from `run.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -150,11 +150,11 @@ pub struct RunJson {
     /// Description of the host.
     pub machine: String,
     /// The `--server` value.
-    pub(crate) server_word: String,
+    pub server_word: String,
     /// The elections and the convergence.
-    pub(crate) recovery: Option<Recovery>,
+    pub recovery: Option<Recovery>,
     /// Whether the case did not run because the host lacks a feature.
-    pub(crate) is_unsupported: bool,
+    pub is_unsupported: bool,
 }
 
 /// Formats a JSON value for display: strings without quotes, and null as empty.
@@ -212,7 +212,7 @@ fn text_map(value: &Value, key: &str) -> BTreeMap<String, String> {
 impl RunJson {
     /// Returns the verdict as a title. A failed user command is distinguished from other
     /// unmet expectations.
-    pub(crate) fn title(&self) -> &'static str {
+    pub fn title(&self) -> &'static str {
         let is_command = |expect: &ExpectationResult| !expect.ok && expect.is_about_program();
         if self.outcome == RunOutcome::Missed && self.expects.iter().any(is_command) {
             return "Test command failed";
@@ -225,7 +225,7 @@ impl RunJson {
     }
 
     /// Returns true for the report of a running lab.
-    pub(crate) fn is_live(&self) -> bool {
+    pub fn is_live(&self) -> bool {
         self.file == LIVE_FILE_PLACEHOLDER
     }
 

@@ -112,13 +112,16 @@ pub(crate) const EXISTING_LAB_SKIP_REASON: &str = "the lab keeps running";
 /// Reason for skipping the `logs` check on a cluster, where the check does not apply.
 pub(crate) const LOGS_STAY_IN_CLUSTER: &str = "the transaction logs stay in the pods' volumes";
 /// The `net` value of a run on a cluster.
-pub(crate) const KUBERNETES_NETWORK: &str = "kubernetes";
+pub const KUBERNETES_NETWORK: &str = "kubernetes";
 
 /// Typed value of [`CheckResult::verdict`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckStatus {
+pub enum CheckStatus {
+    /// The check found no violation.
     Pass,
+    /// The check found a violation.
     Fail,
+    /// The check did not run.
     Skipped,
 }
 
@@ -140,7 +143,7 @@ impl CheckStatus {
 
 impl CheckResult {
     /// Returns the check's status. An unknown value in a saved run counts as skipped.
-    pub(crate) fn status(&self) -> CheckStatus {
+    pub fn status(&self) -> CheckStatus {
         let mut performed = [CheckStatus::Pass, CheckStatus::Fail].into_iter();
         performed
             .find(|status| status.name() == self.verdict)
@@ -148,12 +151,12 @@ impl CheckResult {
     }
 
     /// Returns true if the check found a violation.
-    pub(crate) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.status() == CheckStatus::Fail
     }
 
     /// Returns true if the check applies to the run but could not be performed.
-    pub(crate) fn is_incomplete(&self) -> bool {
+    pub fn is_incomplete(&self) -> bool {
         let applies =
             ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER].contains(&self.message.as_str());
         self.status() == CheckStatus::Skipped && applies
@@ -273,7 +276,7 @@ pub struct RunRecord {
     pub programs: Vec<ProgramResult>,
     /// The elections and the convergence, if the run got as far as its checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) recovery: Option<Recovery>,
+    pub recovery: Option<Recovery>,
     /// Number of injected faults.
     pub faults: usize,
     /// Short descriptions of the executed steps.
@@ -294,12 +297,12 @@ pub struct RunRecord {
 impl RunRecord {
     /// Returns true if the case did not run because the host lacks a feature. Such a case has no
     /// run directory.
-    pub(crate) fn is_unsupported(&self) -> bool {
+    pub fn is_unsupported(&self) -> bool {
         self.verdict == Verdict::Inconclusive && self.folder.is_empty()
     }
 
     /// Describes the missed expectations and incomplete checks, apart from the user's programs.
-    pub(crate) fn ensemble_problems(&self) -> Vec<String> {
+    pub fn ensemble_problems(&self) -> Vec<String> {
         let missed = self.expects.iter();
         let missed = missed.filter(|one| !one.ok && !one.is_about_program());
         let incomplete = self.checks.iter().filter(|check| check.is_incomplete());
@@ -388,7 +391,7 @@ pub struct Summary {
 
 impl Summary {
     /// Splits `skipped` into the cases that the host cannot run and the inconclusive ones.
-    pub(crate) fn unsupported_and_inconclusive(&self) -> (usize, usize) {
+    pub fn unsupported_and_inconclusive(&self) -> (usize, usize) {
         let unsupported = self.cases.iter().filter(|case| case.is_unsupported());
         // With `--inconclusive-as fail`, both kinds count as failed.
         let unsupported = unsupported.count().min(self.skipped);

@@ -13,7 +13,7 @@ use crate::observe::waterfall::{join_names, leader_of_epoch};
 
 /// Response of the ensemble to the steps of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Recovery {
+pub struct Recovery {
     /// The epoch before the first step. A standalone server has none.
     first_epoch: Option<i64>,
     /// One entry for each epoch established since then, in order.
@@ -67,7 +67,7 @@ impl Recovery {
     }
 
     /// Describes the elections, such as `2 elections (won by n4 n5), epoch 1 → 3`.
-    pub(crate) fn describe_elections(&self) -> String {
+    pub fn describe_elections(&self) -> String {
         let mut text = match self.elections.len() {
             0 => "no election".to_owned(),
             1 => "1 election".to_owned(),
@@ -85,7 +85,7 @@ impl Recovery {
     }
 
     /// Describes whether and how fast the servers converged.
-    pub(crate) fn describe_convergence(&self) -> String {
+    pub fn describe_convergence(&self) -> String {
         let text = match (self.converged, self.converged_ms) {
             (None, _) => "convergence not required: faults stay active".to_owned(),
             (Some(false), _) => "did not converge".to_owned(),

@@ -13,7 +13,7 @@ mod tests;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 pub use self::pods::KubernetesTarget;
 use super::plan::{Plan, PlannedStep, StepTrigger};

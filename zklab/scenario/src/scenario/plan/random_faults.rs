@@ -1,6 +1,6 @@
 //! Draws a plan's random faults from the seed: their kinds, targets, start times and durations.
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::{Plan, PlannedStep};
 use crate::fault::registry::StepOptions;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::executor::Executor;
 use super::lab::Lab;
@@ -71,7 +71,7 @@ const LOST_RESPONSE_WRITE_GROUPS: [(&[&str], Option<&str>); 5] = [
 
 /// A fault of the default rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ApplicationFault {
+pub enum ApplicationFault {
     /// Writes are applied, and their responses are lost.
     DropResponse,
     /// The leader is killed, and all clients are disconnected.
@@ -88,7 +88,7 @@ pub(crate) enum ApplicationFault {
 
 impl ApplicationFault {
     /// The faults that `zklab test` injects by default.
-    pub(crate) const DEFAULT: [Self; 5] = [
+    pub const DEFAULT: [Self; 5] = [
         Self::DropResponse,
         Self::Election,
         Self::Expire,
@@ -97,7 +97,7 @@ impl ApplicationFault {
     ];
 
     /// Returns the fault's name on the command line.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::DropResponse => "drop-response",
             Self::Election => "election",
@@ -163,10 +163,11 @@ pub(crate) async fn expire_absent_session(lab: &Lab, session: HexSessionId, rule
 
 /// The faults that repeat while the user's command runs.
 #[derive(Clone, Debug)]
-pub(crate) struct FaultRotation {
-    pub(crate) faults: Vec<ApplicationFault>,
+pub struct FaultRotation {
+    /// The faults of one round.
+    pub faults: Vec<ApplicationFault>,
     /// Maximum time between the recovery from one fault and the next fault.
-    pub(crate) max_time_between_faults: Duration,
+    pub max_time_between_faults: Duration,
 }
 
 /// A live session of an application.
@@ -630,7 +631,7 @@ pub(super) fn remove_rule_events(events: &mut Vec<LabEvent>) {
 }
 
 /// Counts the responses that the rotation lost, given the descriptions of a run's steps.
-pub(crate) fn count_lost_responses(story: &[String]) -> usize {
+pub fn count_lost_responses(story: &[String]) -> usize {
     story
         .iter()
         .filter(|step| step.starts_with(DROP_RESPONSE))

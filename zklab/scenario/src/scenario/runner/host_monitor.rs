@@ -59,16 +59,18 @@ impl HostReading {
 
 /// Parts of a verdict's message that blames a host stall. A saved run has only the message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct StallMessage<'a> {
-    pub(crate) stall: &'a str,
-    pub(crate) limit: &'a str,
+pub struct StallMessage<'a> {
+    /// The duration of the stall, as text.
+    pub stall: &'a str,
+    /// The limit that the stall exceeded, as text.
+    pub limit: &'a str,
     /// The text after the limit, with its leading space.
-    pub(crate) rest: &'a str,
+    pub rest: &'a str,
 }
 
 impl<'a> StallMessage<'a> {
     /// Splits a message that starts with a stall from `HostReading::unreliable_timing_reason`.
-    pub(crate) fn parse(message: &'a str) -> Option<Self> {
+    pub fn parse(message: &'a str) -> Option<Self> {
         let (stall, rest) = message.strip_prefix("host stall ")?.split_once(" > ")?;
         let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
         Some(Self { stall, limit, rest })

@@ -1,7 +1,7 @@
 //! Runs one case: starts a lab, executes the plan, computes the verdict and writes the run
 //! directory.
 
-pub(crate) mod application_faults;
+pub mod application_faults;
 mod apps;
 mod availability;
 pub(crate) mod converge;
@@ -11,14 +11,14 @@ pub(crate) mod executor;
 pub(crate) mod existing_lab;
 pub mod host_monitor;
 mod initial_leader;
-pub(crate) mod kubernetes;
+pub mod kubernetes;
 pub(crate) mod lab;
 pub(crate) mod message;
 mod placement;
 pub mod program;
 mod relay;
-pub(crate) mod service;
-pub(crate) mod test_options;
+pub mod service;
+pub mod test_options;
 pub(crate) mod user_command;
 mod violation_trace;
 
@@ -184,7 +184,7 @@ impl Case {
 }
 
 /// Formats a path or name as one argument of a shell command, which cannot be read as an option.
-pub(crate) fn shell_path(path: impl AsRef<Path>) -> String {
+pub fn shell_path(path: impl AsRef<Path>) -> String {
     let path = path.as_ref();
     let is_like_option = path.as_os_str().as_encoded_bytes().starts_with(b"-");
     let parent = Path::new(if is_like_option { "." } else { "" });
@@ -219,7 +219,7 @@ pub fn run(case: &Case) -> Result<RunRecord, LabError> {
 }
 
 /// Like [`run`], with the additional options of `zklab test`.
-pub(crate) fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<RunRecord, LabError> {
+pub fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<RunRecord, LabError> {
     let run_dir = RunDir::create(&case.folder)?;
     run_dir.write("scenario.toml", &case.plan.to_toml())?;
     let runtime = tokio::runtime::Builder::new_current_thread()

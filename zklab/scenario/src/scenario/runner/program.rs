@@ -25,7 +25,7 @@ use crate::scenario::artifacts::record::ProgramResult;
 use crate::supervisor::protocol::LabInfo;
 
 /// Hidden subcommand that runs a [`Watchdog`]. Its argument is the value of the run's marker.
-pub(crate) const WATCHDOG: &str = "__watchdog";
+pub const WATCHDOG: &str = "__watchdog";
 /// Default timeout of an `exec` step.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL for a program that has timed out.
@@ -63,7 +63,7 @@ impl Drop for Watchdog {
 }
 
 /// Entry point of the watchdog process. Its standard input ends when its parent dies.
-pub(crate) fn run_watchdog(marker: &str) -> Result<(), LabError> {
+pub fn run_watchdog(marker: &str) -> Result<(), LabError> {
     let (parent, run_dir) = (marker.split_once(':'))
         .and_then(|(parent, run_dir)| Some((parent.parse().ok()?, run_dir)))
         .ok_or_else(|| LabError::usage(format!("invalid marker {marker:?}")))?;

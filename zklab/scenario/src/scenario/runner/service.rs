@@ -11,7 +11,7 @@ use crate::fault::registry::StepOptions;
 use crate::scenario::artifacts::record::ProgramResult;
 
 /// Name of the verification in [`ProgramResult::step`].
-pub(crate) const VERIFICATION: &str = "verification";
+pub const VERIFICATION: &str = "verification";
 /// Default time limit of each check.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause between two attempts of the readiness command.
@@ -19,10 +19,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The shell commands that check a service.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ServiceChecks {
-    pub(crate) ready: Option<String>,
-    pub(crate) verify: Option<String>,
-    pub(crate) timeout: Option<Duration>,
+pub struct ServiceChecks {
+    /// Succeeds once the service is ready (`--ready`).
+    pub ready: Option<String>,
+    /// Succeeds if the service has recovered (`--verify`).
+    pub verify: Option<String>,
+    /// Time within which each command must succeed, if not the default.
+    pub timeout: Option<Duration>,
 }
 
 impl ServiceChecks {

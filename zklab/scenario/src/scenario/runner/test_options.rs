@@ -15,19 +15,27 @@ const SESSION_TIMEOUT_MAX_MS: u64 = 3_600_000;
 
 /// Additions to the case of `zklab test`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TestOptions {
+pub struct TestOptions {
     /// If set, these faults replace the steps of the plan.
-    pub(crate) rotation: Option<FaultRotation>,
-    pub(crate) service: ServiceChecks,
+    pub rotation: Option<FaultRotation>,
+    /// The checks of a command that keeps running.
+    pub service: ServiceChecks,
     /// Whether the command is stopped after one round of the plan's steps.
-    pub(crate) is_single_round: bool,
-    pub(crate) server_by_node: Vec<(NodeId, ServerKind)>,
-    pub(crate) data: Option<DataLocation>,
-    pub(crate) host_base_port: Option<u16>,
-    pub(crate) disables_packet_decoding: bool,
-    pub(crate) no_relay: bool,
-    pub(crate) disk_intercept_mode: InterceptMode,
-    pub(crate) from: Option<ImportSource>,
+    pub is_single_round: bool,
+    /// The nodes that run another server than the default one.
+    pub server_by_node: Vec<(NodeId, ServerKind)>,
+    /// Where the nodes' data directories are, if not in the default place.
+    pub data: Option<DataLocation>,
+    /// The first client port on 127.0.0.1, if the user chose it.
+    pub host_base_port: Option<u16>,
+    /// True if the packets between the servers are not decoded.
+    pub disables_packet_decoding: bool,
+    /// True if clients connect to the servers directly.
+    pub no_relay: bool,
+    /// Which of the servers' disk calls are intercepted.
+    pub disk_intercept_mode: InterceptMode,
+    /// Existing data with which the lab starts.
+    pub from: Option<ImportSource>,
 }
 
 impl TestOptions {

@@ -66,7 +66,7 @@ pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario
 }
 
 /// Like [`scenario`], for a lab with further applications that the steps may name.
-pub(crate) fn scenario_with_apps(path: &Path, apps: &[String]) -> Result<Scenario, LabError> {
+pub fn scenario_with_apps(path: &Path, apps: &[String]) -> Result<Scenario, LabError> {
     only_one(path, load(&[path.to_owned()], None, apps)?)
 }
 

@@ -179,19 +179,22 @@ pub struct ExpectationResult {
     pub ok: bool,
     /// How the result depends on time. Unavailable in a saved run.
     #[serde(skip)]
-    pub(crate) timing: Timing,
+    pub timing: Timing,
 }
 
 /// Dependence of an expectation on time, which determines what a slow host can explain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Timing {
+pub enum Timing {
     /// An action failed for a reason that has no measure, such as a step that found no leader.
     #[default]
     Unmeasured,
     /// A duration with its limit. `got_us` is `None` if the wait for its end timed out.
     Duration {
+        /// The part of the run that was measured.
         during: Period,
+        /// The longest duration that passes.
         limit_us: u64,
+        /// The measured duration.
         got_us: Option<u64>,
     },
     /// A count of session timeouts.
@@ -199,14 +202,22 @@ pub(crate) enum Timing {
     /// A count of elections, which the servers' timeouts trigger.
     Elections,
     /// A count of operations, with its minimum.
-    Operations { least: u64, got: u64 },
+    Operations {
+        /// The smallest count that passes.
+        least: u64,
+        /// The measured count.
+        got: u64,
+    },
 }
 
 /// Part of a run in which a duration is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Period {
+pub enum Period {
+    /// The whole workload.
     Workload,
+    /// The longest time without an acknowledged write.
     WritePause,
+    /// The time from the last heal until the servers agree.
     Convergence,
 }
 
@@ -233,7 +244,7 @@ impl ExpectationResult {
     }
 
     /// Returns true if the expectation is about the command of `zklab test`.
-    pub(crate) fn is_about_test_command(&self) -> bool {
+    pub fn is_about_test_command(&self) -> bool {
         self.what == Self::TEST_COMMAND
     }
 

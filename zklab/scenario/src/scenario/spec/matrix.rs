@@ -22,7 +22,7 @@ struct MatrixValue<'a> {
 }
 
 /// Splits `SCENARIO@VARIANTS` into its two parts, if the text has that form.
-pub(crate) fn split_selection(text: &str) -> Option<(&str, &str)> {
+pub fn split_selection(text: &str) -> Option<(&str, &str)> {
     let parts = text.rsplit_once('@');
     parts.filter(|(_, selection)| selection.split(',').all(is_name))
 }

@@ -13,7 +13,7 @@ pub mod condition;
 pub mod discover;
 pub mod expect;
 mod faults;
-pub(crate) mod matrix;
+pub mod matrix;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;

@@ -146,7 +146,7 @@ mod tests {
     }
 
     fn manual(page: &str) -> String {
-        let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
         std::fs::read_to_string(docs.join(page)).unwrap()
     }
 

@@ -131,7 +131,7 @@ pub(crate) fn nodes_refusing_corrupt_data(events: &[LabEvent]) -> Vec<NodeId> {
 
 /// Describes the first exit that no fault explains, with the node's last log line unless it has
 /// restarted since. `server_log` returns a node's whole log.
-pub(crate) fn unexpected_exit(
+pub fn unexpected_exit(
     events: &[LabEvent],
     server_log: &dyn Fn(NodeId) -> String,
 ) -> Option<String> {

@@ -336,7 +336,7 @@ pub(super) fn longest_quorum_regain_us(events: &[LabEvent], begin_us: u64) -> Op
 
 #[cfg(test)]
 mod tests {
-    use zkd::ids::{SessionId, Xid, Zxid};
+    use zkd_proto::ids::{SessionId, Xid, Zxid};
 
     use super::*;
     use crate::check::logs::LogsViolation;

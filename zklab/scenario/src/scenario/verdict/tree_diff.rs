@@ -137,8 +137,8 @@ fn first_difference_lines(trees: &[(String, TreeCopy)]) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use zkd::ids::Zxid;
-    use zkd::record::data::Stat;
+    use zkd_proto::ids::Zxid;
+    use zkd_proto::record::data::Stat;
 
     use super::*;
     use crate::check::trees::Znode;

@@ -25,7 +25,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-use tracing::{info, warn};
+use zkd_proto::log::{info, warn};
 
 use self::error::MemberListError;
 pub(super) use self::paths::write_atomically;
@@ -322,13 +322,11 @@ pub(crate) fn keep_list_in_data_dir(config: &mut Config) {
     config.standalone_enabled = false;
 }
 
-impl Config {
-    /// Returns the highest version among the configured member list and the one in `dataDir`.
-    #[must_use]
-    pub fn latest_list_version(&self) -> i64 {
-        let stored = stored_list(self).ok().flatten();
-        (stored.map_or(0, |list| list.version)).max(self.servers.version)
-    }
+/// Returns the highest version among the configured member list and the one in `dataDir`.
+#[must_use]
+pub fn latest_list_version(config: &Config) -> i64 {
+    let stored = stored_list(config).ok().flatten();
+    (stored.map_or(0, |list| list.version)).max(config.servers.version)
 }
 
 /// Returns the list in the state file, if that file exists.

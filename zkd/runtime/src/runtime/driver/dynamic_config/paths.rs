@@ -9,7 +9,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use tracing::warn;
+use zkd_proto::log::warn;
 
 use super::error::{ListFileError, MemberListContentError};
 use crate::config::{Config, Membership, dynamic_file_version};

@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tracing::{info, warn};
+use zkd_proto::log::{info, warn};
 
 use super::paths::{
     BACKUP_SUFFIX, NEXT_SUFFIX, config_path_with_suffix, in_data_dir, remove_or_warn,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
-use tracing::warn;
+use zkd_proto::log::warn;
 
 use crate::config::Config;
 use crate::data_state::{DataReason, DataReport, are_different_ids};

@@ -6,6 +6,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use zkd_proto::log;
+
 use super::files::IdentityFiles;
 use crate::data_state::{DataReason, DataStatus};
 
@@ -84,7 +86,7 @@ impl WriterState {
         if self.last_succeeded.replace(result.is_ok()) != Some(false)
             && let Err(error) = result
         {
-            tracing::warn!("{error}; continuing without this file");
+            log::warn!("{error}; continuing without this file");
         }
     }
 }

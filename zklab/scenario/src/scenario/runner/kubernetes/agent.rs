@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use super::protocol::{
     AgentMessage, AgentRequest, HISTORY_FILE, NumberedRequest, PodAddress, ProbeReport, VERSION,
@@ -34,7 +34,7 @@ use crate::scenario::runner::{LOAD_MAX, converge};
 use crate::scenario::verdict::tree_diff::TreeComparison;
 
 /// Hidden subcommand of the agent. Its argument is `serve`, or `wait` for the Job's main process.
-pub(crate) const AGENT: &str = "__kubernetes-agent";
+pub const AGENT: &str = "__kubernetes-agent";
 /// File that the agent touches at every request, and removes when it exits.
 const HEARTBEAT_FILE: &str = "/scratch/heartbeat";
 /// Time without a request after which the agent cleans up and exits.
@@ -76,7 +76,7 @@ struct Agent {
 ///
 /// # Errors
 /// Fails if the Job's volume is not writable or a thread cannot be started.
-pub(crate) fn run_agent(mode: &str) -> Result<(), LabError> {
+pub fn run_agent(mode: &str) -> Result<(), LabError> {
     let result = match mode {
         "wait" => wait_for_agent(),
         _ => runtime().and_then(|runtime| runtime.block_on(serve())),

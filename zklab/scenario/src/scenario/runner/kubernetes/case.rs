@@ -63,7 +63,7 @@ impl ClusterTarget {
     ///
     /// # Errors
     /// Fails if the run directory cannot be written. Failures of the cluster are in the verdict.
-    pub(crate) fn run(self: &Arc<Self>, case: &Case) -> Result<RunRecord, LabError> {
+    pub fn run(self: &Arc<Self>, case: &Case) -> Result<RunRecord, LabError> {
         let run_dir = RunDir::create(&case.folder)?;
         run_dir.write("scenario.toml", &case.plan.to_toml())?;
         let (start_us, scope) = (now_us(), RunScope::new(self));
@@ -105,7 +105,7 @@ impl ClusterTarget {
     }
 
     /// Returns the record with the cluster as the environment of the case.
-    pub(crate) fn label_record(&self, case: &Case, mut record: RunRecord) -> RunRecord {
+    pub fn label_record(&self, case: &Case, mut record: RunRecord) -> RunRecord {
         let (plan, image) = (&case.plan, text(&self.container["image"]));
         let is_available = Path::new(&plan.file).exists() || builtin::by_name(&plan.file).is_some();
         let file = match is_available {

@@ -16,7 +16,7 @@ use crate::clock::now_us;
 use crate::error::{ErrorContext, LabError};
 
 /// Hidden subcommand that cleans up after zklab has died. Its argument is a [`RunScope`] as JSON.
-pub(crate) const CLEANUP_WATCHDOG: &str = "__kubernetes-cleanup";
+pub const CLEANUP_WATCHDOG: &str = "__kubernetes-cleanup";
 /// Label whose value is the id of the run that created the object.
 const RUN_LABEL: &str = "zklab.local/run";
 /// Label whose value is the name of the StatefulSet that the run targets.
@@ -133,7 +133,7 @@ impl RunScope {
 ///
 /// # Errors
 /// Fails if the argument is invalid or an object cannot be removed.
-pub(crate) fn run_cleanup_watchdog(scope: &str) -> Result<(), LabError> {
+pub fn run_cleanup_watchdog(scope: &str) -> Result<(), LabError> {
     let scope: RunScope = serde_json::from_str(scope).doing(|| "invalid argument".to_owned())?;
     // Blocked signals are never delivered, so they are effectively ignored.
     let _ = SigSet::all().thread_block();

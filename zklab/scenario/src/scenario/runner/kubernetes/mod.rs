@@ -31,10 +31,10 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::agent::{AGENT, run_agent};
-pub(crate) use self::cleanup::{CLEANUP_WATCHDOG, run_cleanup_watchdog};
+pub use self::agent::{AGENT, run_agent};
+pub use self::cleanup::{CLEANUP_WATCHDOG, run_cleanup_watchdog};
 pub(super) use self::lab::ClusterLab;
-pub(crate) use self::target::{ClusterTarget, TargetOptions};
+pub use self::target::{ClusterTarget, TargetOptions};
 
 use crate::error::{ErrorContext, LabError};
 

@@ -43,7 +43,7 @@ pub(super) fn unsupported(reason: impl Into<String>) -> LabError {
 
 impl ClusterTarget {
     /// Overrides the scenario's node counts to match the StatefulSet.
-    pub(crate) fn adapt_scenario(&self, scenario: &mut Scenario) {
+    pub fn adapt_scenario(&self, scenario: &mut Scenario) {
         let (lab, pods) = (&mut scenario.lab, u64::from(self.replicas));
         let wanted = match (can_draw(&lab.nodes, pods), can_draw(&lab.observers, 0)) {
             (true, true) => None,
@@ -74,7 +74,7 @@ impl ClusterTarget {
     }
 
     /// Scales the plan's times and time limits, so that each lasts as many ticks as in a lab.
-    pub(crate) fn adapt_plan(&self, plan: &mut Plan) {
+    pub fn adapt_plan(&self, plan: &mut Plan) {
         let (lab_tick_us, tick_us) = (u128::from(plan.tick_us), self.layout.tick.as_micros());
         let scale = |us: &mut u64| {
             *us = u64::try_from(u128::from(*us) * tick_us / lab_tick_us).unwrap_or(u64::MAX);
@@ -108,7 +108,7 @@ impl ClusterTarget {
     }
 
     /// Scales the stall limit like the time limits whose results it qualifies.
-    pub(crate) fn adapt_stall_limit(&self, limit_us: u64) -> u64 {
+    pub fn adapt_stall_limit(&self, limit_us: u64) -> u64 {
         limit_us.saturating_mul(self.tick_factor().into())
     }
 
@@ -122,7 +122,7 @@ impl ClusterTarget {
     ///
     /// # Errors
     /// Fails with the first step that the cluster cannot perform, and the reason.
-    pub(crate) fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
+    pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
         if !plan.own.apps.is_empty() {
             return Err(unsupported("a scenario's applications run only in a lab"));
         }
@@ -246,7 +246,7 @@ impl ClusterTarget {
     }
 
     /// Describes the target and what every run does to it.
-    pub(crate) fn describe(&self) -> Vec<String> {
+    pub fn describe(&self) -> Vec<String> {
         let server = if self.is_apache {
             "Apache ZooKeeper"
         } else {
@@ -281,7 +281,7 @@ impl ClusterTarget {
     }
 
     /// Describes what a run of the plan does, or why the plan is skipped.
-    pub(crate) fn describe_plan(&self, plan: &Plan) -> Vec<String> {
+    pub fn describe_plan(&self, plan: &Plan) -> Vec<String> {
         let label = format!("{}/{}", plan.stem, plan.seed);
         if let Err(reason) = self.check_support(plan) {
             return vec![format!("{label} will be skipped: {reason}")];

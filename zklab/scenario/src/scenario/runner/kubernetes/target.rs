@@ -36,18 +36,24 @@ const REQUIRED_PERMISSIONS: [(&str, &str); 5] = [
 
 /// The user's description of the target.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TargetOptions {
-    pub(crate) namespace: String,
-    pub(crate) stateful_set: String,
-    pub(crate) context: Option<String>,
-    pub(crate) job_image: Option<String>,
-    pub(crate) tick: Option<Duration>,
-    pub(crate) client_port: Option<u16>,
+pub struct TargetOptions {
+    /// The namespace of the StatefulSet.
+    pub namespace: String,
+    /// The name of the StatefulSet.
+    pub stateful_set: String,
+    /// The context of `kubectl`, if not the current one.
+    pub context: Option<String>,
+    /// The image of the agent's Job, if not the default.
+    pub job_image: Option<String>,
+    /// The servers' `tickTime`, if the user gave it.
+    pub tick: Option<Duration>,
+    /// The servers' client port, if the user gave it.
+    pub client_port: Option<u16>,
 }
 
 /// A StatefulSet of ZooKeeper servers, and the faults that its cluster can inject.
 #[derive(Debug)]
-pub(crate) struct ClusterTarget {
+pub struct ClusterTarget {
     pub(super) kubectl: Kubectl,
     /// URL of the API server.
     pub(super) api_server: String,
@@ -86,7 +92,7 @@ impl ClusterTarget {
     ///
     /// # Errors
     /// Fails if the StatefulSet is missing or not ready, or another run has left objects behind.
-    pub(crate) fn inspect(options: &TargetOptions) -> Result<Self, LabError> {
+    pub fn inspect(options: &TargetOptions) -> Result<Self, LabError> {
         runtime()?.block_on(async {
             let kubectl = Kubectl::pin(options.context.as_deref(), &options.namespace).await?;
             let server = "--output=jsonpath={.clusters[0].cluster.server}";
@@ -246,12 +252,12 @@ impl ClusterTarget {
     }
 
     /// Ends the running case, which then removes what it has created.
-    pub(crate) fn interrupt(&self) {
+    pub fn interrupt(&self) {
         self.interrupt.send_replace(true);
     }
 
     /// Returns the kind of server, which selects the expectations. The paths in it are empty.
-    pub(crate) fn servers(&self) -> ServerSelection {
+    pub fn servers(&self) -> ServerSelection {
         let (word, server) = if self.is_apache {
             ("apache", ServerKind::Apache(String::new()))
         } else {
@@ -265,7 +271,7 @@ impl ClusterTarget {
     }
 
     /// Returns `NAMESPACE/STATEFULSET`.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}/{}", self.layout.namespace, self.layout.stateful_set)
     }
 

@@ -2,10 +2,11 @@
 //! difference between two runs with different round counts excludes the setup cost.
 //!
 //! ```text
-//! cargo run --release -p zkd --example hot_paths -- PATH ROUNDS
+//! cargo run --release -p zkd-runtime --example hot_paths -- PATH ROUNDS
 //! ```
 //!
-//! `scripts/instructions` measures all paths and compares them with the recorded counts.
+//! `scripts/instructions` measures all paths and compares them with the recorded counts. The
+//! example is in this crate so that it is optimized like the code that it stands in for.
 
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,23 +14,23 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use zkd::client::{SessionState, request};
-use zkd::event::ServerState;
-use zkd::ids::{ConnId, SessionId, Xid, Zxid};
-use zkd::jute::{Record, Writer};
-use zkd::peer::LinkDecoder;
-use zkd::pipeline::{
+use zkd_proto::client::{SessionState, request};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ConnId, SessionId, Xid, Zxid};
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::txn::{CreateTxn, DeleteTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::time::{Instant, Now};
+use zkd_proto::watch::{EventKind, WatchManager, WatchMode};
+use zkd_replication::peer::LinkDecoder;
+use zkd_replication::storage::{RealDisk, Storage, StorageOptions};
+use zkd_state::pipeline::{
     Delivery, DriverSubmission, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer,
 };
-use zkd::record::data::Acl;
-use zkd::record::opcode::OpCode;
-use zkd::record::quorum::{QuorumPacket, packet};
-use zkd::record::txn::{CreateTxn, DeleteTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
-use zkd::session::SessionTracker;
-use zkd::storage::{RealDisk, Storage, StorageOptions};
-use zkd::time::{Instant, Now};
-use zkd::tree::{DataTree, SnapshotCursor, SnapshotLoader};
-use zkd::watch::{EventKind, WatchManager, WatchMode};
+use zkd_state::session::SessionTracker;
+use zkd_state::tree::{DataTree, SnapshotCursor, SnapshotLoader};
 
 /// Number of znodes in each test tree.
 const ZNODES: usize = 1000;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: logging never blocks the server, whether the reader of stderr stalls (`stderr`) or a
 //! peer triggers the same message repeatedly (`rate_limit`). A call site only needs a `peer` field,
-//! as in `tracing::warn!(%peer, …)`. Audit lines are the exception: they wait for the reader,
+//! as in `log::warn!(%peer, …)`. Audit lines are the exception: they wait for the reader,
 //! because none may be lost.
 
 mod panic_hook;
@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clap::{Args, ValueEnum};
 use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
@@ -22,6 +21,7 @@ use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
+use zkd_proto::log;
 
 use self::rate_limit::{HostTriggeredMessage, RateLimiter};
 use self::stderr::{AuditWriter, NonBlockingStderr};
@@ -29,49 +29,30 @@ use self::stderr::{AuditWriter, NonBlockingStderr};
 /// Interval between reports of suppressed and dropped lines.
 const SUPPRESSED_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Options for the server log on stderr.
-#[derive(Debug, Args)]
-pub(crate) struct LogArgs {
-    /// Format of the server log on stderr.
-    #[arg(long, value_enum, default_value_t = LogFormat::Human)]
-    pub(crate) log_format: LogFormat,
-
-    /// Log level: error, warn, info, debug, trace or off. Also accepts per-module levels, such as
-    /// info,zkd::election=debug.
-    #[arg(long, value_name = "LEVEL", default_value = "info", env = "ZKD_LOG")]
-    pub(crate) log: String,
-}
-
-/// Output format of the server log.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum LogFormat {
-    /// Human-readable text.
-    Human,
-    /// One JSON object per line.
-    Json,
-}
+/// Target of the lines that this module logs itself, which operators' filters may name.
+const TARGET: &str = "zkd::command::logging";
 
 /// Handle to the process's logging. Dropping it reports the remaining suppressed and dropped lines.
 #[derive(Debug)]
-pub(super) struct LoggingGuard {
-    format: LogFormat,
+pub struct LoggingGuard {
+    is_json: bool,
     stderr: Arc<NonBlockingStderr>,
     limiter: Arc<Mutex<RateLimiter>>,
 }
 
 impl LoggingGuard {
-    /// Installs the global log subscriber.
+    /// Installs the global log subscriber, with the level filter `levels`.
     ///
     /// # Errors
     /// Fails if the level filter is invalid.
-    pub(super) fn start(args: &LogArgs) -> Result<Self, ParseError> {
-        let mut filter = EnvFilter::builder().parse(&args.log)?;
+    pub fn start(levels: &str, is_json: bool) -> Result<Self, ParseError> {
+        let mut filter = EnvFilter::builder().parse(levels)?;
         // `audit.enable=true` applies at every log level, unless the filter names the audit log.
-        if !args.log.contains("audit") {
+        if !levels.contains("audit") {
             filter = filter.add_directive("audit=info".parse()?);
         }
         let log = Self {
-            format: args.log_format,
+            is_json,
             stderr: Arc::new(NonBlockingStderr::new()),
             limiter: Arc::default(),
         };
@@ -86,9 +67,10 @@ impl LoggingGuard {
             .with_ansi(io::stderr().is_terminal());
         let rate_limit = RateLimitLayer(Arc::clone(&log.limiter));
         let layers = tracing_subscriber::registry().with(filter).with(rate_limit);
-        match args.log_format {
-            LogFormat::Human => layers.with(lines).init(),
-            LogFormat::Json => layers.with(lines.json().flatten_event(true)).init(),
+        if is_json {
+            layers.with(lines.json().flatten_event(true)).init();
+        } else {
+            layers.with(lines).init();
         }
         let (stderr, repeats) = (Arc::clone(&log.stderr), Arc::clone(&log.limiter));
         let builder = thread::Builder::new().name("log".to_owned());
@@ -100,7 +82,7 @@ impl LoggingGuard {
             }
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "failed to start the log reporting thread; suppressed messages will be reported \
+            log::warn!(target: TARGET, %error, "failed to start the log reporting thread; suppressed messages will be reported \
                  only at shutdown");
         }
         panic_hook::install();
@@ -109,12 +91,12 @@ impl LoggingGuard {
 
     /// Reports a fatal error: as a plain `error:` line in the human format, or as a JSON log
     /// record.
-    pub(super) fn report_fatal(&self, problem: &str) {
-        match self.format {
-            LogFormat::Human => self
-                .stderr
-                .write_line(format!("error: {problem}\n").as_bytes()),
-            LogFormat::Json => tracing::error!("{problem}"),
+    pub fn report_fatal(&self, problem: &str) {
+        if self.is_json {
+            log::error!(target: TARGET, "{problem}");
+        } else {
+            let line = format!("error: {problem}\n");
+            self.stderr.write_line(line.as_bytes());
         }
     }
 }
@@ -131,16 +113,16 @@ fn log_suppressed(limiter: &Mutex<RateLimiter>, all: bool) {
     let due = limiter.lock().take_summaries(Instant::now(), all);
     for summary in due {
         match summary.level {
-            Level::ERROR => tracing::error!("{}", summary.text),
-            Level::WARN => tracing::warn!("{}", summary.text),
-            _ => tracing::info!("{}", summary.text),
+            Level::ERROR => log::error!(target: TARGET, "{}", summary.text),
+            Level::WARN => log::warn!(target: TARGET, "{}", summary.text),
+            _ => log::info!(target: TARGET, "{}", summary.text),
         }
     }
 }
 
 fn log_dropped(stderr: &NonBlockingStderr) {
     stderr.report_dropped(|lines| {
-        tracing::warn!(lines, "dropped log lines because stderr was not being read");
+        log::warn!(target: TARGET, lines, "dropped log lines because stderr was not being read");
     });
 }
 

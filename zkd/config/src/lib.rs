@@ -1,0 +1,11 @@
+//! Parses and validates ZooKeeper's configuration.
+//!
+//! This is an internal crate of zkd. ARCHITECTURE.md shows its place among the others.
+
+pub mod config;
+
+mod compat;
+
+use zkd_proto::ids;
+#[cfg(test)]
+use zkd_proto::prng;

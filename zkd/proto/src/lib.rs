@@ -1,0 +1,20 @@
+//! ZooKeeper's wire and disk records, and a client without I/O.
+//!
+//! The crate `zkd` re-exports these modules. A program that needs no server can depend on this crate
+//! instead.
+
+pub mod client;
+pub mod error;
+pub mod event;
+pub mod ids;
+pub mod jute;
+pub mod log;
+pub mod path;
+pub mod planted;
+pub mod prng;
+pub mod record;
+pub mod sasl;
+pub mod time;
+pub mod watch;
+
+mod compat;

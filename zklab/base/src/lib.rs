@@ -1,0 +1,11 @@
+//! The node names, events, errors and clock that all parts of zklab share.
+//!
+//! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
+
+pub mod clock;
+pub mod error;
+pub mod event;
+pub mod id;
+pub mod rlimit;
+
+mod compat;

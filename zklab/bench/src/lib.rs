@@ -1,0 +1,9 @@
+//! The load generator of zklab bench.
+//!
+//! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
+
+pub mod bench;
+
+mod compat;
+
+use zklab_base::error;

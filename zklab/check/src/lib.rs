@@ -1,0 +1,11 @@
+//! Records client histories and checks their consistency.
+//!
+//! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
+
+pub mod check;
+pub mod history;
+
+mod compat;
+
+use zklab_base::error;
+use zklab_net::probe;

@@ -1,0 +1,19 @@
+//! Runs a lab's servers and workload, and injects faults.
+//!
+//! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
+
+pub mod clock_skew;
+pub mod disk;
+pub mod ensemble;
+pub mod fault;
+pub mod load;
+pub mod node;
+pub mod observe;
+pub mod supervisor;
+pub mod syscall;
+
+mod compat;
+
+use zklab_base::{clock, error, event, id, rlimit};
+use zklab_check::history;
+use zklab_net::{net, probe, relay};

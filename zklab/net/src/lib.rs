@@ -1,0 +1,12 @@
+//! Carries, disturbs and decodes the traffic between a lab's servers and clients.
+//!
+//! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
+
+pub mod net;
+pub mod probe;
+pub mod relay;
+pub mod traffic;
+
+mod compat;
+
+use zklab_base::{clock, error, event, id};
