@@ -44,7 +44,7 @@ class Syntax:
         self.paths, self.self_name = paths, self_name
 
     def path(self, path: Any) -> str:
-        known = self.paths.get(str(path["id"]))
+        known = self.paths.get(path["id"])
         parts = known["path"] if known else path["path"].split("::")
         name = parts[-1]
         if name in ("Error", "Instant", "Write") and len(parts) > 1:
@@ -116,14 +116,14 @@ class Syntax:
 
 
 class Crate:
-    """The JSON output for one crate, including its hidden items."""
+    """One crate of a merged document (see `crates`), including its hidden items."""
 
-    def __init__(self, document: Any) -> None:
-        self.items = {int(key): item for key, item in document["index"].items()}
+    def __init__(self, document: Any, name: str) -> None:
+        self.items = document["index"]
         self.syntax = Syntax(document["paths"])
-        self.root = self.items[document["root"]]
+        self.root = self.items[document["roots"][name]]
 
-    def children(self, module: Any) -> Iterator[tuple[str, int]]:
+    def children(self, module: Any) -> Iterator[tuple[str, str]]:
         for child in module["inner"]["module"]["items"]:
             use = self.items[child]["inner"].get("use")
             if use is None:
@@ -133,7 +133,7 @@ class Crate:
             else:
                 yield use["name"], use["id"]
 
-    def walk(self, path: str, modules: list[Any]) -> Iterator[tuple[str, int]]:
+    def walk(self, path: str, modules: list[Any]) -> Iterator[tuple[str, str]]:
         """Yields every public path below the last of `modules`, with its item's id."""
         for name, child in self.children(modules[-1]):
             yield f"{path}::{name}", child
@@ -150,12 +150,13 @@ class Crate:
         facts: set[Fact] = set()
         for id_, paths in paths_by_id.items():
             item = self.items.get(id_)
-            if item is None:
+            program = self.syntax.paths.get(id_, {"path": [self.root["name"]]})["path"][0]
+            if item is None or program != self.root["name"]:
                 facts.update(Fact(path, "reexport") for path in paths)
                 continue
             if tagged(item["inner"])[0] in TYPE_KINDS:
                 # Old names have segments that the path of the definition lacks.
-                defined = set(self.syntax.paths[str(id_)]["path"])
+                defined = set(self.syntax.paths[id_]["path"])
                 foreign = {p: len(set(p.split("::")) - defined) for p in paths}
                 *_, main = min(
                     (p not in listed, not p.startswith(supported), foreign[p], p) for p in paths
@@ -213,7 +214,7 @@ class Crate:
         for id_ in inner.get("impls", []):
             yield from self.describe_impl(path, item["id"], self.items[id_]["inner"]["impl"])
 
-    def describe_impl(self, path: str, owner: int, impl: Any) -> Iterator[Fact]:
+    def describe_impl(self, path: str, owner: str, impl: Any) -> Iterator[Fact]:
         if impl["blanket_impl"] or impl["is_negative"]:
             return
         syntax = Syntax(self.syntax.paths, self.syntax.type(impl["for"]))
@@ -229,10 +230,17 @@ class Crate:
             yield Fact(path, "impl", text)
 
 
-def promises(facts: set[Fact], supported: tuple[str, ...]) -> set[Fact]:
+def is_listed(path: str, names: set[str]) -> bool:
+    """Returns true if `names` contains the path, or the type or module that it belongs to."""
+    parts = path.split("::")
+    return any("::".join(parts[:count]) in names for count in range(1, len(parts) + 1))
+
+
+def promises(facts: set[Fact], internal: set[str], supported: tuple[str, ...]) -> set[Fact]:
     """Returns the facts that a release must keep. In hidden modules, types may gain members."""
     closed = ("exhaustive", "requires")
-    return {fact for fact in facts if fact.kind not in closed or fact.path.startswith(supported)}
+    public = (fact for fact in facts if not is_listed(fact.path, internal))
+    return {fact for fact in public if fact.kind not in closed or fact.path.startswith(supported)}
 
 
 def group(facts: set[Fact]) -> dict[tuple[str, str], str]:
@@ -253,7 +261,7 @@ def parse(lines: Iterable[str]) -> set[Fact]:
 
 
 def problems(
-    released: set[Fact], current: set[Fact], allowed: set[str], supported: tuple[str, ...]
+    released: set[Fact], current: set[Fact], internal: set[str], supported: tuple[str, ...]
 ) -> Iterator[str]:
     """Yields one line for each broken promise and each name that must not be added."""
     before, now = group(released), group(current)
@@ -266,11 +274,14 @@ def problems(
         else:
             yield f"{path}: changed: {kind} {detail} is now {found}"
     added = [key for key in now if key not in before and key[1] not in PROPERTIES]
+    new_paths = {path for path, _ in added}
     for path, kind in added:
-        if kind in ("struct", "enum") and (path, "exhaustive") in now:
-            yield f"{path}: new {kind}: make it private or #[non_exhaustive]"
-    hidden = {path for path, _ in added if not f"{path}::".startswith(supported)}
-    for path in sorted(hidden - allowed):
-        yield f"{path}: new in a hidden module: make it private, or list it in added.txt"
-    for path in sorted(allowed - hidden):
-        yield f"{path}: not a new public name: remove it from added.txt"
+        if is_listed(path, internal):
+            continue
+        if f"{path}::".startswith(supported):
+            if kind in ("struct", "enum") and (path, "exhaustive") in now:
+                yield f"{path}: new {kind}: make it private or #[non_exhaustive]"
+        elif not is_listed(path.rpartition("::")[0], new_paths):
+            yield f"{path}: new in a hidden module: make it private, or list it in internal.txt"
+    for path in sorted(internal - new_paths):
+        yield f"{path}: not a new public name: remove it from internal.txt"

@@ -2,9 +2,11 @@
 
 import json
 import subprocess
+import tempfile
 import unittest
 from pathlib import Path
 
+import crates
 import surface
 
 SUPPORTED = ("demo::api::",)
@@ -69,17 +71,39 @@ COMPATIBLE_CHANGES = [
 ]
 
 
-def facts_of(source, released):
+# Re-exports SOURCE from another crate, and implements a trait that names one of its types.
+FACADE = """
+pub use demo_inner::{api, hidden};
+pub struct Outer;
+impl From<&api::Open> for Outer { fn from(_: &api::Open) -> Self { Self } }
+"""
+
+
+def document(source, name, *options):
     rustdoc = Path(__file__).resolve().with_name("rustdoc")
-    command = [rustdoc, "-", "--edition=2024", "--crate-name=demo", "--crate-type=lib", "-o", "-"]
-    output = subprocess.check_output(command, input=source, text=True)
-    return surface.Crate(json.loads(output)).surface(released, SUPPORTED)
+    command = [rustdoc, "-", "--edition=2024", f"--crate-name={name}", "--crate-type=lib", "-o", "-"]
+    return json.loads(subprocess.check_output([*command, *options], input=source, text=True))
+
+
+def facts_of(source, released):
+    merged = crates.merge([document(source, "demo")])
+    return surface.Crate(merged, "demo").surface(released, SUPPORTED)
+
+
+def facts_of_two_crates(inner, released):
+    with tempfile.TemporaryDirectory() as directory:
+        library = f"{directory}/libdemo_inner.rmeta"
+        command = "rustc - --edition=2024 --crate-name=demo_inner --crate-type=lib --emit=metadata"
+        subprocess.run([*command.split(), "-Awarnings", "-o", library], input=inner, text=True, check=True)
+        outer = document(FACADE, "demo", f"--extern=demo_inner={library}")
+    merged = crates.merge([outer, document(inner, "demo_inner")])
+    return surface.Crate(merged, "demo").surface(released, SUPPORTED)
 
 
 class SurfaceTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        text = surface.dump(surface.promises(facts_of(SOURCE, set()), SUPPORTED))
+        text = surface.dump(surface.promises(facts_of(SOURCE, set()), set(), SUPPORTED))
         cls.released = surface.parse(text.splitlines())
 
     def problems(self, changes, allowed=()):
@@ -101,7 +125,19 @@ class SurfaceTest(unittest.TestCase):
     def test_list_has_exactly_the_new_names(self):
         allowed = ["demo::hidden::Mode::Z"]
         self.assertEqual(self.problems([("X, ", "X, Z, ")], allowed), "")
-        self.assertIn("remove it from added.txt", self.problems([], allowed))
+        self.assertIn("remove it from internal.txt", self.problems([], allowed))
+
+    def test_internal_names_are_not_released(self):
+        change = ("pub enum Mode", "pub struct Z { pub z: u8 } pub enum Mode")
+        self.assertEqual(self.problems([change], ["demo::hidden::Z"]), "")
+        facts = facts_of(SOURCE.replace(*change), self.released)
+        self.assertEqual(surface.promises(facts, {"demo::hidden::Z"}, SUPPORTED), self.released)
+
+    def test_items_are_followed_into_another_crate(self):
+        one_crate = facts_of(SOURCE + FACADE.replace("pub use demo_inner::{api, hidden};", ""), set())
+        self.assertEqual(facts_of_two_crates(SOURCE, one_crate), one_crate)
+        changed = facts_of_two_crates(SOURCE.replace("key: u8", "key: u16"), one_crate)
+        self.assertEqual({fact.path for fact in one_crate - changed}, {"demo::hidden::Thing::get"})
 
 
 if __name__ == "__main__":
