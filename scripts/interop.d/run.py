@@ -122,9 +122,12 @@ def main():
             makers["kerberos-faults"] = lambda run: None
             makers["monitors"] = lambda run: None
             makers |= {name: MIXED[name] for name in ("mixed-members", "mixed-modes", "mixed-keeper", "mixed-leadership")}
-        if args.server == "all":
+        if args.server == "all" or os.environ.get("ZKD_INTEROP_NAMED_APACHE"):
             if not servers.is_apache_38():
                 test_tls_matrix.KINDS.append("apache")
+            elif not args.group:
+                print("skipped: the TLS matrix against Apache ZooKeeper needs 3.9.6 or newer", file=sys.stderr)
+        if args.server == "all":
             makers |= MIXED
     if args.group:
         if args.group not in makers:

@@ -1,5 +1,6 @@
 """Kerberos: a KDC of its own, clients with tickets (kazoo, Apache's shell), and zkd beside Apache in an ensemble whose servers have some."""
 
+import glob
 import os
 import shutil
 import socket
@@ -41,7 +42,12 @@ class Realm:
         os.makedirs(self.dir)
         # Names are taken as they are: nobody is asked for them.
         self.conf = self.write("krb5.conf", self.configuration())
-        self.profile = self.write("kdc.conf", f"""[kdcdefaults]
+        # An unpacked KDC does not find its database module by itself.
+        prefix = os.path.dirname(os.path.dirname(shutil.which("krb5kdc")))
+        modules = "".join(f"db_module_dir = {path}\n" for path in glob.glob(f"{glob.escape(prefix)}/lib/*/krb5/plugins/kdb"))
+        self.profile = self.write("kdc.conf", f"""[dbmodules]
+{modules}
+[kdcdefaults]
     kdc_listen = {self.host}:{PORT}
     kdc_tcp_listen = {self.host}:{PORT}
 [realms]
@@ -82,7 +88,7 @@ class Realm:
         return self.at(name)
 
     def tool(self, name, *args, commands=None):
-        env = {**os.environ, "KRB5_KDC_PROFILE": self.profile, "PATH": f"{os.environ['PATH']}:/usr/sbin"}
+        env = {**os.environ, "KRB5_KDC_PROFILE": self.profile}
         done = subprocess.run([name, *args], env=env, input=commands, capture_output=True, text=True, timeout=60)
         assert done.returncode == 0, f"{name} failed: {done.stderr.strip()[-300:]}"
 
@@ -95,7 +101,7 @@ class Realm:
         return self.at(keytab)
 
     def start(self):
-        env = {**os.environ, "KRB5_KDC_PROFILE": self.profile, "PATH": f"{os.environ['PATH']}:/usr/sbin"}
+        env = {**os.environ, "KRB5_KDC_PROFILE": self.profile}
         with open(self.at("kdc.log"), "ab") as log:
             self.process = subprocess.Popen(["krb5kdc", "-n", "-r", REALM], env=env, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         servers._running.add(self.process)

@@ -15,7 +15,7 @@ import servers
 from harness import same, test
 
 OURS = Path(__file__).resolve().parents[2] / "configs/bin"
-DEBIANS = Path("/usr/share/zookeeper/bin")
+DEBIANS = Path(os.environ.get("ZKD_TOOLS", "/"), "usr/share/zookeeper/bin")
 NOT_RUNNING = "Error contacting service. It is probably not running.\n"
 
 

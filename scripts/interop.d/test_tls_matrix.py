@@ -1,7 +1,7 @@
 """The certificate and key store matrix: which chains and stores a server accepts, in every role.
 
-The tests run against zkd. With `--server all`, they also run against Apache ZooKeeper, which must
-be 3.9.6 or newer. TLS_MATRIX_VERBOSE=1 prints every result.
+The tests run against zkd. With `--server all`, or if APACHE names a release, they also run against
+Apache ZooKeeper, which must be 3.9.6 or newer. TLS_MATRIX_VERBOSE=1 prints every result.
 """
 
 import contextlib

@@ -16,11 +16,12 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+from prerequisites import SEARCH_PATH
+
 ROOT = Path(__file__).resolve().parents[2]
 RULES = ROOT / "configs/grafana/alerts.yaml"
 TESTS = ROOT / "scripts/test.d/alert_tests.yaml"
 MANUAL = ROOT / "docs/operate/monitoring.md"
-TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools"
 TIMEOUT_S = 90
 SETTINGS = (
     "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
@@ -39,9 +40,9 @@ def check_same_alerts() -> None:
 
 
 def run_promtool() -> None:
-    promtool = shutil.which("promtool") or shutil.which("promtool", path=TOOLS)
+    promtool = shutil.which("promtool", path=SEARCH_PATH)
     if not promtool:
-        sys.exit("promtool is missing; run scripts/test.d/packages")
+        sys.exit("promtool is missing; run scripts/test.d/prerequisites.py promtool")
     subprocess.run([promtool, "check", "rules", RULES], check=True)
     subprocess.run([promtool, "test", "rules", TESTS], check=True)
 

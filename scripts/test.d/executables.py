@@ -5,6 +5,8 @@
 Every executable belongs to exactly one group. The output of failed executables is printed last.
 """
 
+from __future__ import annotations
+
 import argparse
 import json
 import os
@@ -19,7 +21,7 @@ from pathlib import Path
 GROUPS = ("simulation", "fuzz", "scenario", "lab", "other")
 CONCURRENT_EXECUTABLES = 2
 # These start first, so that the group does not end with one long executable running alone.
-SLOWEST = ("zklab/netns", "zklab/lab", "zkd/process", "zkd/lib", "zklab/lib")
+SLOWEST = ("zklab/netns", "zklab/lab", "zkd/process", "replication/lib", "runtime/lib")
 
 
 @dataclass(frozen=True)
@@ -38,7 +40,7 @@ class Executable:
     def group(self) -> str:
         if self.name in ("zkd/simulation", "zkd/fuzz", "zklab/scenario"):
             return self.target
-        starts_labs = self.crate.name == "zklab" and self.target not in ("lib", "bin", "tidy")
+        starts_labs = self.crate.name == "zklab" and self.target not in ("lib", "bin")
         return "lab" if starts_labs else "other"
 
 
