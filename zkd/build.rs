@@ -2,7 +2,7 @@
 //!
 //! The text is empty unless the commit is known for certain, and in development builds.
 //! `ZKD_COMMIT` overrides the detection. The script runs again only when the program's sources
-//! change, so the text can name an earlier commit with the same sources.
+//! change, so the text describes the checkout at the time at which they were last compiled.
 
 use std::env;
 use std::fs;
