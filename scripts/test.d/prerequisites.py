@@ -107,9 +107,7 @@ PREREQUISITES = {
 
 # The prerequisites of scripts that also run on their own.
 GROUPS = {
-    "interop": (
-        "python-3.11 venv python-headers jdk maven zookeeper curator kerberos kdc strace openssl curl"
-    ),
+    "interop": "python-3.11 jdk zookeeper curator kerberos kdc strace openssl curl",
     "examples": "python-3.11 venv jdk zookeeper curator junit",
     "configs": "python-3.11 jdk zookeeper ip openssl",
 }

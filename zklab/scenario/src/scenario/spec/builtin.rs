@@ -1,4 +1,4 @@
-//! The built-in scenarios, which are embedded in the binary. `zklab/scenarios` links to their files
+//! The built-in scenarios, which are embedded in the binary. `zklab/scenario/scenarios` links to their files
 //! in `configs`.
 
 /// A scenario that is embedded in the binary.
