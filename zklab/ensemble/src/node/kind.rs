@@ -190,19 +190,23 @@ fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
             "name a release to download, as in apache:3.9.4 (a directory of that name comes first), or an unpacked one with apache:DIR; plain `apache` needs Debian's package `zookeeper`",
         )
     };
-    if on_path("java").is_none() {
-        return Err(LabError::environment("java is not on the PATH")
-            .hint("install a Java runtime, such as Debian's default-jre-headless"));
-    }
+    // Installing Java does not help with a wrong directory, so that is reported first.
+    let require_java = || match on_path("java") {
+        Some(_) => Ok(()),
+        None => Err(LabError::environment("java is not on the PATH")
+            .hint("install a Java runtime, such as Debian's default-jre-headless")),
+    };
     if let Some(version) = dir.to_str().filter(|it| apache_release::is_version(it))
         && !dir.is_dir()
     {
+        require_java()?;
         return apache_release::class_path(version).map(ServerKind::Apache);
     }
     // The servers run in other working directories.
     let dir = &*std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let debian = dir.join("zookeeper.jar");
     if debian.is_file() {
+        require_java()?;
         // The manifest of Debian's jar names libraries by absolute path. The jute jar beside it
         // must come first, or the installed one of another version would be loaded.
         let library = |name: &str| {
@@ -217,6 +221,7 @@ fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
     }
     let lib = dir.join("lib");
     if lib.is_dir() {
+        require_java()?;
         let class_path = format!("{0}/lib/*:{0}/*:{0}/conf", dir.display());
         return Ok(ServerKind::Apache(class_path));
     }

@@ -1,5 +1,5 @@
-//! The built-in scenarios, which are embedded in the binary. `zklab/scenario/scenarios` links to their files
-//! in `configs`.
+//! The built-in scenarios, which are embedded in the binary. `zklab/scenario/scenarios` links to
+//! their files in `configs`.
 
 /// A scenario that is embedded in the binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
