@@ -228,7 +228,7 @@ def test_the_page_and_the_tests_agree(t):
     # These assert the same result on both servers, so the page must not list them.
     alike = {"test_large_list_between_two_writes", "test_responses_between_two_writes_outgrow_their_share"}
     same("tests that are missing from the page", two_sided - compared, alike)
-    sources = "".join(path.read_text() for path in (ROOT / "zkd").glob("[st]*/**/*.rs"))
+    sources = "".join(path.read_text() for path in (ROOT / "zkd").rglob("*.rs"))
     rust_tests = set(re.findall(r"#\[(?:tokio::)?test\b.*\]\s*(?:async )?fn (\w+)", sources))
     same("Rust tests on the page that do not exist", zkd_only - rust_tests, set())
 
