@@ -20,7 +20,8 @@ def connect():
     # The application's way through a failover: ask again until somebody answers.
     retry = {"max_tries": -1, "delay": 0.02, "backoff": 1.5, "max_delay": 0.5}
     client = KazooClient(os.environ["ZK_HOSTS"], timeout=10, connection_retry=retry, command_retry=retry)
-    client.start(timeout=30)
+    # An outage and a loss of quorum can follow each other, and last 30 s together.
+    client.start(timeout=90)
     return client
 
 
