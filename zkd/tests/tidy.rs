@@ -483,6 +483,26 @@ fn order_check_rejects_later_and_forbidden_modules() {
     assert_eq!(count("unlisted.rs", ""), 1);
 }
 
+fn runtime_crate_sources() -> impl Iterator<Item = SourceFile> {
+    sources("zkd/runtime/src").into_iter()
+}
+
+/// Cargo cannot enforce this for the modules that share the runtime's crate.
+#[test]
+fn only_the_runtime_uses_tokio() {
+    let mut violations = Vec::new();
+    for source in runtime_crate_sources().filter(|source| source.module() != "runtime") {
+        for (number, _) in source.code().filter(|(_, line)| line.contains("tokio::")) {
+            violations.push(format!(
+                "{}:{number}: only runtime may use tokio: write a state machine without I/O and \
+                 let runtime drive it",
+                source.name
+            ));
+        }
+    }
+    assert_none(&violations);
+}
+
 #[test]
 fn only_drivers_do_io() {
     let exceptions = [
@@ -493,6 +513,7 @@ fn only_drivers_do_io() {
     let mut violations = Vec::new();
     let mut sources = sources_of(&CRATES[..PROTOCOL_CRATE_COUNT]);
     sources.retain(|source| source.crate_path != DISK_FILE && source.module() != ALIAS_MODULE);
+    sources.extend(runtime_crate_sources().filter(|source| source.module() == "status"));
     for source in sources {
         for (number, line) in source.code() {
             for (api, instead) in IO_APIS.iter().filter(|(api, _)| line.contains(api)) {
