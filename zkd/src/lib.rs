@@ -11,7 +11,7 @@
 //! | [`event`] | the lines of the server's event feed |
 //! | [`ids`], [`path`], [`error`] | zxids and other ids, znode paths, and error codes |
 //!
-//! The crate `zkd-proto` has the same modules without the server, and compiles in a few seconds.
+//! The crate `zkd-proto` has the same modules without the server.
 //!
 //! The other modules are public only because the zkd binary and the tests use them. They are hidden
 //! from this documentation, and new programs should not depend on them. Names from earlier releases
