@@ -6,9 +6,10 @@ use crate::error::LabError;
 const GROUP: &str = "org.apache.zookeeper";
 /// Group, version and names of the server's libraries. All releases since 3.4 run with these.
 /// A release's POM would not suffice: it omits several of them.
-const LIBRARIES: [(&str, &str, &str); 9] = [
+const LIBRARIES: [(&str, &str, &str); 10] = [
     ("org.slf4j", "2.0.13", "slf4j-api slf4j-simple"),
     ("commons-io", "2.17.0", "commons-io"),
+    ("commons-lang", "2.6", "commons-lang"),
     ("commons-cli", "1.5.0", "commons-cli"),
     ("io.dropwizard.metrics", "4.1.12.1", "metrics-core"),
     ("org.xerial.snappy", "1.1.10.5", "snappy-java"),
