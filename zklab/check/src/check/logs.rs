@@ -8,6 +8,7 @@
 //! A snapshot from the leader supersedes the server's earlier log: transactions up to the snapshot
 //! may be missing, and logged transactions of earlier epochs are ignored. A former leader can thus
 //! discard proposals that no other server has without truncating its log, as Apache ZooKeeper does.
+//! A transaction that a majority of the logs contain was committed, and is never ignored.
 
 use std::fmt;
 use std::path::Path;
@@ -272,10 +273,11 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, LabEr
             })
             .collect();
         if violation.is_none() {
+            let is_committed = holders.len() * 2 > logs.len();
             let relevant: Vec<usize> = holders
                 .iter()
                 .copied()
-                .filter(|index| !logs[*index].is_superseded_by_snapshot(zxid))
+                .filter(|index| is_committed || !logs[*index].is_superseded_by_snapshot(zxid))
                 .collect();
             violation = find_violation(&logs, &relevant, zxid, &mut compared);
         }
@@ -645,6 +647,20 @@ mod tests {
         // A snapshot that does not cover the whole gap does not excuse it.
         std::fs::rename(&snapshot, two.path().join("version-2/snapshot.200000001")).unwrap();
         assert_eq!(violation_zxid(), Some(Zxid(epoch(2, 2))));
+    }
+
+    #[test]
+    fn later_snapshots_of_a_majority_do_not_hide_a_gap() {
+        let all = [1 << 32 | 1, 1 << 32 | 2, 2 << 32 | 1].map(|zxid| set(zxid, 1));
+        let gapped = [all[0].clone(), all[2].clone()];
+        let dirs = [write_log(&all), write_log(&gapped), write_log(&all)];
+        for dir in [&dirs[0], &dirs[2]] {
+            std::fs::write(dir.path().join("version-2/snapshot.200000001"), "").unwrap();
+        }
+        let named = [1, 2, 3].map(|id| (format!("n{id}"), dirs[id - 1].path()));
+        let found = compare(&named).unwrap().violation.unwrap();
+        assert_eq!(found.zxid, Zxid(1 << 32 | 2));
+        assert!(found.what.contains("n2 skips it"), "{}", found.what);
     }
 
     #[test]
