@@ -169,6 +169,8 @@ struct ObservedState {
     epochs: EpochTracker,
     /// Whether a quorum of voters is serving. `None` until the first quorum forms.
     has_serving_quorum: Option<bool>,
+    /// Whether the packet decoder has understood a message between servers.
+    has_wire_events: bool,
     /// Nodes that a restart has switched to a different server program than their spec names.
     server_overrides: BTreeMap<NodeId, ServerKind>,
 }
@@ -198,6 +200,7 @@ impl Ensemble {
                 reported_states: BTreeMap::new(),
                 epochs: EpochTracker::default(),
                 has_serving_quorum: None,
+                has_wire_events: false,
                 server_overrides: BTreeMap::new(),
             }),
             faults: Mutex::default(),
@@ -595,6 +598,7 @@ impl Ensemble {
         let mut observed = self.observed();
         let bumped = observed.epochs.event_if_new_epoch(src, &kind);
         let quorum = if src == EventSource::Wire {
+            observed.has_wire_events = true;
             None
         } else {
             apply_event(
@@ -608,6 +612,10 @@ impl Ensemble {
         for kind in bumped.into_iter().chain(quorum) {
             self.journal.push(at_us, None, EventSource::Lab, kind);
         }
+    }
+
+    fn has_wire_events(&self) -> bool {
+        self.observed().has_wire_events
     }
 
     /// Returns an event if the quorum has been gained or lost since the last call.

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{sleep, timeout};
 
 use super::Ensemble;
 use crate::clock::now_us;
 use crate::event::{EventSource, HexZxid, LabEventKind, Role};
 use crate::id::NodeId;
-use crate::net::emulator::Emulator;
 use crate::node::process::ProcessHandle;
-use crate::probe;
+use crate::probe::{ProbeResult, four_letter};
 
-/// Interval at which a server without an event feed is polled for its state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Polling interval during a benchmark, while all nodes are serving. At the normal interval, three
-/// Apache servers spend half a CPU on the responses.
-const BENCH_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between two polls after an event. It doubles while nothing happens.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Longest interval while a fault is active or a node does not serve.
+const POLL_INTERVAL_UNSETTLED_MAX: Duration = Duration::from_millis(160);
+/// Longest interval in a healthy lab. Apache ZooKeeper logs every poll.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Timeout of one poll.
-const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Results of the earlier polls of one server process.
 #[derive(Debug, Default)]
@@ -73,42 +73,49 @@ impl Ensemble {
     /// Polls a server until its process exits, and records changes of its role as events.
     pub(super) async fn poll_until_exit(self: Arc<Self>, id: NodeId, handle: ProcessHandle) {
         let mut history = PollHistory::default();
-        // The packet decoder reports elected leaders itself, with exact times.
-        let is_decoded = self.net.links().is_some_and(Emulator::has_dissector);
+        let mut lab_events = self.journal.subscribe();
+        let factor = if self.spec.polls_slowly { 10 } else { 1 };
+        let shortest = POLL_INTERVAL_MIN * factor;
+        let mut interval = shortest;
         while self.reported_state(id).process == Some(handle) {
-            let dials = [self.net.way(id), self.net.way(id)];
-            let result = probe::query(dials, POLL_TIMEOUT).await;
+            let state = self.poll(id).await;
             if self.reported_state(id).process != Some(handle) {
                 return;
             }
-            let events = match result.map(|state| (state.role, state.epoch, state.zxid)) {
-                // The server responded to `mntr` but not to `srvr`, so its epoch is unknown.
-                Some((Role::Leader, None, _)) => Vec::new(),
-                Some((role, epoch, zxid)) => history.events_since_last_poll(
-                    role,
-                    epoch.unwrap_or(0),
-                    zxid.unwrap_or_default(),
-                ),
-                None => history.events_since_last_poll(Role::Looking, 0, HexZxid::default()),
-            };
-            for kind in events {
-                if !(is_decoded && matches!(kind, LabEventKind::LeaderElected { .. })) {
+            // A starting server does not respond yet, and a benchmark times the recovery.
+            let is_urgent = state.is_none() || self.spec.is_measured && !self.is_settled();
+            let events = state.map(|state| {
+                let (epoch, zxid) = (state.epoch.unwrap_or(0), state.zxid.unwrap_or_default());
+                history.events_since_last_poll(state.role, epoch, zxid)
+            });
+            for kind in events.into_iter().flatten() {
+                // The packet decoder reports elected leaders with exact times, unless they use TLS.
+                if !(matches!(kind, LabEventKind::LeaderElected { .. }) && self.has_wire_events()) {
                     self.record(now_us(), id, EventSource::Probe, kind);
                 }
             }
-            let polled_at = Instant::now();
-            let factor = if self.spec.polls_slowly { 10 } else { 1 };
-            tokio::time::sleep(POLL_INTERVAL * factor).await;
-            while self.is_polling_reduced() && polled_at.elapsed() < BENCH_POLL_INTERVAL {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+            sleep(shortest).await;
+            interval = match timeout(interval.saturating_sub(shortest), lab_events.changed()).await
+            {
+                Ok(_) => shortest,
+                Err(_) if is_urgent => shortest,
+                Err(_) if self.is_settled() => (interval * 2).min(POLL_INTERVAL_MAX),
+                Err(_) => (interval * 2).min(POLL_INTERVAL_UNSETTLED_MAX),
+            };
         }
     }
 
-    /// Returns true during a benchmark while all nodes are serving. A process exit is detected
-    /// without polling and restores the normal interval.
-    pub(super) fn is_polling_reduced(&self) -> bool {
-        self.spec.is_measured && self.reported_states().iter().all(|(_, view)| view.serving)
+    /// Returns the state that a server reports. Without a response, the state is unknown.
+    async fn poll(&self, id: NodeId) -> Option<ProbeResult> {
+        let response = four_letter::send(self.net.way(id).ok()?, "srvr", POLL_TIMEOUT).await;
+        let response = response.ok().filter(|text| !text.is_empty())?;
+        Some(four_letter::parse_status("", &response))
+    }
+
+    /// Returns true if all nodes serve and no fault is active.
+    pub(super) fn is_settled(&self) -> bool {
+        let all_serve = self.reported_states().iter().all(|(_, view)| view.serving);
+        all_serve && self.active_faults().is_empty()
     }
 }
 

@@ -85,7 +85,7 @@ async fn feed_events_precede_exit_event() {
     assert!(!lab.reported_state(n1).serving);
 
     assert!(
-        !lab.is_polling_reduced(),
+        !lab.is_settled(),
         "a node that is down is polled at the normal interval"
     );
     let serving = LabEventKind::NodeServing {
@@ -94,5 +94,5 @@ async fn feed_events_precede_exit_event() {
         zxid: HexZxid(0),
     };
     lab.record(now_us(), n1, EventSource::Probe, serving);
-    assert!(lab.is_polling_reduced());
+    assert!(lab.is_settled());
 }
