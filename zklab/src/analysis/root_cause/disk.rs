@@ -1,5 +1,7 @@
 //! The servers' on-disk state at the end of a run, as saved in the run directory.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 
 use zkd_proto::ids::{SessionId, Xid, Zxid};
@@ -76,6 +78,34 @@ impl SavedDisks {
         } else {
             TxnPresence::Absent
         }
+    }
+
+    /// Returns each run of transactions that this server's log skips, with the zxid after it. A
+    /// transaction counts if a majority logged it, or if the log continues in its epoch.
+    pub(crate) fn gaps(&self, node: &str, quorum: usize) -> Vec<(Vec<Zxid>, Zxid)> {
+        let mut copies: BTreeMap<Zxid, usize> = BTreeMap::new();
+        for state in &self.states {
+            for zxid in BTreeSet::from_iter(&state.zxids) {
+                *copies.entry(*zxid).or_default() += 1;
+            }
+        }
+        let own = BTreeSet::from_iter(self.state(node).into_iter().flat_map(|kept| &kept.zxids));
+        let gaps = own.iter().zip(own.iter().skip(1)).map(|(before, next)| {
+            let between = copies.range(Zxid(before.0 + 1)..**next);
+            let missing =
+                between.filter(|(zxid, count)| **count >= quorum || zxid.epoch() == next.epoch());
+            (Vec::from_iter(missing.map(|(zxid, _)| *zxid)), **next)
+        });
+        gaps.filter(|(missing, _)| !missing.is_empty()).collect()
+    }
+
+    /// Returns true if this server has a snapshot in this range.
+    pub(crate) fn has_snapshot_in(&self, node: &str, range: Range<Zxid>) -> bool {
+        let mut snapshots = self
+            .state(node)
+            .into_iter()
+            .flat_map(|kept| &kept.snapshots);
+        snapshots.any(|zxid| range.contains(zxid))
     }
 
     /// Returns the nearest zxids before and after `zxid` in this server's transaction log.

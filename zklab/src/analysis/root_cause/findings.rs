@@ -6,7 +6,7 @@ use zkd_proto::ids::Zxid;
 
 use super::disk::TxnPresence;
 use super::servers::LearnerSync;
-use super::{Evidence, decode, elected_epoch};
+use super::{Evidence, decode, elected_epoch, missing_txns};
 use crate::analysis::time_text::format_time_since_start;
 use crate::analysis::timeline::NodeDisplayState;
 use crate::event::{DeliveryStatus, LabEventKind};
@@ -34,9 +34,9 @@ pub(super) fn server_findings(evidence: &Evidence<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for sync in &evidence.syncs {
         findings.extend(diff_from_unknown_zxid(evidence, sync));
-        findings.extend(diff_with_gap(evidence, sync));
         findings.extend(ignored_trunc(evidence, sync));
     }
+    findings.extend(missing_txns::findings(evidence));
     findings.extend(commit_without_quorum(evidence));
     findings.extend(lost_on_restart(evidence));
     findings.extend(elected_without_write(evidence));
@@ -44,7 +44,7 @@ pub(super) fn server_findings(evidence: &Evidence<'_>) -> Vec<Finding> {
 }
 
 /// Lists a few zxids, or summarizes many as a count and a range.
-fn format_zxids(zxids: &[Zxid]) -> String {
+pub(super) fn format_zxids(zxids: &[Zxid]) -> String {
     let names: Vec<String> = zxids.iter().map(ToString::to_string).collect();
     match names.as_slice() {
         names if names.len() <= ZXIDS_LISTED_MAX => names.join(", "),
@@ -99,46 +99,6 @@ fn diff_from_unknown_zxid(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option
              from {before} with the next epoch. The leader should have sent TRUNC to {before}. \
              {learner} kept {}, {whose}, and continued as if it had the leader's history",
             format_zxids(&extra)
-        ),
-        is_violation: true,
-    })
-}
-
-/// Detects a DIFF that omitted the write although the leader has it.
-fn diff_with_gap(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Finding> {
-    let (disks, learner, leader) = (&evidence.disks, &sync.learner, &sync.leader);
-    let zxid = evidence.write.as_ref()?.zxid;
-    let is_inside = sync.from < zxid && zxid <= sync.to;
-    if sync.mode != SyncMode::Diff
-        || !is_inside
-        || disks.presence(leader, zxid) != TxnPresence::Present
-        || disks.presence(learner, zxid) != TxnPresence::Absent
-        || was_truncated_later(evidence, learner, sync.at_us)
-    {
-        return None;
-    }
-    let sent = evidence
-        .messages_about_write()
-        .any(|note| note.msg == "PROPOSAL" && note.to.to_string() == *learner);
-    let on_wire = match (evidence.has_capture_at(sync.at_us), sent) {
-        (false, _) => String::new(),
-        (true, true) => format!("; {zxid} was captured in transit to {learner}"),
-        (true, false) => format!("; no message with {zxid} was captured in transit to {learner}"),
-    };
-    let all = disks.between(leader, Zxid(sync.from.0 + 1), sync.to);
-    let got = disks.between(learner, Zxid(sync.from.0 + 1), sync.to);
-    let (at, count, got) = (format_time_since_start(sync.at_us), all.len(), got.len());
-    let sent = sync
-        .txns
-        .map_or(String::new(), |txns| format!("; {txns} were sent"));
-    Some(Finding {
-        at_us: sync.at_us,
-        node: learner.clone(),
-        text: format!(
-            "At {at} the leader {leader} synchronized {learner} with a DIFF from {} to {}: \
-             {count} txns in {leader}'s log{sent}, of which {got} are in {learner}'s log. {zxid} \
-             is not among them{on_wire}; {learner} still accepted the transactions after it",
-            sync.from, sync.to
         ),
         is_violation: true,
     })

@@ -8,6 +8,7 @@
 mod clients;
 mod disk;
 mod findings;
+mod missing_txns;
 mod narrative;
 mod servers;
 #[cfg(test)]
