@@ -12,9 +12,10 @@ use crate::net::NetKind;
 /// Arguments of `zklab chaos`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each round uses a new lab and its own seed, so a failing round is short and can \
-        be replayed.\n\n\
-        Example: zklab chaos --for 10m --faults net,proc --intensity 0.7"
+    after_help = "Three rounds in four interrupt the synchronization of a server that has fallen \
+        behind, and then change the leader. The fourth injects overlapping random faults. Each round \
+        uses a new lab, so a failing round is short and can be replayed.\n\n\
+        Example: zklab chaos -n 3 --faults net,proc,disk --server apache:3.9.3 --for 10m"
 )]
 pub struct ChaosArgs {
     /// Total duration
@@ -28,7 +29,7 @@ pub struct ChaosArgs {
         value_name = "KIND"
     )]
     pub faults: Vec<String>,
-    /// Fault frequency, from 0 (occasional) to 1 (overlapping)
+    /// Frequency of random faults, from 0 (occasional) to 1 (overlapping)
     #[arg(long, default_value_t = 0.5, value_parser = parse_fraction, value_name = "N")]
     pub intensity: f64,
     /// Seed of the first round, or `random`
@@ -38,10 +39,10 @@ pub struct ChaosArgs {
     #[arg(short, long, default_value_t = 5, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
     pub nodes: u8,
-    /// How long each round injects faults
+    /// How long a round injects random faults
     #[arg(long, default_value = "3s", value_parser = duration, value_name = "DURATION")]
     pub round: Duration,
-    /// Server to run: zkd, apache, mixed, or a path
+    /// Server to run: zkd, apache, apache:VERSION, mixed, or a path
     #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
     /// Network type: tun, packet, proxy, loopback or auto

@@ -17,12 +17,15 @@ use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::fault::registry::StepOptions;
 use crate::net::NetKind;
+use crate::report::run::{
+    CaseEntry, InconclusiveMapping, RunIndex, RunJson, read_root_cause, write_index,
+};
 use crate::report::terminal::cases as report;
 use crate::report::terminal::progress::Progress;
 use crate::scenario::artifacts::record::{ScheduleLine, Summary};
 use crate::scenario::plan::PlannedStep;
 use crate::scenario::plan::shrink as smaller;
-use crate::scenario::spec::chaos::ChaosSpec;
+use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
 use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict};
 use crate::supervisor::protocol::HexSeed;
 
@@ -59,16 +62,17 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabErro
         ("--net", args.net != NetKind::Auto),
     ];
     let on = target_lab::select_existing_lab(context, &new_lab_options)?;
-    let mut scenario = ChaosSpec {
+    let spec = ChaosSpec {
         nodes: args.nodes,
         faults: args.faults.clone(),
         intensity: args.intensity,
         round_us: u64::try_from(args.round.as_micros()).unwrap_or(u64::MAX),
-    }
-    .scenario()?;
+    };
+    // A running lab has its own leader, settings and users, so it gets only the random faults.
+    let mut random_faults = spec.scenario()?;
     let servers = match &on {
         Some(existing) => {
-            existing.adapt_scenario(&mut scenario);
+            existing.adapt_scenario(&mut random_faults);
             existing.servers()
         }
         None => ServerSelection::find(args.server.as_deref())?,
@@ -77,6 +81,7 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabErro
         FirstSeed::Given(seed) => seed.0,
         FirstSeed::Random => Prng::new(now_us()).below(1 << 24),
     };
+    let mut rounds = ChaosRounds::new(spec, first);
     let begun = Instant::now();
     let options = run_options(KeepPolicy::OnFail);
     let mut all = Summary {
@@ -87,10 +92,16 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabErro
         if number > 0 && begun.elapsed() >= args.for_ {
             break;
         }
-        let plan = Plan::from_scenario(&scenario, HexSeed(first.wrapping_add(number)))?;
+        let plan = |scenario: &Scenario| {
+            Plan::from_scenario(scenario, HexSeed(first.wrapping_add(number)))
+        };
         let mut cases = match &on {
-            Some(existing) => [existing.case(plan, STALL_LIMIT_US)?],
-            None => [case(plan, servers.clone(), args.net)?],
+            Some(existing) => [existing.case(plan(&random_faults)?, STALL_LIMIT_US)?],
+            None => [case(
+                plan(&rounds.next_scenario()?)?,
+                servers.clone(),
+                args.net,
+            )?],
         };
         assign_run_dirs(&mut cases, &args.runs, true, false)?;
         let round = run_cases(context, &cases, &options)?;
@@ -104,9 +115,36 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabErro
         }
     }
     all.ms = ms(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
-    report::summary(&context.out, &all, options.jobs);
-    save_summary(&args.runs, &all)?;
+    report_rounds(context, &args.runs, &all)?;
     Ok(exit_status(&all, &options))
+}
+
+/// Prints what the rounds have reached and their summary, and writes their HTML index.
+fn report_rounds(context: &Context, runs: &Path, all: &Summary) -> Result<(), LabError> {
+    let entry = |record: &RunRecord| {
+        let folder = Path::new(&record.folder);
+        let report = folder.join("report.html");
+        CaseEntry {
+            run: RunJson::from_json(&json!(record)),
+            report: report.is_file().then(|| report.display().to_string()),
+            cause: read_root_cause(folder),
+            doubt: InconclusiveMapping::default(),
+        }
+    };
+    let index = RunIndex {
+        cases: all.cases.iter().map(entry).collect(),
+        interrupted: all.interrupted,
+        ..RunIndex::default()
+    };
+    let page = write_index(&save_summary(runs, all)?, &index)?;
+    for line in index.coverage().describe() {
+        context.out.line(&context.out.wrap(&line, 2));
+    }
+    context
+        .out
+        .line(&format!("HTML report: {}", page.display()));
+    report::summary(&context.out, all, 1);
+    Ok(())
 }
 
 /// Reads the record and the plan of a finished run.

@@ -62,6 +62,7 @@ pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, LabError> 
 
 pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Disk(DiskRequest {
+        write_back: false,
         nodes: args.nodes.nodes,
         slow_fsync_ms: args.slow_fsync.map_or(0, millis),
         fail_every: args.fail_fsync.map_or(0, |_| args.every),

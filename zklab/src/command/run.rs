@@ -260,8 +260,11 @@ fn fail_all_unsupported(
 }
 
 /// Saves a summary in a new directory under `runs`, where `zklab report` finds its cases.
-pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<(), LabError> {
-    RunDir::create(&create_invocation_dir(runs, None)?)?.write_json("summary.json", summary)
+/// Returns that directory.
+pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<PathBuf, LabError> {
+    let dir = create_invocation_dir(runs, None)?;
+    RunDir::create(&dir)?.write_json("summary.json", summary)?;
+    Ok(dir)
 }
 
 /// Builds the entry of a case for the JUnit report and the index. Returns `None` if the case ran

@@ -2,7 +2,8 @@
 //!
 //! The model follows fsync(2) as implemented by ext4, xfs and btrfs:
 //! - After a successful fsync, a file's contents are durable as they were when the fsync *started*,
-//!   and are never lost. Nothing becomes durable merely with time.
+//!   and are never lost.
+//! - A file or directory that has not changed for [`WRITE_BACK_DELAY`] has been written back.
 //! - Data whose fsync failed stays lost until it is rewritten, even if later fsyncs succeed,
 //!   because the kernel marks its pages clean.
 //! - Created, renamed and removed names become durable with the next fsync of their directory. In
@@ -22,7 +23,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
@@ -30,6 +31,9 @@ use zkd_proto::prng::Prng;
 
 use super::power_loss::PowerLossReport;
 
+/// Time within which Linux writes dirty data back by default: `vm.dirty_expire_centisecs` plus
+/// `vm.dirty_writeback_centisecs`.
+pub(super) const WRITE_BACK_DELAY: Duration = Duration::from_secs(35);
 /// Maximum size of a file other than a transaction log whose durable contents are copied.
 const NON_LOG_COPY_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a transaction log whose durable contents are copied.
@@ -204,6 +208,38 @@ impl DurableState {
         self.dsync_ranges.clear();
         for capture in self.capture_all()? {
             self.record_fsync(capture);
+        }
+        Ok(())
+    }
+
+    /// Makes the files and directories durable that have not changed since `time`, as the kernel's
+    /// write-back does. Data that a failed fsync has lost stays lost.
+    pub(super) fn write_back(&mut self, time: SystemTime) -> io::Result<()> {
+        let root = self.root.clone();
+        // Unlike the mtime, the ctime also changes with a rename.
+        let is_old = |name: &Path| {
+            fs::metadata(root.join(name)).is_ok_and(|found| {
+                let seconds = Duration::from_secs(found.ctime().cast_unsigned());
+                let nanos = Duration::from_nanos(found.ctime_nsec().cast_unsigned());
+                SystemTime::UNIX_EPOCH + seconds + nanos <= time
+            })
+        };
+        let mut names = list_files(&root)?;
+        names.retain(|name, _| is_old(name));
+        for capture in self.capture_all()? {
+            match capture {
+                SyncCapture::File(file) => {
+                    let Some((name, _)) = names.iter().find(|(_, inode)| **inode == file.inode)
+                    else {
+                        continue;
+                    };
+                    self.durable_names.retain(|_, inode| *inode != file.inode);
+                    self.durable_names.insert(name.clone(), file.inode);
+                    self.record_file_fsync(file);
+                }
+                SyncCapture::Dir(dir) if is_old(&dir.dir) => self.record_dir_fsync(dir),
+                SyncCapture::Dir(_) => {}
+            }
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use nix::libc;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use tokio::process::Command;
 use zkd_proto::prng::Prng;
 
 pub use self::bit_flip::{FlipTarget, FlippedBit};
-use self::durable_state::DurableState;
+use self::durable_state::{DurableState, WRITE_BACK_DELAY};
 pub use self::power_loss::PowerLossReport;
 use crate::clock_skew::TimedWaitHandler;
 use crate::error::LabError;
@@ -191,6 +191,11 @@ impl NodeDisk {
         self.inner().durable.mark_all_durable()
     }
 
+    /// Makes everything durable that the server has written so far, unless its fsync failed.
+    pub(crate) fn write_back(&self) -> io::Result<()> {
+        self.inner().durable.write_back(SystemTime::now())
+    }
+
     /// Simulates a power loss, which takes a few milliseconds. The server process must have exited.
     ///
     /// # Errors
@@ -203,9 +208,10 @@ impl NodeDisk {
                 "cannot determine which data was fsynced: {reason}"
             )));
         }
-        inner
-            .durable
-            .cut_power(torn, &mut Prng::new(seed))
+        let durable = &mut inner.durable;
+        durable
+            .write_back(SystemTime::now() - WRITE_BACK_DELAY)
+            .and_then(|()| durable.cut_power(torn, &mut Prng::new(seed)))
             .map_err(|error| LabError::environment(format!("the power cut failed: {error}")))
     }
 

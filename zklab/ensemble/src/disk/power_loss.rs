@@ -409,12 +409,49 @@ mod tests {
     }
 
     #[test]
-    fn old_unsynced_data_is_not_durable() {
+    fn write_back_keeps_only_old_files_and_renames() {
         let mut disk = TestDisk::new();
-        disk.write("log.1", 0, b"never synced");
-        disk.set_mtime("log.1", 1);
-        let report = disk.cut(true, 1);
-        assert_eq!(report.vanished, ["log.1"]);
+        disk.write("snapshot.0", 0, b"never synced");
+        disk.write("epoch.tmp", 0, b"2");
+        disk.sync("epoch.tmp");
+        fs::rename(disk.path("epoch.tmp"), disk.path("epoch")).unwrap();
+        let time = SystemTime::now();
+        // The kernel's file times advance only every few milliseconds.
+        while {
+            disk.write("log.1", 0, b"too recent");
+            fs::metadata(disk.path("log.1"))
+                .unwrap()
+                .modified()
+                .unwrap()
+                <= time
+        } {}
+        disk.state.write_back(time).unwrap();
+        assert_eq!(disk.cut(false, 1).vanished, ["log.1"]);
+        assert_eq!(disk.contents("snapshot.0"), b"never synced");
+        assert_eq!(disk.contents("epoch"), b"2");
+        assert!(!disk.path("epoch.tmp").exists());
+    }
+
+    #[test]
+    fn write_back_keeps_files_that_were_already_durable() {
+        let mut disk = TestDisk::new();
+        disk.write("snapshot.1", 0, b"synced");
+        disk.sync("snapshot.1");
+        disk.state.write_back(SystemTime::now()).unwrap();
+        disk.sync("");
+        assert_eq!(disk.cut(false, 1), PowerLossReport::default());
+    }
+
+    #[test]
+    fn write_back_does_not_save_data_of_failed_fsync() {
+        let mut disk = TestDisk::new();
+        disk.write("log.1", 0, b"synced");
+        disk.sync("log.1");
+        disk.write("log.1", 6, b" and lost");
+        disk.fail_sync("log.1");
+        disk.state.write_back(SystemTime::now()).unwrap();
+        disk.cut(false, 1);
+        assert_eq!(disk.contents("log.1"), b"synced");
     }
 
     #[test]

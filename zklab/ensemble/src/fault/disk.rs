@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
 
-use super::action::{ActionReport, NodeAction, build_action_report, select_nodes};
+use super::action::{ActionReport, NodeAction, build_action_report, node_action, select_nodes};
 use super::amount::Unit;
 use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
@@ -33,7 +33,7 @@ pub use crate::compat::in_fault_disk::*;
 /// Entry of the disk fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["disk"],
-    how: &["slow-fsync", "fail-fsync", "full", "bitflip"],
+    how: &["slow-fsync", "fail-fsync", "full", "bitflip", "write-back"],
     random: Some("disk"),
     sort: Some("disk"),
     // Only slow fsyncs: a failed one stops the server, and nothing would restart it during the run.
@@ -59,6 +59,9 @@ pub struct DiskRequest {
     /// Flip one bit in a file of this type. The node must be down. This fault is instantaneous.
     #[serde(default)]
     pub bitflip: Option<FlipTarget>,
+    /// Instead of injecting a fault, make all written data durable.
+    #[serde(default)]
+    pub write_back: bool,
     /// Heal the fault after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
@@ -177,6 +180,21 @@ async fn flip_bits(
     Ok(build_action_report(lab, "disk", acts))
 }
 
+/// Makes the data that the selected nodes have written durable, as the kernel does after a while.
+async fn write_back(lab: &Ensemble, selectors: &[String]) -> Result<ActionReport, LabError> {
+    let (nodes, _) = select_nodes(lab, selectors).await?;
+    let mut acts = Vec::new();
+    for id in nodes {
+        // Without interception, all data counts as durable.
+        if let Some(disk) = lab.disk(id)? {
+            disk.write_back()
+                .doing(|| format!("cannot read the files of {id}"))?;
+        }
+        acts.push(node_action(lab, id, "written back".to_owned(), None, false));
+    }
+    Ok(build_action_report(lab, "disk", acts))
+}
+
 fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, LabError> {
     lab.disk(id)?
         .ok_or_else(|| LabError::usage(format!("disk faults are not enabled for {id}")))
@@ -193,6 +211,9 @@ pub async fn inject_disk_fault(
 ) -> Result<ActionReport, LabError> {
     if let Some(flip) = request.bitflip {
         return flip_bits(lab, &request.nodes, flip).await;
+    }
+    if request.write_back {
+        return write_back(lab, &request.nodes).await;
     }
     let config = DiskFaultConfig {
         slow: Duration::from_millis(request.slow_fsync_ms),
@@ -364,6 +385,18 @@ pub fn heal_disk_faults(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
     Ok(())
 }
 
+/// Keywords that follow the nodes in a `disk` step.
+const STEP_KEYWORDS: [&str; 6] = [
+    "slow-fsync",
+    "fail-fsync",
+    "every",
+    "full",
+    "bitflip",
+    "write-back",
+];
+/// Examples of `disk` steps.
+const STEP_HINT: &str = "disk n2 slow-fsync 50ms, disk leader fail-fsync eio every 25, disk n3 full, disk n3 bitflip log";
+
 /// Parses a step such as `disk n2 slow-fsync 50ms`, `disk leader fail-fsync eio every 25`, `disk n3
 /// full` or `disk n3 bitflip log`.
 fn parse_step(
@@ -371,10 +404,9 @@ fn parse_step(
     options: &StepOptions,
     node_count: u8,
 ) -> Result<ParsedStep, StepParseError> {
-    const STEP_KEYWORDS: [&str; 5] = ["slow-fsync", "fail-fsync", "every", "full", "bitflip"];
-    let hint = "disk n2 slow-fsync 50ms, disk leader fail-fsync eio every 25, disk n3 full, disk n3 bitflip log";
     let (nodes, mut settings) = split_nodes_and_settings(rest, &STEP_KEYWORDS, node_count);
     let (mut slow_us, mut fails, mut every, mut full, mut bitflip) = (0, false, 1, false, None);
+    let write_back = settings == ["write-back"];
     while let Some((key, after)) = settings.split_first() {
         let amount = |unit: Unit, text: &str| unit.parse(text).map_err(StepParseError::new);
         settings = after.get(1..).unwrap_or_default();
@@ -383,6 +415,7 @@ fn parse_step(
                 full = true;
                 settings = after;
             }
+            ("write-back", []) if write_back => {}
             ("slow-fsync", [text, ..]) => slow_us = amount(Unit::Time, text)?,
             ("fail-fsync", ["eio", ..]) => fails = true,
             ("fail-fsync", [other, ..]) => {
@@ -407,10 +440,10 @@ fn parse_step(
         }
     }
     let is_lasting = slow_us > 0 || fails || full;
-    if nodes.is_empty() || is_lasting == bitflip.is_some() {
+    if nodes.is_empty() || is_lasting == (bitflip.is_some() || write_back) {
         let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or \
-            bitflip alone";
-        return Err(StepParseError::new(cause).hint(hint));
+            bitflip or write-back alone";
+        return Err(StepParseError::new(cause).hint(STEP_HINT));
     }
     let request = Request::Disk(DiskRequest {
         nodes: validate_nodes(nodes, node_count)?,
@@ -418,6 +451,7 @@ fn parse_step(
         fail_every: if fails { every } else { 0 },
         full,
         bitflip,
+        write_back,
         for_ms: options.for_us.map(us_to_ms_ceil),
     });
     let disks = match (full, is_lasting) {
@@ -463,6 +497,7 @@ mod tests {
             };
             assert_eq!(effect(describe(config)), expected);
             let request = DiskRequest {
+                write_back: false,
                 nodes: Vec::new(),
                 slow_fsync_ms: 50,
                 fail_every,

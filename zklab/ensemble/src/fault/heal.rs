@@ -325,10 +325,13 @@ fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseErr
             let split: Vec<&str> = nodes.iter().flat_map(|word| word.split(',')).collect();
             (None, validate_nodes(&split, node_count)?)
         }
+        // The scenario's executor replaces the step with the fault that it injected.
+        ["step", _] => (Some(words.join(" ")), Vec::new()),
         [id] => (Some((*id).to_owned()), Vec::new()),
         _ => {
             return Err(StepParseError::new(
-                "\"heal\" takes all, net, proc, disk, clock, client, a fault id, or core n1,n2,n3",
+                "\"heal\" takes all, net, proc, disk, clock, client, a fault id, step ID, or \
+                 core n1,n2,n3",
             ));
         }
     };

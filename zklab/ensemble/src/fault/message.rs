@@ -203,6 +203,7 @@ struct ActiveRule {
     description: String,
     holds_instead_of_dropping: bool,
     intercepted: Vec<InterceptedMessage>,
+    observations: Vec<(Observation, WireMessageDetails)>,
 }
 
 impl InterceptRules {
@@ -228,6 +229,12 @@ impl InterceptRules {
             Some((rule, true)) => (DeliveryStatus::Held, Some(rule)),
             Some((rule, false)) => (DeliveryStatus::Dropped, Some(rule)),
         }
+    }
+
+    /// Returns the messages that the active rules withhold.
+    pub(crate) fn withheld_messages(&self) -> Vec<(Observation, WireMessageDetails)> {
+        let rules = self.rules();
+        Vec::from_iter(rules.iter().flat_map(|rule| rule.observations.clone()))
     }
 
     fn intercepted_by(&self, rule: u32) -> Vec<InterceptedMessage> {
@@ -258,6 +265,7 @@ pub fn record_interception(
             epoch: note.epoch,
         };
         withheld.intercepted.push(catch.clone());
+        withheld.observations.push((*observed, note.clone()));
         (
             withheld.fault_id.clone(),
             withheld.description.clone(),
@@ -374,6 +382,7 @@ pub async fn install_drop_or_hold_rule(
         description: text.clone(),
         holds_instead_of_dropping: request.hold,
         intercepted: Vec::new(),
+        observations: Vec::new(),
     });
     let begin = now_us();
     let armed_us = emulator

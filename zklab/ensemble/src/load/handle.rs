@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::READY_TIMEOUT;
@@ -13,6 +14,8 @@ use super::READY_TIMEOUT;
 pub struct LoadHandle {
     schedule: Arc<Mutex<Schedule>>,
     writes: Arc<AtomicU64>,
+    /// The final state is read only when this channel has no receivers.
+    final_read_delays: watch::Sender<()>,
 }
 
 /// End time and phase of a workload.
@@ -38,6 +41,7 @@ impl Default for LoadHandle {
         Self {
             schedule: Arc::new(Mutex::new(schedule)),
             writes: Arc::default(),
+            final_read_delays: watch::Sender::default(),
         }
     }
 }
@@ -55,6 +59,16 @@ impl LoadHandle {
         schedule.deadline = Instant::now();
         schedule.pending_duration = None;
         schedule.is_stopped = true;
+    }
+
+    /// Keeps a stopped workload from reading the final state until the result is dropped.
+    #[must_use]
+    pub fn delay_final_read(&self) -> watch::Receiver<()> {
+        self.final_read_delays.subscribe()
+    }
+
+    pub(super) async fn wait_for_final_read(&self) {
+        self.final_read_delays.closed().await;
     }
 
     /// Returns true if a stop has been requested.

@@ -183,6 +183,7 @@ pub async fn run_with(
     let since = u64::try_from(handle.deadline().elapsed().as_micros()).unwrap_or(0);
     counts.close_last_write_gap(now_us().saturating_sub(since));
     recorder.mark_stopped().doing(write_error)?;
+    handle.wait_for_final_read().await;
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
     let mut last = SubtreeClient::new(&plan.addresses, access, prng.fork());

@@ -145,7 +145,7 @@ impl LoadRequest {
             OpKind::Create => CreateRequest {
                 path: self.path.clone(),
                 data: Some(encode_value(id)),
-                acl: Some(Acl::open()),
+                acl: Some(acl_of_write(id)),
                 flags: i32::from(self.ephemeral) + 2 * i32::from(self.sequential),
             }
             .encode(out),
@@ -281,6 +281,18 @@ impl ResponseBody {
     pub(super) fn version(&self) -> Option<i32> {
         self.stat.map(|stat| stat.version)
     }
+}
+
+/// Returns the ACL for the znode that the operation `id` creates. Every ACL grants everything to
+/// everyone, but they differ, so that the servers keep adding to and removing from their ACL table.
+fn acl_of_write(id: u32) -> Vec<Acl> {
+    let mut acl = Acl::open();
+    let mut redundant = acl[0].clone();
+    redundant.perms &= id.cast_signed();
+    if redundant.perms != 0 && redundant != acl[0] {
+        acl.push(redundant);
+    }
+    acl
 }
 
 /// Returns znode data that encodes the id of the writing operation.

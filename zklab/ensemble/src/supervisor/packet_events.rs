@@ -11,7 +11,7 @@ use super::protocol::{Frame, MessageSelection, WriteTraceReport, WriteTraceReque
 use super::{CommandConnection, Lab};
 use crate::ensemble::Ensemble;
 use crate::error::LabError;
-use crate::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, WireMessageDetails};
+use crate::event::{EventSource, LabEvent, LabEventKind, WireMessageDetails};
 use crate::fault::message::{
     InterceptRules, MessageFilter, record_interception, require_decoding_emulator, resolve_filter,
 };
@@ -130,15 +130,18 @@ fn on_observation(
         _ => None,
     };
     let (fate, rule) = wire.rules.delivery_status_and_rule(observed);
-    let has_waiters = wire.has_waiters.load(Ordering::Relaxed) && fate == DeliveryStatus::Delivered;
+    let has_waiters = wire.has_waiters.load(Ordering::Relaxed) || rule.is_some();
     let is_always_logged = ElectionEventInferrer::is_election_message(observed) || rule.is_some();
     if (is_always_logged || has_waiters)
         && let Some(note) = observer.message_details(observed, fate)
     {
+        // Under this lock, a new waiter either finds a withheld message or is notified of it.
+        let mut waiters = wire.waiters();
         if let Some(rule) = rule {
             record_interception(lab, &wire.rules, rule, observed, &note);
         }
-        let is_awaited = has_waiters && notify_waiters(lab, wire, observed, &note);
+        let is_awaited = notify_waiters(lab, &mut waiters, observed, &note);
+        drop(waiters);
         if is_always_logged || is_awaited {
             let kind = LabEventKind::WireMessage(note);
             lab.journal
@@ -153,13 +156,12 @@ fn on_observation(
 /// Sends the message to the requests that wait for it. Returns true if there was one.
 fn notify_waiters(
     lab: &Ensemble,
-    wire: &PacketObserverState,
+    waiters: &mut [MessageWaiter],
     observed: &Observation,
     note: &WireMessageDetails,
 ) -> bool {
     let mut notified = false;
-    let mut waiters = wire.waiters();
-    for waiter in waiters.iter_mut() {
+    for waiter in waiters {
         let filter = &waiter.filter;
         let is_match = matches_message(observed, filter.name, filter.zxid)
             && filter.from.contains(&observed.from)
@@ -218,7 +220,8 @@ pub(super) async fn trace_writes(lab: &Lab, request: &WriteTraceRequest) -> Writ
     }
 }
 
-/// Streams each matching message as an event, until the requested count is reached.
+/// Streams each matching message as an event, until the requested count is reached. Messages that
+/// a rule withholds count too.
 pub(super) async fn stream_matching_messages(
     lab: &Arc<Lab>,
     request: MessageSelection,
@@ -234,13 +237,17 @@ pub(super) async fn stream_matching_messages(
     {
         let mut waiters = lab.wire.waiters();
         waiters.retain(|one| one.remaining > 0 && !one.sender.is_closed());
-        waiters.push(MessageWaiter {
+        let mut waiter = [MessageWaiter {
             filter,
             matches: Vec::new(),
             nth: request.nth,
             remaining: request.count,
             sender,
-        });
+        }];
+        for (observed, note) in lab.wire.rules.withheld_messages() {
+            notify_waiters(&lab.ensemble, &mut waiter, &observed, &note);
+        }
+        waiters.extend(waiter);
         lab.wire.has_waiters.store(true, Ordering::Relaxed);
     }
     let frames = connection.write_queue.clone();

@@ -121,12 +121,12 @@ impl PlannedStep {
         action::exec_command(&self.do_)
     }
 
-    /// Parses the step's action. Returns `None` for an `exec` step.
+    /// Parses the step's action. Returns `None` for an `exec` or `wait` step.
     ///
     /// # Errors
     /// Fails if the action names a node that a lab of this size does not have.
     pub fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
-        if self.exec_command().is_some() {
+        if self.exec_command().is_some() || self.do_ == action::WAIT {
             return Ok(None);
         }
         let parsed = words::parse(&self.do_, &self.options, nodes);

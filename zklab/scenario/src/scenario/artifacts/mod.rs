@@ -4,6 +4,7 @@
 //! directories written by other versions can be read too.
 
 pub mod availability;
+pub mod coverage;
 pub mod load_series;
 pub mod output;
 pub mod read;

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::coverage::RecoveryCoverage;
 use super::record::Sample;
 use crate::clock::ms;
 use crate::event::{LabEvent, LabEventKind};
@@ -24,6 +25,9 @@ pub struct Recovery {
     converged_ms: Option<f64>,
     /// Number of data trees that were compared at the end, if they were equal.
     equal_trees: Option<usize>,
+    /// The kinds of recovery that the run reached.
+    #[serde(default)]
+    pub reached: RecoveryCoverage,
 }
 
 /// Result of an election.
@@ -63,6 +67,7 @@ impl Recovery {
             converged,
             converged_ms: took_us.filter(|_| converged == Some(true)).map(ms),
             equal_trees,
+            reached: RecoveryCoverage::of_run(events, begin_us),
         }
     }
 

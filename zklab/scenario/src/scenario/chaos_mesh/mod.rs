@@ -167,6 +167,9 @@ impl<'a> WorkflowBuilder<'a> {
     }
 
     fn add_step(&mut self, now: u64, step: &PlannedStep) -> Result<(), String> {
+        if step.do_ == crate::scenario::spec::action::WAIT {
+            return Ok(());
+        }
         let parsed = step
             .parse_action(self.plan.last_node())
             .map_err(|failure| failure.cause)?;

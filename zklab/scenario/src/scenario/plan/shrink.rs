@@ -5,7 +5,7 @@
 
 use super::{Plan, PlannedStep, StepTrigger};
 use crate::load::ClientKind;
-use crate::scenario::spec::FinalHeal;
+use crate::scenario::spec::{FinalHeal, action};
 
 /// Result of shrinking a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,8 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shri
         Some(failed)
     };
     // Stopping early keeps the smallest plan found so far.
-    let _ = shrink_steps(&mut shrunk, &mut attempt)
+    let _ = shrink_groups(&mut shrunk, &mut attempt)
+        .and_then(|()| shrink_steps(&mut shrunk, &mut attempt))
         .and_then(|()| shrink_nodes(&mut shrunk, &mut attempt))
         .and_then(|()| shrink_load(&mut shrunk, &mut attempt));
     shrunk
@@ -51,6 +52,20 @@ fn names_only_existing_nodes(plan: &Plan) -> bool {
 }
 
 type TryCandidateFn<'a> = dyn FnMut(&mut ShrinkResult, Plan) -> Option<bool> + 'a;
+
+/// Removes whole groups of consecutive steps whose ids start alike, such as `first-1` to `first-9`.
+fn shrink_groups(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> Option<()> {
+    let group = |step: &PlannedStep| Some(step.id.split_once('-')?.0.to_owned());
+    let mut at = 0;
+    while let Some(first) = shrunk.plan.steps.get(at).map(group) {
+        let rest = shrunk.plan.steps[at..].iter();
+        let size = rest.take_while(|step| group(step) == first).count();
+        if first.is_none() || !attempt(shrunk, without_steps(&shrunk.plan, at..at + size))? {
+            at += size;
+        }
+    }
+    Some(())
+}
 
 /// Removes steps in chunks of decreasing size, from half of them down to one (delta debugging).
 fn shrink_steps(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> Option<()> {
@@ -76,11 +91,14 @@ fn shrink_steps(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> 
 }
 
 /// Returns the plan without these steps. A step that waited for a removed one inherits its trigger
-/// and delay.
+/// and delay, and a step that healed one only waits.
 fn without_steps(plan: &Plan, range: std::ops::Range<usize>) -> Plan {
     let mut smaller = plan.clone();
     let removed: Vec<PlannedStep> = smaller.steps.drain(range).collect();
     for step in &mut smaller.steps {
+        if action::healed_step(&step.do_).is_some_and(|id| removed.iter().any(|one| one.id == id)) {
+            action::WAIT.clone_into(&mut step.do_);
+        }
         while let Some(StepTrigger::Step(id, later)) = step.after.clone() {
             let Some(missing) = removed.iter().find(|other| other.id == id) else {
                 break;

@@ -109,6 +109,7 @@ fn render_condition(condition: &WhenCondition) -> String {
         WhenCondition::Quorum(wanted) => format!("{{ quorum = {wanted} }}"),
         WhenCondition::Epoch(epoch) => format!("{{ epoch = {epoch} }}"),
         WhenCondition::Writes(count) => format!("{{ writes = {count} }}"),
+        WhenCondition::NewWrites(count) => format!("{{ new_writes = {count} }}"),
         WhenCondition::Wire(trigger) => {
             let node = |key: &str, node: &Option<String>| {
                 node.as_deref()
@@ -146,6 +147,7 @@ fn render_final(plan: &Plan) -> String {
                     format!("digest equal within {}", Unit::Time.render(*us))
                 }
                 FinalCondition::HealAll => "heal all".to_owned(),
+                FinalCondition::Reload => "reload all".to_owned(),
             })
         })
         .collect();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
+use zkd_proto::ids::Zxid;
 
 use super::executor::Executor;
 use crate::ensemble::select;
@@ -21,7 +22,10 @@ use crate::supervisor::protocol::{Fault, NetworkRequest, Request};
 
 /// Default time for the ensemble to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Interval between two status requests.
+/// Default time for all data trees to reach the same zxid, and the time to read them. It allows
+/// several attempts to read Apache ZooKeeper's trees on a busy host.
+const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Shortest interval between two status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after which the applications are paused if their writes prevent comparing the data trees.
 const PAUSE_APPS_AFTER: Duration = Duration::from_secs(1);
@@ -41,6 +45,8 @@ pub(crate) struct Convergence {
     nodes_healed_first: Option<Vec<NodeId>>,
     /// When the phase started, in microseconds on the event timeline.
     pub(crate) begin_us: Option<u64>,
+    /// When the servers were restarted to reload their data.
+    pub(crate) reload_us: Option<u64>,
 }
 
 impl Convergence {
@@ -65,6 +71,9 @@ impl Executor {
             begin_us: Some(self.lab.timeline_now_us()),
             ..Convergence::default()
         };
+        // The workload's final read then checks what the servers have loaded.
+        let reloads = self.plan.then.contains(&FinalCondition::Reload);
+        let _delay = reloads.then(|| self.load.delay_final_read());
         match &self.plan.heal {
             // An existing lab is always restored completely.
             FinalHeal::Core(nodes) if self.lab.existing.is_none() => {
@@ -131,18 +140,49 @@ impl Executor {
                     self.wait_converged(None, self.converge_timeout()).await;
             }
             FinalCondition::DigestEqual(us) => {
-                let begin = self.lab.timeline_now_us();
                 let healed = result
                     .nodes_healed_first
                     .as_deref()
                     .filter(|_| !result.is_fully_healed);
-                let trees = self.compare_trees(healed, micros(*us)).await;
-                let took = self.lab.timeline_now_us() - begin;
-                let is_equal = matches!(trees, TreeComparison::Equal(..));
-                record("digest equal", *us, is_equal.then_some(took));
+                let (trees, took) = self.compare_trees_within(healed, micros(*us)).await;
+                let differs = matches!(trees, TreeComparison::Different(..));
+                record("digest equal", *us, took.filter(|_| !differs));
                 result.trees = trees;
             }
+            FinalCondition::Reload => self.reload(result).await,
         }
+    }
+
+    /// Compares the data trees, restarts all servers, and compares the trees that they load. The
+    /// servers of an existing lab or a cluster keep running.
+    async fn reload(self: &Arc<Self>, result: &mut Convergence) {
+        if !result.is_fully_healed {
+            self.heal_all(result).await;
+            result.time_to_converge_us = self.wait_converged(None, self.converge_timeout()).await;
+        }
+        if result.trees == TreeComparison::Unknown {
+            result.trees = self.compare_trees(None).await;
+        }
+        let is_own = self.lab.existing.is_none() && self.lab.cluster.is_none();
+        // A restart could repair a server, and so hide what went wrong.
+        let has_failed = result.is_unrecovered()
+            || matches!(result.trees, TreeComparison::Different(..))
+            || !self.crashed_nodes().is_empty();
+        if has_failed || !is_own {
+            return;
+        }
+        result.reload_us = Some(self.lab.timeline_now_us());
+        let restart = Fault::Restart {
+            nodes: vec!["all".to_owned()],
+            rolling: false,
+            hard: true,
+            server: None,
+        };
+        self.run_final_action("restart all hard", Request::Fault(restart))
+            .await;
+        let took = self.wait_converged(None, self.converge_timeout()).await;
+        result.time_to_converge_us = took.and(result.time_to_converge_us);
+        result.trees = self.compare_trees(None).await;
     }
 
     fn converge_timeout(&self) -> Duration {
@@ -201,10 +241,11 @@ impl Executor {
     }
 
     /// Returns the nodes that need not serve: those that an existing lab's earlier faults affect,
-    /// and those that refuse data that a fault has corrupted.
+    /// those that refuse data that a fault has corrupted, and those whose exit fails the case.
     pub(crate) fn excused_nodes(&self) -> Vec<NodeId> {
         let mut nodes = self.lab.events.with(exits::nodes_refusing_corrupt_data);
         nodes.extend(self.lab.existing.iter().flat_map(|lab| &lab.impaired_nodes));
+        nodes.extend(self.crashed_nodes());
         nodes
     }
 
@@ -287,6 +328,14 @@ impl Executor {
         let begin = self.lab.timeline_now_us();
         let mut goal: Option<(i64, HexZxid)> = None;
         loop {
+            let asked = Instant::now();
+            // Apache ZooKeeper's followers reach a new leader's first zxid only with a write.
+            if let Some((_, zxid)) = &mut goal
+                && Zxid(zxid.0).counter() == 0
+                && self.load.is_stopped()
+            {
+                *zxid = HexZxid::default();
+            }
             if let Ok(status) = self.lab.status().await
                 && has_converged(&status, &self.required_nodes(&status, only), &mut goal)
             {
@@ -296,36 +345,54 @@ impl Executor {
             if self.has_timed_out(begin, timeout) {
                 return None;
             }
-            sleep(POLL_INTERVAL).await;
+            // Servers that are slow to respond need the CPU for their recovery.
+            sleep(asked.elapsed().clamp(POLL_INTERVAL, POLL_INTERVAL * 10)).await;
         }
     }
 
     /// Stops the workload and compares the data trees once the `healed` nodes (or all) serve at the
     /// same zxid. A difference counts even if a node is missing, but equality does not.
-    pub(crate) async fn compare_trees(
+    pub(crate) async fn compare_trees(&self, healed: Option<&[NodeId]>) -> TreeComparison {
+        let compared = self.compare_trees_within(healed, TREE_COMPARE_TIMEOUT);
+        compared.await.0
+    }
+
+    /// Like [`Self::compare_trees`], but also returns how many microseconds the nodes took to reach
+    /// the same zxid. `timeout` applies to that time, and not to the lab's reading of the trees.
+    async fn compare_trees_within(
         &self,
         healed: Option<&[NodeId]>,
         timeout: Duration,
-    ) -> TreeComparison {
+    ) -> (TreeComparison, Option<u64>) {
         self.load.stop();
         let (begin, begin_us) = (Instant::now(), self.lab.timeline_now_us());
+        let mut level_after_us = None;
         loop {
             if let Ok(mut status) = self.lab.status().await {
-                let all = status.clone();
+                let (all, elapsed_us) = (status.clone(), self.lab.timeline_now_us() - begin_us);
                 let required = self.required_nodes(&status, healed);
                 let is_complete = retain_comparable_nodes(&mut status, &required);
+                let is_level = status
+                    .nodes
+                    .windows(2)
+                    .all(|two| two[0].zxid == two[1].zxid);
+                level_after_us = level_after_us.or((is_complete && is_level).then_some(elapsed_us));
                 match self.compare(&status).await {
                     Some(TreeComparison::Equal(..)) if !is_complete => {}
                     Some(trees) => {
                         self.sample(&all);
-                        return trees;
+                        return (trees, level_after_us.or(Some(elapsed_us)));
                     }
                     None if begin.elapsed() > PAUSE_APPS_AFTER => self.pause_apps(&status).await,
                     None => {}
                 }
             }
-            if self.has_timed_out(begin_us, timeout) {
-                return TreeComparison::Unknown;
+            let has_timed_out = match level_after_us {
+                Some(us) => self.has_timed_out(begin_us + us, timeout.max(TREE_COMPARE_TIMEOUT)),
+                None => self.has_timed_out(begin_us, timeout),
+            };
+            if has_timed_out {
+                return (TreeComparison::Unknown, level_after_us);
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -52,6 +52,8 @@ pub(crate) struct StepSummary {
     /// Description of the result, for the schedule.
     pub(crate) text: String,
     pub(crate) effect: ObservedEffect,
+    /// Id of the network fault that the step has injected.
+    pub(crate) fault_id: Option<String>,
 }
 
 impl StepSummary {
@@ -60,6 +62,7 @@ impl StepSummary {
             nodes: Vec::new(),
             text,
             effect,
+            fault_id: None,
         }
     }
 
@@ -103,8 +106,10 @@ impl StepSummary {
         let change = if is_removal { "left" } else { "joined" };
         Self {
             nodes: Vec::from_iter(is_removal.then(|| id.to_string())),
-            text: format!("{id} has {change}: {voters} voters"),
-            effect: ObservedEffect::Certain,
+            ..Self::new(
+                format!("{id} has {change}: {voters} voters"),
+                ObservedEffect::Certain,
+            )
         }
     }
 
@@ -121,7 +126,10 @@ impl StepSummary {
             0 => ObservedEffect::None("it affects no link in this lab".to_owned()),
             _ => ObservedEffect::Certain,
         };
-        Self::new(text.trim_start().to_owned(), effect)
+        Self {
+            fault_id: report.id.clone(),
+            ..Self::new(text.trim_start().to_owned(), effect)
+        }
     }
 
     fn of_rule(report: DropOrHoldReport) -> Self {
@@ -135,7 +143,10 @@ impl StepSummary {
             "{id} {what}: {} links set in {effective_us} µs",
             report.links.len()
         );
-        Self::new(text, ObservedEffect::IfMessageIntercepted(id))
+        Self {
+            fault_id: Some(id.clone()),
+            ..Self::new(text, ObservedEffect::IfMessageIntercepted(id))
+        }
     }
 
     fn of_client_rule(request: &ClientRequest, rule: RuleStatus) -> Self {
@@ -177,7 +188,7 @@ impl StepSummary {
                 ObservedEffect::None(texts.join(", "))
             }
             Fault::Disk(disk) if disk.slow_fsync_ms > 0 => if_running(ids),
-            Fault::Disk(disk) if disk.bitflip.is_none() => {
+            Fault::Disk(disk) if disk.bitflip.is_none() && !disk.write_back => {
                 ObservedEffect::IfLogged(ids, injected_errors(disk.fail_every > 0, disk.full))
             }
             Fault::Clock(clock) if !clock.reset => if_running(ids),
@@ -185,8 +196,7 @@ impl StepSummary {
         };
         Self {
             nodes: names,
-            text: texts.join(", "),
-            effect,
+            ..Self::new(texts.join(", "), effect)
         }
     }
 

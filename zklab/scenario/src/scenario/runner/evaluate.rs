@@ -21,6 +21,7 @@ use crate::scenario::artifacts::record::{
     CheckResult, CheckStatus, LoadRecord, ProgramResult, RunRecord, Verdict,
 };
 use crate::scenario::artifacts::recovery::{Recovery, convergence_period};
+use crate::scenario::spec::action;
 use crate::scenario::spec::expect::{self, ExpectationResult, Measurements, Period, Timing};
 use crate::scenario::verdict::slow_host::HostDelays;
 use crate::scenario::verdict::tree_diff::TreeComparison;
@@ -42,10 +43,7 @@ pub(super) fn evaluate(
     (host, oom_kills): (HostReading, u64),
 ) {
     let executor = &execution.executor;
-    let server_log = |node: NodeId| {
-        let log = std::fs::read(executor.lab.node_dir(node).join("server.log"));
-        String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
-    };
+    let server_log = |node| executor.lab.server_log(node);
     let end_us = execution.convergence.begin_us.unwrap_or(u64::MAX);
     let evidence = RunEvidence {
         events,
@@ -65,10 +63,13 @@ pub(super) fn evaluate(
         record.checks.push(digest);
     }
     record.checks.extend(log_check);
-    record.recovery = Some(recovery(execution, events));
+    // The reload is a check, so its restart and election are not part of the measurements.
+    let reload_us = execution.convergence.reload_us.unwrap_or(u64::MAX);
+    let measured = Vec::from_iter(events.iter().filter(|one| one.t_us < reload_us).cloned());
+    record.recovery = Some(recovery(execution, &measured));
     record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
     let sessions_lost = apply_canaries(record, run_dir, &history);
-    record.expects = expectations(case, execution, &record.load, sessions_lost, events);
+    record.expects = expectations(case, execution, &record.load, sessions_lost, &measured);
     let gap = why_random_faults_missed(case, &ineffective);
     ineffective
         .required_step_descriptions
@@ -247,7 +248,10 @@ fn record_steps(
         .collect::<HashSet<_>>()
         .len()
         .saturating_sub(ineffective.missed_fault_count);
-    let done = records.schedule.iter().filter(|line| line.ok);
+    let done = records
+        .schedule
+        .iter()
+        .filter(|line| line.ok && line.do_ != action::WAIT);
     record.story = done.map(|line| line.resolved.clone()).collect();
     record.programs = records
         .programs

@@ -20,11 +20,14 @@ use super::program::{self, ProgramRunner};
 use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
 use crate::fault::registry::ParsedStep;
+use crate::id::NodeId;
 use crate::load::LoadHandle;
 use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::record::{ProgramResult, Sample, ScheduleLine};
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
+use crate::scenario::spec::action;
 use crate::scenario::spec::condition::{ObservedLab, WhenCondition};
+use crate::scenario::verdict::exits;
 use crate::supervisor::protocol::Request;
 
 /// How long a step is retried after a transient failure, such as having no leader to kill.
@@ -84,6 +87,8 @@ pub(crate) struct ExecutionRecords {
     pub(crate) effects: Vec<StepAttempt>,
     /// Result of each user program, and whether it is required to succeed.
     pub(crate) programs: Vec<(ProgramResult, bool)>,
+    /// The id of the network fault that each step has injected, by step id.
+    fault_ids: HashMap<String, String>,
     /// When the last timed fault heals, in microseconds on the event timeline.
     last_heal_us: u64,
 }
@@ -246,7 +251,7 @@ impl Executor {
                     // Leftover processes are killed when the run ends.
                     () = self.stopped() => return,
                 },
-                None => self.send_step_with_retries(&step).await,
+                None => self.run_action(&step).await,
             },
             Err(why) => self.record_failure(&step, why),
         };
@@ -277,7 +282,8 @@ impl Executor {
                 }
             }
             Some(StepTrigger::Event(kind, later)) => {
-                let at = self.first_event(round, kind).await?;
+                let (what, first) = (format!("the event {kind}"), self.first_event(round, kind));
+                let at = self.limit_wait(round, &what, first).await?;
                 self.sleep_until(at + later).await;
             }
             None => {}
@@ -290,22 +296,21 @@ impl Executor {
                 let seen = self
                     .lab
                     .call::<Value>(message::await_message_request(trigger));
-                match tokio::time::timeout_at(self.trigger_deadline(round), seen).await {
-                    Ok(seen) => seen.map(drop).map_err(|failure| failure.cause),
-                    Err(_) => Err(format!(
-                        "timed out waiting for a {} message",
-                        trigger.message
-                    )),
-                }
+                let what = format!("a {} message", trigger.message);
+                let seen = self.limit_wait(round, &what, seen).await?;
+                seen.map(drop).map_err(|failure| failure.cause)
             }
-            Some(condition) => self.await_condition(round, condition).await,
+            Some(condition) => {
+                let holds = self.await_condition(condition);
+                self.limit_wait(round, "the \"when\" condition", holds)
+                    .await
+            }
             None => Ok(()),
         }
     }
 
     /// Waits for the round's first event of a kind, and returns its time.
-    async fn first_event(&self, round: &Round, kind: &str) -> Result<u64, String> {
-        let deadline = self.trigger_deadline(round);
+    async fn first_event(&self, round: &Round, kind: &str) -> u64 {
         let mut changes = self.lab.events.subscribe();
         let mut processed = 0;
         loop {
@@ -318,30 +323,24 @@ impl Executor {
                     .map(|e| e.t_us)
             });
             if let Some(t_us) = found {
-                return Ok(t_us);
+                return t_us;
             }
-            if tokio::time::timeout_at(deadline, changes.changed())
-                .await
-                .is_err()
-            {
-                return Err(format!("timed out waiting for the event {kind}"));
-            }
+            let _ = changes.changed().await;
         }
     }
 
     /// Waits until a condition holds.
-    async fn await_condition(
-        &self,
-        round: &Round,
-        condition: &WhenCondition,
-    ) -> Result<(), String> {
-        let deadline = self.trigger_deadline(round);
+    async fn await_condition(&self, condition: &WhenCondition) {
+        let earlier_writes = match condition {
+            WhenCondition::NewWrites(_) => self.load.writes(),
+            _ => 0,
+        };
         let mut changes = self.lab.events.subscribe();
         let start_us = self.lab.timeline_now_us();
         let (mut state, mut processed) = (ObservedLab::default(), 0);
         loop {
             changes.mark_unchanged();
-            let writes = self.load.writes();
+            let writes = self.load.writes().saturating_sub(earlier_writes);
             let holds = self.lab.events.with(|events| {
                 for event in &events[processed..] {
                     state.observe(event);
@@ -351,21 +350,42 @@ impl Executor {
                 state.holds(condition, &events[since.min(events.len())..], writes)
             });
             if holds {
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                return Err("timed out waiting for the \"when\" condition".to_owned());
+                return;
             }
             // Poll as well, because acknowledged writes produce no events.
             let _ = tokio::time::timeout(RETRY_INTERVAL, changes.changed()).await;
         }
     }
 
-    /// Returns the deadline after which a waiting step fails.
-    fn trigger_deadline(&self, round: &Round) -> Instant {
-        let end_us = round.begin_us + round.length_us;
-        let left = Duration::from_micros(end_us.saturating_sub(self.lab.timeline_now_us()));
-        Instant::now() + left + self.lab.scale_timeout(TRIGGER_TIMEOUT)
+    /// Waits for a trigger. Fails after a timeout, or as soon as the exit of a server has decided
+    /// the verdict.
+    async fn limit_wait<T>(
+        &self,
+        round: &Round,
+        what: &str,
+        trigger: impl Future<Output = T>,
+    ) -> Result<T, String> {
+        let begin_us = self.lab.timeline_now_us();
+        let left_us = (round.begin_us + round.length_us).saturating_sub(begin_us);
+        let timeout = Duration::from_micros(left_us) + self.lab.scale_timeout(TRIGGER_TIMEOUT);
+        let mut trigger = std::pin::pin!(trigger);
+        loop {
+            if let Ok(result) = tokio::time::timeout(SAMPLE_INTERVAL, &mut trigger).await {
+                return Ok(result);
+            } else if self.has_timed_out(begin_us, timeout) {
+                return Err(format!("timed out waiting for {what}"));
+            } else if let Some(node) = self.crashed_nodes().first() {
+                return Err(format!(
+                    "stopped waiting for {what}, because {node} has exited"
+                ));
+            }
+        }
+    }
+
+    /// Returns the nodes that are down after an exit that no fault explains.
+    pub(super) fn crashed_nodes(&self) -> Vec<NodeId> {
+        let server_log = |node| self.lab.server_log(node);
+        (self.lab.events).with(|events| exits::crashed_nodes(events, &server_log))
     }
 
     fn record_failure(&self, step: &PlannedStep, reason: String) -> (ScheduleLine, ObservedEffect) {
@@ -373,15 +393,21 @@ impl Executor {
         if !step.optional {
             notes.failed_steps.push((step.id.clone(), reason.clone()));
         }
-        let line = ScheduleLine {
+        drop(notes);
+        let line = self.schedule_line(step, false, reason.clone());
+        (line, ObservedEffect::None(reason))
+    }
+
+    /// Returns the schedule's line for a step that sends no request.
+    fn schedule_line(&self, step: &PlannedStep, ok: bool, text: String) -> ScheduleLine {
+        ScheduleLine {
             t_us: self.lab.timeline_now_us(),
             step: step.id.clone(),
             do_: step.text(),
             resolved: step.text(),
-            ok: false,
-            text: reason.clone(),
-        };
-        (line, ObservedEffect::None(reason))
+            ok,
+            text,
+        }
     }
 
     /// Runs the program of an `exec` step to completion.
@@ -402,12 +428,32 @@ impl Executor {
         line
     }
 
+    /// Runs the action of a `do` step.
+    async fn run_action(&self, step: &PlannedStep) -> (ScheduleLine, ObservedEffect) {
+        let Some(other) = action::healed_step(&step.do_) else {
+            return self.send_step_with_retries(step).await;
+        };
+        let fault = self.records().fault_ids.get(other).cloned();
+        let Some(fault) = fault else {
+            return self.record_failure(step, format!("step {other} injected no network fault"));
+        };
+        let do_ = format!("heal {fault}");
+        let resolved = PlannedStep {
+            do_,
+            ..step.clone()
+        };
+        self.send_step_with_retries(&resolved).await
+    }
+
     /// Sends the step's request to the supervisor, and retries transient failures for a limited
     /// time.
     async fn send_step_with_retries(&self, step: &PlannedStep) -> (ScheduleLine, ObservedEffect) {
         let parsed = match step.parse_action(self.last_node) {
             Ok(Some(deed)) => deed,
-            Ok(None) => return self.record_failure(step, "nothing to do".to_owned()),
+            Ok(None) => {
+                let line = self.schedule_line(step, true, "done".to_owned());
+                return (line, ObservedEffect::Certain);
+            }
             Err(failure) => return self.record_failure(step, failure.cause),
         };
         let due_us = self.lab.timeline_now_us();
@@ -422,6 +468,10 @@ impl Executor {
                     let heal_us = self.lab.timeline_now_us() + parsed.lasts_us;
                     let mut notes = self.records();
                     notes.last_heal_us = notes.last_heal_us.max(heal_us);
+                    let fault = summary.fault_id.clone();
+                    notes
+                        .fault_ids
+                        .extend(fault.map(|id| (step.id.clone(), id)));
                     drop(notes);
                     let line = ScheduleLine {
                         t_us,

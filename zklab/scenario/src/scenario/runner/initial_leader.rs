@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::lab::Lab;
 use crate::ensemble::status::{NodeState, Status};
 use crate::error::{Exit, LabError};
-use crate::fault::registry::{self, StepOptions};
 use crate::id::NodeId;
-use crate::supervisor::protocol::Request;
 
 /// Maximum number of leaders that are restarted.
 const RESTARTS_MAX: usize = 5;
@@ -41,19 +38,11 @@ pub(super) async fn elect(lab: &Lab, wanted: Option<NodeId>) -> Result<(), LabEr
             );
             return Err(LabError::new(Exit::Missed, cause));
         }
-        run_action(lab, &format!("kill {leader}")).await?;
+        lab.run_action(&format!("kill {leader}")).await?;
         wait_for_leader(lab, |status| status.quorum).await?;
-        run_action(lab, &format!("start {leader}")).await?;
+        lab.run_action(&format!("start {leader}")).await?;
         restarts += 1;
     }
-}
-
-async fn run_action(lab: &Lab, action: &str) -> Result<(), LabError> {
-    let step = registry::parse(action, &StepOptions::default(), u8::MAX);
-    let step = step.map_err(|error| LabError::usage(error.cause))?;
-    lab.call::<Value>(Request::Fault(step.request))
-        .await
-        .map(drop)
 }
 
 /// Waits until there is a leader and the status satisfies `is_ready`. Returns the leader.

@@ -15,6 +15,7 @@ use crate::clock::now_us;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::LabEvent;
+use crate::fault::registry::{self, StepOptions};
 use crate::id::NodeId;
 use crate::net::NetKind;
 use crate::supervisor::client::{Connection, InterimMessage};
@@ -212,6 +213,20 @@ impl Lab {
     /// Returns a node's directory.
     pub(crate) fn node_dir(&self, id: NodeId) -> PathBuf {
         self.data_dir.join(id.to_string())
+    }
+
+    /// Returns a node's server log, which is empty if it cannot be read.
+    pub(crate) fn server_log(&self, id: NodeId) -> String {
+        let log = std::fs::read(self.node_dir(id).join("server.log"));
+        String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
+    }
+
+    /// Runs an action in the syntax of a step.
+    pub(crate) async fn run_action(&self, action: &str) -> Result<(), LabError> {
+        let step = registry::parse(action, &StepOptions::default(), u8::MAX);
+        let step = step.map_err(|error| LabError::usage(error.cause))?;
+        let response = self.call::<serde_json::Value>(Request::Fault(step.request));
+        response.await.map(drop)
     }
 
     /// Stops the lab and waits until it is cleaned up. An existing lab keeps running.

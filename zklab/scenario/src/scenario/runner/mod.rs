@@ -50,6 +50,7 @@ use super::spec::builtin;
 use super::verdict::tree_diff::TreeComparison;
 use super::verdict::{self, exits, resource_exhaustion};
 use crate::clock::{ms, now_us};
+use crate::disk::InterceptMode;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::LinkProfile;
@@ -76,9 +77,6 @@ const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Shortest host stall that is added to the events, in microseconds.
 const STALL_EVENT_MIN_US: u64 = 20_000;
-/// Default time to wait for all data trees to reach the same zxid. It allows several attempts to
-/// read Apache ZooKeeper's trees on a busy host.
-const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The server programs that the nodes of a case run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -556,6 +554,12 @@ async fn execute(
     run_dir: &RunDir,
 ) -> Result<Execution, (Arc<Executor>, LabError)> {
     let elected = initial_leader::elect(&lab, case.plan.own.leader).await;
+    // Like servers in production, those of a new lab have long since written their first files.
+    let has_new_disks = lab.existing.is_none() && case.plan.intercept_mode() != InterceptMode::No;
+    let mut written_back = Ok(());
+    if has_new_disks {
+        written_back = lab.run_action("disk all write-back").await;
+    }
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
     wait_for_setup(&handle, load.as_ref()).await;
@@ -567,6 +571,7 @@ async fn execute(
     stage.moves_clients = case.subject.is_some() && info.relay.is_some();
     let stage = Arc::new(stage);
     stage.record_failed_key("lab.leader", elected);
+    stage.record_failed_key("lab.data", written_back);
     let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
     let outcome = match &case.subject {
         None => {
@@ -639,9 +644,7 @@ async fn stop_load_and_compare_trees(
         Err(failure) => Err(failure),
     };
     if case.plan.check.digest && convergence.trees == TreeComparison::Unknown {
-        convergence.trees = executor
-            .compare_trees(convergence.healed_nodes(), TREE_COMPARE_TIMEOUT)
-            .await;
+        convergence.trees = executor.compare_trees(convergence.healed_nodes()).await;
     }
     (convergence, load)
 }

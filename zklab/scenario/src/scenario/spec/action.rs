@@ -1,9 +1,20 @@
-//! Builds and recognizes the action text of `exec` steps and random faults.
+//! Builds and recognizes the action text of random faults, and of steps that the executor handles.
 
 use super::RandomFaultSpec;
 
 /// Prefix of a plan action that runs a program.
 const EXEC_PREFIX: &str = "exec ";
+
+/// The action that does nothing, for a step that only waits for its triggers.
+pub(crate) const WAIT: &str = "wait";
+
+/// Returns the id in an action such as `heal step cut`.
+pub(crate) fn healed_step(action: &str) -> Option<&str> {
+    match Vec::from_iter(action.split_whitespace())[..] {
+        ["heal", "step", id] => Some(id),
+        _ => None,
+    }
+}
 
 /// Returns the shell command of an `exec` action, or `None` for any other action.
 #[must_use]

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::UnresolvedStep;
-use super::reader::{self, Value};
+use super::reader::{self, Section, Value};
 use crate::error::LabError;
 use crate::event::{EventSource, LabEvent, LabEventKind, Role};
 use crate::fault::amount::{AmountDistribution, Unit};
@@ -90,6 +90,8 @@ pub enum WhenCondition {
     Epoch(i64),
     /// At least this many workload writes have been acknowledged.
     Writes(u64),
+    /// At least this many workload writes have been acknowledged since the step started waiting.
+    NewWrites(u64),
     /// A matching message between servers has been observed.
     Wire(MessageTrigger),
 }
@@ -129,7 +131,7 @@ pub(crate) fn parse_after(value: &Value<'_>) -> Result<AfterTrigger, LabError> {
     })
 }
 
-const KEYS: [&str; 11] = [
+const KEYS: [&str; 12] = [
     "event",
     "node",
     "nth",
@@ -137,6 +139,7 @@ const KEYS: [&str; 11] = [
     "quorum",
     "epoch",
     "writes",
+    "new_writes",
     "wire",
     "from",
     "to",
@@ -182,13 +185,22 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
         }
     };
     let number = |key| section.get(key).map(|v| v.amount(Unit::Count)).transpose();
-    let kinds: Vec<&str> = ["event", "state", "quorum", "epoch", "writes", "wire"]
-        .into_iter()
-        .filter(|key| section.get(key).is_some())
-        .collect();
+    let kinds: Vec<&str> = [
+        "event",
+        "state",
+        "quorum",
+        "epoch",
+        "writes",
+        "new_writes",
+        "wire",
+    ]
+    .into_iter()
+    .filter(|key| section.get(key).is_some())
+    .collect();
     let [kind] = kinds[..] else {
-        return Err(section
-            .error("\"when\" needs exactly one of event, state, quorum, epoch, writes, wire"));
+        return Err(section.error(
+            "\"when\" needs exactly one of event, state, quorum, epoch, writes, new_writes, wire",
+        ));
     };
     match kind {
         "event" => Ok(WhenCondition::Event {
@@ -200,26 +212,7 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
             state: section.require("state")?.one_of(&AWAITABLE_NODE_STATES)?,
             node: node.ok_or_else(|| section.error("\"state\" needs a \"node\""))?,
         }),
-        "wire" => {
-            let value = section.require("wire")?;
-            let node = |key| -> Result<Option<String>, LabError> {
-                let Some(value) = section.get(key) else {
-                    return Ok(None);
-                };
-                let word = value.text()?;
-                let step = format!("pause {word}");
-                words::parse(&step, &StepOptions::default(), node_count)
-                    .map_err(|wrong| value.error(wrong.cause))?;
-                Ok(Some(word))
-            };
-            Ok(WhenCondition::Wire(MessageTrigger {
-                message: crate::fault::message::parse_message_type(&value.text()?)
-                    .map_err(|wrong| value.error(wrong.cause))?,
-                from: node("from")?,
-                to: node("to")?,
-                nth: number("nth")?.unwrap_or(1).max(1),
-            }))
-        }
+        "wire" => parse_message_trigger(&section, node_count).map(WhenCondition::Wire),
         "quorum" => Ok(WhenCondition::Quorum(section.require("quorum")?.boolean()?)),
         "epoch" => {
             let epoch = number("epoch")?.unwrap_or(0);
@@ -227,8 +220,34 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
                 i64::try_from(epoch).unwrap_or(i64::MAX),
             ))
         }
+        "new_writes" => Ok(WhenCondition::NewWrites(number(kind)?.unwrap_or(1))),
         _ => Ok(WhenCondition::Writes(number("writes")?.unwrap_or(1))),
     }
+}
+
+fn parse_message_trigger(
+    section: &Section<'_>,
+    node_count: u8,
+) -> Result<MessageTrigger, LabError> {
+    let value = section.require("wire")?;
+    let node = |key| -> Result<Option<String>, LabError> {
+        let Some(value) = section.get(key) else {
+            return Ok(None);
+        };
+        let word = value.text()?;
+        let step = format!("pause {word}");
+        words::parse(&step, &StepOptions::default(), node_count)
+            .map_err(|wrong| value.error(wrong.cause))?;
+        Ok(Some(word))
+    };
+    let nth = section.get("nth").map(|v| v.amount(Unit::Count));
+    Ok(MessageTrigger {
+        message: crate::fault::message::parse_message_type(&value.text()?)
+            .map_err(|wrong| value.error(wrong.cause))?,
+        from: node("from")?,
+        to: node("to")?,
+        nth: nth.transpose()?.unwrap_or(1).max(1),
+    })
 }
 
 /// State of the lab, derived from its events so far.
@@ -248,7 +267,10 @@ impl ObservedLab {
             LabEventKind::EpochBumped { to, .. } => self.epoch = self.epoch.max(*to),
             _ => {}
         }
-        let Some(node) = event.node else { return };
+        // An event from the packet decoder can arrive after a newer one from the server.
+        let Some(node) = event.node.filter(|_| event.src != EventSource::Wire) else {
+            return;
+        };
         let state = match &event.kind {
             LabEventKind::NodeSpawned { .. } => "starting".to_owned(),
             LabEventKind::ElectionStarted { .. } => "looking".to_owned(),
@@ -278,7 +300,7 @@ impl ObservedLab {
     }
 
     /// Returns true if the condition holds, given the events since the step started waiting and the
-    /// number of acknowledged writes.
+    /// number of acknowledged writes that the condition counts.
     pub(crate) fn holds(&self, condition: &WhenCondition, since: &[LabEvent], writes: u64) -> bool {
         match condition {
             WhenCondition::Event { kind, node, nth } => {
@@ -296,7 +318,7 @@ impl ObservedLab {
             WhenCondition::State { node, state } => self.node_is_in_state(*node, state),
             WhenCondition::Quorum(wanted) => self.quorum == *wanted,
             WhenCondition::Epoch(epoch) => self.epoch >= *epoch,
-            WhenCondition::Writes(wanted) => writes >= *wanted,
+            WhenCondition::Writes(wanted) | WhenCondition::NewWrites(wanted) => writes >= *wanted,
             // Most messages produce no event, so the executor waits for them with a supervisor
             // request.
             WhenCondition::Wire(_) => false,

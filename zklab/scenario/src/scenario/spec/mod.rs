@@ -13,6 +13,7 @@ pub mod condition;
 pub mod discover;
 pub mod expect;
 mod faults;
+mod final_table;
 pub mod matrix;
 pub(crate) mod reader;
 pub mod schema;
@@ -196,6 +197,8 @@ pub enum FinalCondition {
     AllServe(u64),
     /// All data trees are equal within this many microseconds.
     DigestEqual(u64),
+    /// Kill and start all servers, and compare the data trees that they load.
+    Reload,
 }
 
 /// Top-level keys of a scenario.
@@ -342,7 +345,7 @@ impl Scenario {
             steps,
             faults,
             pace,
-            finale: parse_final(&top, count)?,
+            finale: final_table::parse_final(&top, count)?,
             expect: expect::parse_expectations(top.get("expect"))?,
             check: expect::parse_checks(top.get("check"))?,
         })
@@ -536,6 +539,11 @@ fn parse_steps(
         steps.push(step);
     }
     for step in &steps {
+        let mut healed = step.do_.iter().filter_map(|text| action::healed_step(text));
+        if let Some(id) = healed.find(|id| !ids.contains(*id)) {
+            let known = Vec::from_iter(steps.iter().map(|other| other.id.as_str()));
+            return Err(source.unknown(step.line, "step to heal", id, &known));
+        }
         if let Some(AfterTrigger::Step { id, .. }) = &step.after
             && (!ids.contains(id) || *id == step.id)
         {
@@ -643,7 +651,7 @@ fn parse_step(
         every: time("every")?.unwrap_or_else(|| AmountDistribution::fixed(500_000)),
         optional: section.get("optional").map_or(Ok(false), |v| v.boolean())?,
     };
-    if actions.are_programs {
+    if actions.are_programs || step.do_ == [action::WAIT] {
         return Ok(step);
     }
     let options = step.representative_options();
@@ -701,74 +709,5 @@ fn error_at(value: &Value<'_>, error: StepParseError) -> LabError {
     LabError {
         hint: error.hint,
         ..value.error(error.cause)
-    }
-}
-
-fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalModel, LabError> {
-    let mut model = FinalModel {
-        heal: FinalHeal::All,
-        then: Vec::new(),
-    };
-    let Some(value) = top.get("final") else {
-        return Ok(model);
-    };
-    let section = value.section("final", &["heal", "then"])?;
-    if let Some(heal) = section.get("heal") {
-        let text = heal.text()?;
-        model.heal = match text.split_whitespace().collect::<Vec<_>>()[..] {
-            ["all"] => FinalHeal::All,
-            ["random", "core"] | ["random", "core", "quorum"] => FinalHeal::RandomCore,
-            ["core", nodes] => {
-                words::parse(
-                    &format!("pause {nodes}"),
-                    &StepOptions::default(),
-                    node_count,
-                )
-                .map_err(|wrong| error_at(&heal, wrong))?;
-                FinalHeal::Core(nodes.split(',').map(str::to_owned).collect())
-            }
-            _ => {
-                return Err(heal
-                    .error(format!("invalid value for heal: {text:?}"))
-                    .hint("one of \"all\", \"random core quorum\", \"core n1,n2,n3\""));
-            }
-        };
-    }
-    for item in section.get("then").iter().flat_map(Value::items) {
-        model.then.push(parse_final_condition(&item)?);
-    }
-    Ok(model)
-}
-
-fn parse_final_condition(item: &Value<'_>) -> Result<FinalCondition, LabError> {
-    const FINAL_CONDITION_KEYS: [&str; 4] = [
-        "core serves within",
-        "all serve within",
-        "digest equal within",
-        "heal all",
-    ];
-    let text = item.text()?;
-    let text = text.trim();
-    if text == "heal all" {
-        return Ok(FinalCondition::HealAll);
-    }
-    let Some((what, within)) = text.rsplit_once(' ') else {
-        return Err(item.error(format!("unknown final step {text:?}")));
-    };
-    let time = || Unit::Time.parse(within).map_err(|why| item.error(why));
-    match what {
-        "core serves within" => Ok(FinalCondition::CoreServes(time()?)),
-        "all serve within" => Ok(FinalCondition::AllServe(time()?)),
-        "digest equal within" => Ok(FinalCondition::DigestEqual(time()?)),
-        _ => {
-            let guess = crate::error::closest_match(what, FINAL_CONDITION_KEYS)
-                .map(|near| format!("; did you mean {near:?}?"))
-                .unwrap_or_default();
-            Err(item
-                .error(format!("unknown final step {text:?}{guess}"))
-                .hint(
-                    "core serves within 2s, all serve within 2s, digest equal within 3s, heal all",
-                ))
-        }
     }
 }

@@ -34,7 +34,7 @@ pub fn schema() -> Value {
         "when": table(json!({
             "event": { "enum": AWAITABLE_EVENTS }, "node": { "type": "string" }, "nth": { "type": "integer" },
             "state": { "type": "string" }, "quorum": { "type": "boolean" }, "epoch": { "type": "integer" },
-            "writes": { "type": "integer" }, "wire": { "type": "string" }, "from": { "type": "string" },
+            "writes": { "type": "integer" }, "new_writes": { "type": "integer" }, "wire": { "type": "string" }, "from": { "type": "string" },
             "to": { "type": "string" }, "zxid_count": { "type": "integer" },
         })),
         "repeat": count, "every": time, "optional": { "type": "boolean" },

@@ -35,11 +35,16 @@ struct NodeHistory<'e> {
     stop_reason: Option<&'e str>,
     /// Whether the node is down because it refused its corrupted data.
     refused_corrupted_data: bool,
+    /// Whether the node is down although the lab did not stop it.
+    has_exited_by_itself: bool,
 }
 
 impl<'e> NodeHistory<'e> {
     fn observe(&mut self, event: &'e LabEvent) {
         self.has_feed |= event.src == EventSource::Zkd;
+        if let LabEventKind::NodeExited { expected, .. } = event.kind {
+            self.has_exited_by_itself = !expected;
+        }
         match &event.kind {
             LabEventKind::FaultOn(fault) => match DiskEffect::of(fault) {
                 Some(DiskEffect::BitFlip) => self.is_corrupted = true,
@@ -63,6 +68,7 @@ impl<'e> NodeHistory<'e> {
                     self.stop_reason,
                     self.refused_corrupted_data,
                 ) = (false, None, false);
+                self.has_exited_by_itself = false;
             }
             LabEventKind::NodeServing { .. } => self.has_served = true,
             LabEventKind::NodeStopping { why, .. } => self.stop_reason = Some(why),
@@ -127,6 +133,19 @@ pub(crate) fn corrupted_nodes(events: &[LabEvent]) -> Vec<NodeId> {
 /// Returns the nodes that are down because they refused data that a fault has corrupted.
 pub(crate) fn nodes_refusing_corrupt_data(events: &[LabEvent]) -> Vec<NodeId> {
     select(events, |history| history.refused_corrupted_data)
+}
+
+/// Returns the nodes that are down after an exit that no fault explains.
+pub(crate) fn crashed_nodes(
+    events: &[LabEvent],
+    server_log: &dyn Fn(NodeId) -> String,
+) -> Vec<NodeId> {
+    let mut nodes = select(events, |history| history.has_exited_by_itself);
+    nodes.retain(|node| {
+        let own = events.iter().filter(|event| event.node == Some(*node));
+        unexpected_exit(&Vec::from_iter(own.cloned()), server_log).is_some()
+    });
+    nodes
 }
 
 /// Describes the first exit that no fault explains, with the node's last log line unless it has

@@ -12,6 +12,7 @@ use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::report::page::{self, Table};
 use crate::report::terminal::history::format_count;
+use crate::scenario::artifacts::coverage::RecoveryCoverage;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
 /// Maximum number of passed cases that are shown without expanding the section.
@@ -77,6 +78,12 @@ fn severity_rank(run: &RunJson) -> usize {
 }
 
 impl RunIndex {
+    /// Returns the kinds of recovery that the runs have reached.
+    pub(crate) fn coverage(&self) -> RecoveryCoverage {
+        let runs = self.cases.iter().flat_map(|case| &case.run.recovery);
+        RecoveryCoverage::total(runs.map(|recovery| &recovery.reached))
+    }
+
     /// Renders the index, with links relative to `dir`.
     fn page(&self, dir: &Path) -> String {
         let mut groups: [Vec<&CaseEntry>; 4] = Default::default();
@@ -91,6 +98,7 @@ impl RunIndex {
         page::begin(&mut page, &title, "");
         self.header(&mut page, &title, &groups);
         self.comparisons(&mut page, dir);
+        write_coverage(&mut page, &self.coverage());
         let heads = ["Failed", "No verdict", "Skipped on this host", "Passed"];
         for (head, cases) in heads.into_iter().zip(&groups) {
             if !cases.is_empty() {
@@ -224,6 +232,41 @@ impl RunIndex {
         }
         page.close("section");
     }
+}
+
+/// Writes the grid of interrupted synchronizations, if there were any.
+fn write_coverage(page: &mut Markup, coverage: &RecoveryCoverage) {
+    let counts = |sync| RecoveryCoverage::STEPS.map(|step| coverage.interruptions(sync, step));
+    if RecoveryCoverage::SYNCS
+        .into_iter()
+        .flat_map(counts)
+        .all(|count| count == 0)
+    {
+        return;
+    }
+    page.open("section", &[("id", &"coverage")]);
+    page.element("h2", &[], "Interrupted synchronizations");
+    page.element(
+        "p",
+        &[],
+        format!("{}.", capitalize(&coverage.describe()[0])),
+    );
+    let mut table = Table::begin(
+        page,
+        "cards",
+        [""].into_iter().chain(RecoveryCoverage::STEPS),
+    );
+    for sync in RecoveryCoverage::SYNCS {
+        table.row("").cell("mark", sync);
+        for count in counts(sync) {
+            match count {
+                0 => table.cell("mark skip", "not reached"),
+                count => table.cell("mark ok", format!("{count} ×")),
+            };
+        }
+    }
+    table.end();
+    page.close("section");
 }
 
 /// Writes the scenario's name and seed, as a link if the run has a report.

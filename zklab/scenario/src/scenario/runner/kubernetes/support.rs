@@ -101,7 +101,7 @@ impl ClusterTarget {
                 FinalCondition::CoreServes(us)
                 | FinalCondition::AllServe(us)
                 | FinalCondition::DigestEqual(us) => scale(us),
-                FinalCondition::HealAll => {}
+                FinalCondition::HealAll | FinalCondition::Reload => {}
             }
         }
         scale_limits(&mut plan.expect, &scale);
@@ -149,6 +149,9 @@ impl ClusterTarget {
 
     fn check_step(&self, plan: &Plan, status: &Status, step: &PlannedStep) -> Result<(), LabError> {
         check_triggers(step)?;
+        if step.do_ == crate::scenario::spec::action::WAIT {
+            return Ok(());
+        }
         let parsed = step.parse_action(plan.last_node())?;
         let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
         let reason = match &parsed.request {

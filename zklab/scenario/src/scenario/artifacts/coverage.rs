@@ -1,0 +1,204 @@
+//! The kinds of recovery that runs have reached, as their events show. What a scenario intended
+//! does not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use zkd_proto::ids::Zxid;
+
+use crate::event::{DeliveryStatus, LabEvent, LabEventKind, WireMessageDetails};
+use crate::fault::disk::DiskEffect;
+use crate::id::NodeId;
+
+/// Counts of the recoveries in one or more runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoveryCoverage {
+    /// Number of interrupted learner synchronizations, by names such as `SNAP at NEWLEADER`.
+    interrupted: BTreeMap<String, u64>,
+    elections: u64,
+    majority_restarts: u64,
+    power_cuts: u64,
+}
+
+impl RecoveryCoverage {
+    /// The kinds of learner synchronization.
+    pub const SYNCS: [&str; 3] = ["DIFF", "TRUNC", "SNAP"];
+    /// The steps of a learner synchronization. `data` is the DIFF, TRUNC or SNAP packet.
+    pub const STEPS: [&str; 6] = [
+        "LEADERINFO",
+        "ACKEPOCH",
+        "data",
+        "NEWLEADER",
+        "ACK",
+        "UPTODATE",
+    ];
+
+    /// Counts the recoveries since `begin_us`.
+    pub(crate) fn of_run(events: &[LabEvent], begin_us: u64) -> Self {
+        let mut coverage = Self::default();
+        let nodes = BTreeSet::from_iter(events.iter().filter_map(|event| event.node));
+        let mut down = BTreeSet::new();
+        for (at, event) in events.iter().enumerate() {
+            match &event.kind {
+                _ if event.t_us < begin_us => {}
+                LabEventKind::EpochBumped { .. } => coverage.elections += 1,
+                LabEventKind::NodeExited { .. } => drop(down.insert(event.node)),
+                LabEventKind::NodeSpawned { .. } => {
+                    let was_majority = down.len() * 2 > nodes.len();
+                    down.remove(&event.node);
+                    let is_over = was_majority && down.len() * 2 <= nodes.len();
+                    coverage.majority_restarts += u64::from(is_over);
+                }
+                LabEventKind::FaultOn(fault) => {
+                    let is_cut = DiskEffect::of(fault) == Some(DiskEffect::PowerCut);
+                    coverage.power_cuts += u64::from(is_cut);
+                }
+                LabEventKind::WireMessage(message) if message.fate != DeliveryStatus::Delivered => {
+                    if let Some(name) = name_interruption(message, events.split_at(at)) {
+                        *coverage.interrupted.entry(name).or_default() += 1;
+                    }
+                }
+                _ => {}
+            }
+        }
+        coverage
+    }
+
+    /// Adds up the coverage of several runs.
+    pub fn total<'a>(runs: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut total = Self::default();
+        for run in runs {
+            for (name, count) in &run.interrupted {
+                *total.interrupted.entry(name.clone()).or_default() += count;
+            }
+            total.elections += run.elections;
+            total.majority_restarts += run.majority_restarts;
+            total.power_cuts += run.power_cuts;
+        }
+        total
+    }
+
+    /// Returns how often this kind of synchronization was interrupted at this step.
+    pub fn interruptions(&self, sync: &str, step: &str) -> u64 {
+        let count = self.interrupted.get(&format!("{sync} at {step}"));
+        count.copied().unwrap_or(0)
+    }
+
+    /// Describes what was reached and, in a second line, what was not.
+    pub fn describe(&self) -> Vec<String> {
+        let counts = [
+            (self.elections, "election", ""),
+            (self.majority_restarts, "restart", " of a majority"),
+            (self.power_cuts, "power cut", ""),
+        ];
+        let counts = counts.map(|(count, noun, rest)| {
+            format!("{count} {noun}{}{rest}", if count == 1 { "" } else { "s" })
+        });
+        let mut lines = vec![format!(
+            "reached {} of {} kinds of interrupted synchronization; {}",
+            self.interrupted.len(),
+            Self::SYNCS.len() * Self::STEPS.len(),
+            counts.join(", ")
+        )];
+        let missing = Self::SYNCS.into_iter().filter_map(|sync| {
+            let mut steps = Self::STEPS.to_vec();
+            steps.retain(|step| self.interruptions(sync, step) == 0);
+            match steps.len() {
+                0 => None,
+                count if count == Self::STEPS.len() => Some(format!("{sync} at any step")),
+                _ => Some(format!("{sync} at {}", steps.join(", "))),
+            }
+        });
+        let missing = Vec::from_iter(missing).join("; ");
+        lines.extend((!missing.is_empty()).then(|| format!("not reached: {missing}")));
+        lines
+    }
+}
+
+/// Names the synchronization and the step that a withheld message belongs to. Before the leader has
+/// chosen the kind, the learner's next synchronization shows it.
+fn name_interruption(
+    message: &WireMessageDetails,
+    (before, after): (&[LabEvent], &[LabEvent]),
+) -> Option<String> {
+    let sync_of = |learner: NodeId| {
+        move |event: &LabEvent| match &event.kind {
+            LabEventKind::WireMessage(one) if one.to == learner => RecoveryCoverage::SYNCS
+                .into_iter()
+                .find(|sync| *sync == one.msg),
+            _ => None,
+        }
+    };
+    let acks_new_leader = message.zxid.is_some_and(|zxid| Zxid(zxid.0).counter() == 0);
+    let (sync, step) = match message.msg.as_str() {
+        sync @ ("DIFF" | "TRUNC" | "SNAP") => (sync, "data"),
+        step @ "LEADERINFO" => (after.iter().find_map(sync_of(message.to))?, step),
+        step @ "ACKEPOCH" => (after.iter().find_map(sync_of(message.from))?, step),
+        step @ ("NEWLEADER" | "UPTODATE") => {
+            (before.iter().rev().find_map(sync_of(message.to))?, step)
+        }
+        step @ "ACK" if acks_new_leader => {
+            (before.iter().rev().find_map(sync_of(message.from))?, step)
+        }
+        _ => return None,
+    };
+    Some(format!("{sync} at {step}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn counts_only_what_the_events_show() {
+        let message = |from: &str, to: &str, msg: &str, fate: &str| {
+            json!({"kind": "wire.message", "node": from, "from": from, "to": to, "msg": msg,
+                "zxid": "0x200000000", "fate": fate})
+        };
+        let exit = |node: &str| json!({"kind": "node.exited", "node": node, "expected": true});
+        let spawn = |node: &str| json!({"kind": "node.spawned", "node": node, "pid": 1});
+        let events = [
+            message("n1", "n3", "ACKEPOCH", "dropped"),
+            message("n3", "n2", "DIFF", "delivered"),
+            message("n3", "n1", "SNAP", "delivered"),
+            message("n3", "n1", "NEWLEADER", "delivered"),
+            message("n1", "n3", "ACK", "held"),
+            // No synchronization follows, so its kind is unknown.
+            message("n3", "n2", "LEADERINFO", "dropped"),
+            exit("n1"),
+            spawn("n1"),
+            exit("n1"),
+            exit("n2"),
+            exit("n3"),
+            spawn("n1"),
+            spawn("n2"),
+            spawn("n3"),
+        ];
+        let events = events.map(|mut event| {
+            for (key, value) in json!({"v": 1, "seq": 1, "t_us": 1, "lab": "", "src": "wire"})
+                .as_object()
+                .unwrap()
+            {
+                event[key] = value.clone();
+            }
+            serde_json::from_value(event).unwrap()
+        });
+        let run = RecoveryCoverage::of_run(&events, 0);
+        assert_eq!(
+            RecoveryCoverage::total([&run, &run]).interruptions("SNAP", "ACK"),
+            2
+        );
+        assert_eq!(
+            run.describe(),
+            [
+                "reached 2 of 18 kinds of interrupted synchronization; 0 elections, 1 restart of a \
+                 majority, 0 power cuts",
+                "not reached: DIFF at any step; TRUNC at any step; SNAP at LEADERINFO, data, \
+                 NEWLEADER, UPTODATE"
+            ]
+        );
+    }
+}

@@ -1,0 +1,177 @@
+//! The dimensions of an episode, and the order in which their combinations are drawn.
+
+use zkd_proto::event::SyncMode;
+use zkd_proto::prng::Prng;
+
+/// Position of an episode in its round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Episode {
+    /// The learner joins a leader that has a quorum without it.
+    First,
+    /// The quorum depends on the learner, and the leader changes afterwards.
+    Second,
+}
+
+/// Point of a learner synchronization at which a fault strikes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SyncStep {
+    LeaderInfo,
+    AckEpoch,
+    /// The DIFF, TRUNC or SNAP packet.
+    Data,
+    NewLeader,
+    /// The learner's ACK of NEWLEADER.
+    Ack,
+    UpToDate,
+    /// Shortly after the learner has started to serve.
+    Serving,
+}
+
+/// Fault that interrupts a learner synchronization.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Interruption {
+    Reset,
+    DiskFailure,
+    LearnerFailure,
+    LeaderFailure,
+    /// The leader and the learner crash, which is a majority.
+    QuorumCrash,
+}
+
+/// One combination of the dimensions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EpisodeCase {
+    pub(super) episode: Episode,
+    pub(super) sync: SyncMode,
+    pub(super) step: SyncStep,
+    pub(super) fault: Interruption,
+}
+
+use Interruption::{DiskFailure, LeaderFailure, LearnerFailure, QuorumCrash, Reset};
+use SyncStep::{Ack, AckEpoch, Data, LeaderInfo, NewLeader, Serving, UpToDate};
+
+/// The steps before any data arrives. An interruption there leaves the learner as far behind as it
+/// was, so a reset at a later step is preceded by a reset at one of these.
+pub(super) const EARLY_STEPS: [SyncStep; 3] = [LeaderInfo, AckEpoch, Data];
+const ALL_STEPS: &[SyncStep] = &[
+    LeaderInfo, AckEpoch, Data, NewLeader, Ack, UpToDate, Serving,
+];
+
+/// The faults of each episode, the categories of which each needs one, and their steps. Every row
+/// is combined with DIFF, TRUNC and SNAP.
+const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 5] = [
+    (Episode::First, Reset, &["net"], &[NewLeader, Ack, UpToDate]),
+    (
+        Episode::First,
+        DiskFailure,
+        &["disk"],
+        &[NewLeader, Serving],
+    ),
+    (Episode::Second, LearnerFailure, &["proc"], ALL_STEPS),
+    (Episode::Second, LeaderFailure, &["proc", "net"], ALL_STEPS),
+    (Episode::Second, QuorumCrash, &["proc"], ALL_STEPS),
+];
+
+/// Draws the server settings of a round, as entries of a TOML table.
+pub(super) fn draw_settings(prng: &mut Prng) -> String {
+    // Frequent snapshots exercise recovery from fuzzy snapshots, but hide a gap in a log.
+    let snap_count = prng.pick(&[100, 1_000, 100_000, 100_000, 100_000, 100_000]);
+    // A server that compares digests can repair a fault before a check sees it.
+    let has_digests = prng.pick(&[true, false]);
+    // Logs of this many KiB grow during a round.
+    let preallocated = prng.pick(&[16, 1024]);
+    // The default timeout of 5 s for an election connection suits a tick of 2 s.
+    format!(
+        "snapCount = {snap_count}, \"digest.enabled\" = {has_digests}, \
+         preAllocSize = {preallocated}, cnxTimeout = 1000"
+    )
+}
+
+/// The cases of one episode, which are drawn without repetition until all have been used.
+#[derive(Debug)]
+pub(super) struct CaseDeck {
+    all: Vec<EpisodeCase>,
+    drawn: Vec<EpisodeCase>,
+}
+
+impl CaseDeck {
+    /// Creates the deck of the cases that need only allowed fault categories.
+    pub(super) fn new(episode: Episode, allows: impl Fn(&str) -> bool) -> Self {
+        let mut all = Vec::new();
+        for (of, fault, categories, steps) in FAULTS {
+            if of != episode || !categories.iter().any(|category| allows(category)) {
+                continue;
+            }
+            for sync in [SyncMode::Diff, SyncMode::Trunc, SyncMode::Snap] {
+                all.extend(steps.iter().map(|&step| EpisodeCase {
+                    episode,
+                    sync,
+                    step,
+                    fault,
+                }));
+            }
+        }
+        // Withholding a message and isolating a leader are network faults.
+        all.retain(|case| allows("net") || case.step == Serving && case.sync != SyncMode::Trunc);
+        Self {
+            all,
+            drawn: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Draws one of the unused cases whose pairs of values have been used least.
+    pub(super) fn draw(&mut self, prng: &mut Prng) -> Option<EpisodeCase> {
+        if self.drawn.len() == self.all.len() {
+            self.drawn.clear();
+        }
+        let uses = |case: &EpisodeCase| {
+            let shares_pair = |other: &&EpisodeCase| {
+                let same = [
+                    case.sync == other.sync,
+                    case.step == other.step,
+                    case.fault == other.fault,
+                ];
+                same.into_iter().filter(|same| *same).count() == 2
+            };
+            self.drawn.iter().filter(shares_pair).count()
+        };
+        let unused = self.all.iter().filter(|case| !self.drawn.contains(case));
+        let case = *unused.min_by_key(|case| (uses(case), prng.next_u64()))?;
+        self.drawn.push(case);
+        Some(case)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_case_is_drawn_once_before_any_repeats() {
+        for (episode, count) in [(Episode::First, 15), (Episode::Second, 63)] {
+            let (mut deck, mut prng) = (CaseDeck::new(episode, |_| true), Prng::new(1));
+            for _ in 0..2 {
+                let drawn = Vec::from_iter((0..count).map(|_| deck.draw(&mut prng).unwrap()));
+                assert_eq!(deck.all.len(), count);
+                assert!(deck.all.iter().all(|case| drawn.contains(case)));
+            }
+        }
+    }
+
+    #[test]
+    fn first_third_of_the_cases_has_most_pairs_of_step_and_fault() {
+        for seed in 0..50 {
+            let (mut deck, mut prng) = (CaseDeck::new(Episode::Second, |_| true), Prng::new(seed));
+            let cases = (0..21).map(|_| deck.draw(&mut prng).unwrap());
+            let pairs = cases.map(|case| format!("{:?} {:?}", case.step, case.fault));
+            assert!(
+                std::collections::HashSet::<_>::from_iter(pairs).len() >= 17,
+                "seed {seed}"
+            );
+        }
+    }
+}

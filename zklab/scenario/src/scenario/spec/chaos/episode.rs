@@ -1,0 +1,313 @@
+//! Turns cases into the steps of a round.
+//!
+//! The voters form three parts, any two of which are a quorum: the leader, the learners that fall
+//! behind and return, and the other followers. With three voters, each part is one server.
+
+use zkd_proto::event::SyncMode;
+use zkd_proto::prng::Prng;
+
+use super::ChaosSpec;
+use super::cases::{EARLY_STEPS, Episode, EpisodeCase, Interruption, SyncStep};
+use super::script::StepScript;
+
+/// Number of writes that shows that a quorum serves, and by which a DIFF's learner falls behind.
+const FEW_WRITES: u64 = 20;
+/// Number of writes that exceeds the 500 transactions that a leader keeps in memory.
+const MANY_WRITES: u64 = 550;
+/// Time for the receiver to process the messages before a withheld one, and for an isolated leader
+/// to log proposals, in microseconds.
+const SETTLE_US: u64 = 300_000;
+
+/// The way in which nodes have left the ensemble.
+enum Absence {
+    Killed,
+    /// The nodes are cut off by the step with this id.
+    Isolated(String),
+}
+
+/// Writer of the episodes of one round.
+pub(super) struct EpisodeWriter<'a> {
+    spec: &'a ChaosSpec,
+    prng: Prng,
+    script: StepScript,
+    leader: Vec<String>,
+    learners: Vec<String>,
+    others: Vec<String>,
+    /// The step that slows down the clients.
+    client_delay: Option<String>,
+    /// The steps that cut off the clients.
+    client_cuts: Vec<String>,
+}
+
+impl<'a> EpisodeWriter<'a> {
+    /// Starts a round in which the voter with the highest id leads.
+    pub(super) fn new(spec: &'a ChaosSpec, mut prng: Prng) -> Self {
+        let size = (spec.nodes - 1) / 2;
+        let part =
+            |first: u8, count: u8| (first..first + count).map(|id| format!("n{id}")).collect();
+        // Of an even number of voters, n1 belongs to no part.
+        let (low, high) = (spec.nodes - 2 * size, spec.nodes - size);
+        let (learners, others) = *prng.pick(&[(low, high), (high, low)]);
+        Self {
+            spec,
+            prng,
+            script: StepScript::default(),
+            leader: part(spec.nodes, 1),
+            learners: part(learners, size),
+            others: part(others, size),
+            client_delay: None,
+            client_cuts: Vec::new(),
+        }
+    }
+
+    /// Renders the round as a scenario. `settings` are entries of its `lab.set` table.
+    pub(super) fn finish(self, settings: &str) -> String {
+        format!(
+            "name = \"chaos\"\n\
+             lab = {{ nodes = {0}, tick = \"500ms\", leader = \"n{0}\", \
+             set = {{ {settings}, snapshotSizeFactor = -1 }} }}\n\
+             load = {{ clients = {1}, rate = 600, via = \"own\", session_timeout = \"10s\" }}\n\
+             final = {{ then = [\"reload all\"] }}\n{2}",
+            self.spec.nodes,
+            u32::from(self.spec.nodes) * 3,
+            self.script.into_toml(),
+        )
+    }
+
+    /// Adds an episode. The learners of one episode are the other followers of the next.
+    pub(super) fn write(&mut self, case: EpisodeCase) {
+        self.script.begin_group(match case.episode {
+            Episode::First => "first",
+            Episode::Second => "second",
+        });
+        self.slow_down_clients();
+        let absence = self.fall_behind(case.sync);
+        match case.fault {
+            Interruption::Reset => self.reset_connection(case, absence),
+            Interruption::DiskFailure => self.fail_disk(case, absence),
+            _ => self.fail_servers(case, absence),
+        }
+        self.script.await_writes(FEW_WRITES);
+        std::mem::swap(&mut self.learners, &mut self.others);
+    }
+
+    /// Removes the learners, so that they will need this kind of synchronization.
+    fn fall_behind(&mut self, sync: SyncMode) -> Absence {
+        let mut cuts = Vec::new();
+        if sync == SyncMode::Trunc {
+            // The leader logs proposals alone and becomes a learner. The other followers lag, which
+            // decides who replaces it.
+            cuts.push(
+                self.script
+                    .run(&format!("isolate {}", self.others.join(" "))),
+            );
+            self.script.await_writes(FEW_WRITES / 3);
+            std::mem::swap(&mut self.leader[0], &mut self.learners[0]);
+            // After a write in the next epoch, the new leader may send a SNAP instead.
+            for node in self.leader.iter().chain(&self.others) {
+                self.client_cuts
+                    .push(self.script.run(&format!("cut clients:{node}")));
+            }
+            cuts.push(
+                self.script
+                    .run(&format!("isolate {}", self.learners.join(" "))),
+            );
+            self.script.sleep(SETTLE_US);
+        }
+        let learners = self.learners.clone();
+        let restarts = self.spec.allows("proc") && *self.prng.pick(&[true, false]);
+        let mut absence = Absence::Killed;
+        if self.spec.allows("net") {
+            // The reset also discards the proposals that are still in a socket.
+            absence = self.isolate(&learners);
+        }
+        if restarts || !self.spec.allows("net") {
+            self.script.run(&format!("kill {}", learners.join(" ")));
+            if let Absence::Isolated(step) = std::mem::replace(&mut absence, Absence::Killed) {
+                cuts.push(step);
+            }
+        }
+        for step in cuts {
+            self.heal(&step);
+        }
+        match sync {
+            SyncMode::Diff => self.script.await_writes(FEW_WRITES),
+            SyncMode::Trunc => self.await_state(&self.leader.clone(), "leader"),
+            SyncMode::Snap => {
+                let delay = self.client_delay.take();
+                self.heal_if_injected(delay);
+                self.script.await_writes(MANY_WRITES);
+                self.slow_down_clients();
+            }
+        }
+        absence
+    }
+
+    /// Limits the workload, so that a learner that starts slowly is still close enough for a DIFF.
+    fn slow_down_clients(&mut self) {
+        if self.spec.allows("net") && self.client_delay.is_none() {
+            self.client_delay = Some(self.script.run("link clients:all delay 50ms"));
+        }
+    }
+
+    fn reconnect_clients(&mut self) {
+        for step in std::mem::take(&mut self.client_cuts) {
+            self.heal(&step);
+        }
+    }
+
+    fn reset_connection(&mut self, case: EpisodeCase, absence: Absence) {
+        let early = *self.prng.pick(&EARLY_STEPS);
+        let first = self.withhold("drop", case.sync, early);
+        self.bring_back(&self.learners.clone(), absence);
+        self.await_step(case.sync, early);
+        let second = self.withhold("drop", case.sync, case.step);
+        self.heal_if_injected(first);
+        self.await_step(case.sync, case.step);
+        self.heal_if_injected(second);
+        self.reconnect_clients();
+        self.await_state(&self.learners.clone(), "serving");
+    }
+
+    fn fail_disk(&mut self, case: EpisodeCase, absence: Absence) {
+        let learners = self.learners.join(" ");
+        let rule = self.withhold("hold", case.sync, case.step);
+        self.bring_back(&self.learners.clone(), absence);
+        self.await_step(case.sync, case.step);
+        self.reconnect_clients();
+        // The disk is slow first, so that the learner has more in memory than in its log.
+        self.script
+            .run(&format!("disk {learners} slow-fsync 400ms"));
+        self.script.await_writes(FEW_WRITES);
+        self.script
+            .run(&format!("disk {learners} slow-fsync 400ms fail-fsync eio"));
+        self.heal_if_injected(rule);
+        self.script.sleep(5 * SETTLE_US);
+        self.script.run("heal disk");
+        // A server may exit after a failed fsync.
+        self.script.sleep(SETTLE_US);
+        self.script.run(&format!("start {learners}"));
+        self.await_state(&self.learners.clone(), "serving");
+    }
+
+    /// Removes the other followers, interrupts the learners, and lets these two parts elect the next
+    /// leader.
+    fn fail_servers(&mut self, case: EpisodeCase, absence: Absence) {
+        let (leader, learners) = (self.leader.clone(), self.learners.clone());
+        let others = self.others.clone();
+        let cuts_power = self.spec.allows("disk") && *self.prng.pick(&[true, false]);
+        let others_absence = self.fail(&others, false);
+        self.await_state(&leader, "looking");
+        let rule = self.withhold("drop", case.sync, case.step);
+        if cuts_power {
+            self.script.run("disk all write-back");
+        }
+        self.bring_back(&learners, absence);
+        self.await_step(case.sync, case.step);
+        let victims = match case.fault {
+            Interruption::LearnerFailure => learners.clone(),
+            Interruption::LeaderFailure => leader.clone(),
+            _ => [&learners[..], &leader].concat(),
+        };
+        if cuts_power && case.step == SyncStep::Serving {
+            self.script.run("disk all write-back");
+        }
+        let mut leader_absence = self.fail(&victims, cuts_power);
+        self.heal_if_injected(rule);
+        self.reconnect_clients();
+        if case.fault != Interruption::LeaderFailure {
+            self.bring_back(&learners, Absence::Killed);
+        }
+        if case.fault == Interruption::LearnerFailure {
+            self.script.await_writes(FEW_WRITES);
+            leader_absence = self.fail(&leader, false);
+        }
+        self.bring_back(&others, others_absence);
+        self.script.await_writes(FEW_WRITES);
+        self.bring_back(&leader, leader_absence);
+        self.await_state(&leader, "serving");
+    }
+
+    fn isolate(&mut self, nodes: &[String]) -> Absence {
+        Absence::Isolated(
+            self.script
+                .run(&format!("isolate {} style reset", nodes.join(" "))),
+        )
+    }
+
+    /// Kills the nodes, or isolates them if process faults are not allowed.
+    fn fail(&mut self, nodes: &[String], cuts_power: bool) -> Absence {
+        if !self.spec.allows("proc") {
+            return self.isolate(nodes);
+        }
+        let power = if cuts_power {
+            " lose-unsynced torn"
+        } else {
+            ""
+        };
+        self.script.run(&format!("kill {}{power}", nodes.join(" ")));
+        Absence::Killed
+    }
+
+    fn bring_back(&mut self, nodes: &[String], absence: Absence) {
+        match absence {
+            // `start` returns only when the nodes serve, which a withheld message prevents.
+            Absence::Killed => drop(self.script.spawn(&format!("start {}", nodes.join(" ")))),
+            Absence::Isolated(step) => self.heal(&step),
+        }
+    }
+
+    fn heal(&mut self, step: &str) {
+        self.script.run(&format!("heal step {step}"));
+    }
+
+    fn heal_if_injected(&mut self, rule: Option<String>) {
+        if let Some(step) = rule {
+            self.heal(&step);
+        }
+    }
+
+    /// Arms a rule that withholds each learner's message of this step, and returns its step's id.
+    fn withhold(&mut self, verb: &str, sync: SyncMode, step: SyncStep) -> Option<String> {
+        let (message, direction) = message_of(sync, step)?;
+        let (learners, count) = (self.learners.join(","), self.learners.len());
+        let action = format!("{verb} {message} {direction} {learners} count {count}");
+        Some(self.script.run(&action))
+    }
+
+    /// Waits until the learners have reached this step.
+    fn await_step(&mut self, sync: SyncMode, step: SyncStep) {
+        let Some((message, direction)) = message_of(sync, step) else {
+            self.await_state(&self.learners.clone(), "serving");
+            self.reconnect_clients();
+            return self.script.await_writes(FEW_WRITES);
+        };
+        for learner in &self.learners {
+            let condition = format!("wire = \"{message}\", {direction} = \"{learner}\"");
+            self.script.await_condition(&condition);
+        }
+        self.script.sleep(SETTLE_US);
+    }
+
+    fn await_state(&mut self, nodes: &[String], state: &str) {
+        for node in nodes {
+            let condition = format!("state = \"{state}\", node = \"{node}\"");
+            self.script.await_condition(&condition);
+        }
+    }
+}
+
+/// Returns the message of a step, and whether it goes `to` or comes `from` the learner.
+fn message_of(sync: SyncMode, step: SyncStep) -> Option<(&'static str, &'static str)> {
+    Some(match (step, sync) {
+        (SyncStep::LeaderInfo, _) => ("LEADERINFO", "to"),
+        (SyncStep::AckEpoch, _) => ("ACKEPOCH", "from"),
+        (SyncStep::Data, SyncMode::Diff) => ("DIFF", "to"),
+        (SyncStep::Data, SyncMode::Trunc) => ("TRUNC", "to"),
+        (SyncStep::Data, SyncMode::Snap) => ("SNAP", "to"),
+        (SyncStep::NewLeader, _) => ("NEWLEADER", "to"),
+        (SyncStep::Ack, _) => ("ACK", "from"),
+        (SyncStep::UpToDate, _) => ("UPTODATE", "to"),
+        (SyncStep::Serving, _) => return None,
+    })
+}
