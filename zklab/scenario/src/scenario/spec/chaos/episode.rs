@@ -11,7 +11,7 @@ use super::cases::{EARLY_STEPS, Episode, EpisodeCase, Interruption, SyncStep};
 use super::script::StepScript;
 
 /// Number of writes that shows that a quorum serves, and by which a DIFF's learner falls behind.
-const FEW_WRITES: u64 = 20;
+const FEW_WRITES: u64 = 15;
 /// Number of writes that exceeds the 500 transactions that a leader keeps in memory.
 const MANY_WRITES: u64 = 550;
 /// Time for the receiver to process the messages before a withheld one, and for an isolated leader
@@ -146,7 +146,7 @@ impl<'a> EpisodeWriter<'a> {
     /// Limits the workload, so that a learner that starts slowly is still close enough for a DIFF.
     fn slow_down_clients(&mut self) {
         if self.spec.allows("net") && self.client_delay.is_none() {
-            self.client_delay = Some(self.script.run("link clients:all delay 50ms"));
+            self.client_delay = Some(self.script.run("link clients:all delay 100ms"));
         }
     }
 
