@@ -30,9 +30,9 @@ pub(super) enum SyncStep {
 /// Fault that interrupts a learner synchronization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Interruption {
+    /// The connection breaks at the case's step, and on later attempts at each of [`LATE_STEPS`].
     Reset,
     DiskFailure,
-    LearnerFailure,
     LeaderFailure,
     /// The leader and the learner crash, which is a majority.
     QuorumCrash,
@@ -47,29 +47,34 @@ pub(super) struct EpisodeCase {
     pub(super) fault: Interruption,
 }
 
-use Interruption::{DiskFailure, LeaderFailure, LearnerFailure, QuorumCrash, Reset};
+use Interruption::{DiskFailure, LeaderFailure, QuorumCrash, Reset};
 use SyncStep::{Ack, AckEpoch, Data, LeaderInfo, NewLeader, Serving, UpToDate};
 
 /// The steps before any data arrives. An interruption there leaves the learner as far behind as it
-/// was, so a reset at a later step is preceded by a reset at one of these.
-pub(super) const EARLY_STEPS: [SyncStep; 3] = [LeaderInfo, AckEpoch, Data];
-const ALL_STEPS: &[SyncStep] = &[
-    LeaderInfo, AckEpoch, Data, NewLeader, Ack, UpToDate, Serving,
-];
+/// was.
+const EARLY_STEPS: &[SyncStep] = &[LeaderInfo, AckEpoch, Data];
+/// The steps after the data.
+pub(super) const LATE_STEPS: [SyncStep; 3] = [NewLeader, Ack, UpToDate];
+/// The steps before which the learner or the leader stores something.
+const STORING_STEPS: &[SyncStep] = &[AckEpoch, NewLeader, Ack, UpToDate, Serving];
 
 /// The faults of each episode, the categories of which each needs one, and their steps. Every row
 /// is combined with DIFF, TRUNC and SNAP.
-const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 5] = [
-    (Episode::First, Reset, &["net"], &[NewLeader, Ack, UpToDate]),
+const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 4] = [
+    (Episode::First, Reset, &["net"], EARLY_STEPS),
     (
         Episode::First,
         DiskFailure,
         &["disk"],
         &[NewLeader, Serving],
     ),
-    (Episode::Second, LearnerFailure, &["proc"], ALL_STEPS),
-    (Episode::Second, LeaderFailure, &["proc", "net"], ALL_STEPS),
-    (Episode::Second, QuorumCrash, &["proc"], ALL_STEPS),
+    (
+        Episode::Second,
+        LeaderFailure,
+        &["proc", "net"],
+        STORING_STEPS,
+    ),
+    (Episode::Second, QuorumCrash, &["proc"], STORING_STEPS),
 ];
 
 /// Draws the server settings of a round, as entries of a TOML table.
@@ -152,7 +157,7 @@ mod tests {
 
     #[test]
     fn every_case_is_drawn_once_before_any_repeats() {
-        for (episode, count) in [(Episode::First, 15), (Episode::Second, 63)] {
+        for (episode, count) in [(Episode::First, 15), (Episode::Second, 30)] {
             let (mut deck, mut prng) = (CaseDeck::new(episode, |_| true), Prng::new(1));
             for _ in 0..2 {
                 let drawn = Vec::from_iter((0..count).map(|_| deck.draw(&mut prng).unwrap()));
@@ -163,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn first_third_of_the_cases_has_most_pairs_of_step_and_fault() {
+    fn first_half_of_the_cases_has_most_pairs_of_synchronization_and_step() {
         for seed in 0..50 {
             let (mut deck, mut prng) = (CaseDeck::new(Episode::Second, |_| true), Prng::new(seed));
-            let cases = (0..21).map(|_| deck.draw(&mut prng).unwrap());
-            let pairs = cases.map(|case| format!("{:?} {:?}", case.step, case.fault));
+            let cases = (0..15).map(|_| deck.draw(&mut prng).unwrap());
+            let pairs = cases.map(|case| format!("{:?} {:?}", case.sync, case.step));
             assert!(
-                std::collections::HashSet::<_>::from_iter(pairs).len() >= 17,
+                std::collections::HashSet::<_>::from_iter(pairs).len() >= 12,
                 "seed {seed}"
             );
         }

@@ -7,7 +7,7 @@ use zkd_proto::event::SyncMode;
 use zkd_proto::prng::Prng;
 
 use super::ChaosSpec;
-use super::cases::{EARLY_STEPS, Episode, EpisodeCase, Interruption, SyncStep};
+use super::cases::{Episode, EpisodeCase, Interruption, LATE_STEPS, SyncStep};
 use super::script::StepScript;
 
 /// Number of writes that shows that a quorum serves, and by which a DIFF's learner falls behind.
@@ -85,7 +85,9 @@ impl<'a> EpisodeWriter<'a> {
         match case.fault {
             Interruption::Reset => self.reset_connection(case, absence),
             Interruption::DiskFailure => self.fail_disk(case, absence),
-            _ => self.fail_servers(case, absence),
+            Interruption::LeaderFailure | Interruption::QuorumCrash => {
+                self.fail_servers(case, absence)
+            }
         }
         self.script.await_writes(FEW_WRITES);
         std::mem::swap(&mut self.learners, &mut self.others);
@@ -157,14 +159,16 @@ impl<'a> EpisodeWriter<'a> {
     }
 
     fn reset_connection(&mut self, case: EpisodeCase, absence: Absence) {
-        let early = *self.prng.pick(&EARLY_STEPS);
-        let first = self.withhold("drop", case.sync, early);
+        let mut rule = self.withhold("drop", case.sync, case.step);
         self.bring_back(&self.learners.clone(), absence);
-        self.await_step(case.sync, early);
-        let second = self.withhold("drop", case.sync, case.step);
-        self.heal_if_injected(first);
         self.await_step(case.sync, case.step);
-        self.heal_if_injected(second);
+        for step in LATE_STEPS {
+            // Healing a rule that dropped a message resets that connection.
+            let next = self.withhold("drop", case.sync, step);
+            self.heal_if_injected(std::mem::replace(&mut rule, next));
+            self.await_step(case.sync, step);
+        }
+        self.heal_if_injected(rule);
         self.reconnect_clients();
         self.await_state(&self.learners.clone(), "serving");
     }
@@ -204,23 +208,19 @@ impl<'a> EpisodeWriter<'a> {
         }
         self.bring_back(&learners, absence);
         self.await_step(case.sync, case.step);
-        let victims = match case.fault {
-            Interruption::LearnerFailure => learners.clone(),
-            Interruption::LeaderFailure => leader.clone(),
-            _ => [&learners[..], &leader].concat(),
-        };
+        let crashes_learners = case.fault == Interruption::QuorumCrash;
+        let mut victims = leader.clone();
+        if crashes_learners {
+            victims.extend_from_slice(&learners);
+        }
         if cuts_power && case.step == SyncStep::Serving {
             self.script.run("disk all write-back");
         }
-        let mut leader_absence = self.fail(&victims, cuts_power);
+        let leader_absence = self.fail(&victims, cuts_power);
         self.heal_if_injected(rule);
         self.reconnect_clients();
-        if case.fault != Interruption::LeaderFailure {
+        if crashes_learners {
             self.bring_back(&learners, Absence::Killed);
-        }
-        if case.fault == Interruption::LearnerFailure {
-            self.script.await_writes(FEW_WRITES);
-            leader_absence = self.fail(&leader, false);
         }
         self.bring_back(&others, others_absence);
         self.script.await_writes(FEW_WRITES);
