@@ -3,6 +3,7 @@
 //! Nothing here renders output; `report` does that.
 
 pub(crate) mod elections;
+mod history_entry;
 pub(crate) mod root_cause;
 pub(crate) mod rule_text;
 pub(crate) mod time_text;

@@ -6,6 +6,7 @@ use serde_json::Value;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
 
+use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::RunJson;
 
@@ -36,111 +37,101 @@ impl WitnessEntry {
     /// Formats a JSON object from `history.ndjson` or `events.ndjson`.
     #[must_use]
     pub fn of(value: &Value, lab_start_us: u64, load: &LoadSeries) -> Self {
-        let since_start = |key: &str| {
-            let at = value[key].as_u64()?;
-            Some(at.saturating_sub(lab_start_us))
+        match HistoryEntry::of(value) {
+            entry if Self::has_own_format(entry.kind) => Self::of_entry(&entry, lab_start_us, load),
+            entry => Self::of_other(value, Self::of_entry(&entry, lab_start_us, load)),
+        }
+    }
+
+    fn has_own_format(kind: EntryKind) -> bool {
+        use EntryKind::{Event, Final, Op, Txn, Znode};
+        matches!(kind, Op | Event | Final | Znode | Txn)
+    }
+
+    pub(super) fn of_entry(entry: &HistoryEntry, lab_start_us: u64, load: &LoadSeries) -> Self {
+        let since_start = |at_us: Option<u64>| Some(at_us?.saturating_sub(lab_start_us));
+        let (name, asked, answer) = match entry.kind {
+            EntryKind::Op => (
+                format!("op {}", entry.id),
+                describe_request(entry),
+                describe_response(entry),
+            ),
+            EntryKind::Event => (
+                "watch event".to_owned(),
+                format!("{} {}", entry.event_type, entry.path),
+                String::new(),
+            ),
+            EntryKind::Final => (
+                "final state".to_owned(),
+                entry.path.clone(),
+                describe_state(entry).join(", "),
+            ),
+            EntryKind::Znode => (
+                "data tree".to_owned(),
+                entry.path.clone(),
+                entry.differs.clone(),
+            ),
+            EntryKind::Txn => (
+                "transaction log".to_owned(),
+                entry.txn.clone().unwrap_or_default(),
+                describe_origin(entry),
+            ),
+            _ => Default::default(),
         };
-        if let Value::String(text) = value {
-            return Self {
-                asked: text.clone(),
-                ..Self::default()
-            };
-        }
-        let field = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
-        let client = value["c"].as_u64();
-        let who = client.map_or_else(|| field("node"), |number| format!("client {number}"));
-        let session = session_of(&field("s"));
-        let conn = value["conn"]
-            .as_u64()
-            .and_then(|conn| u32::try_from(conn).ok());
-        let server = session
-            .zip(conn)
-            .and_then(|(session, conn)| load.node(session, conn))
-            .filter(|node| !node.is_empty())
-            .map_or_else(
-                || describe_session_creator(&load.foreign, session, client),
+        let session = entry.session.filter(|_| entry.kind != EntryKind::Txn);
+        let server = session.zip(entry.conn);
+        let server = server.and_then(|(session, conn)| load.node(session, conn));
+        Self {
+            name,
+            who: entry
+                .client
+                .map_or_else(|| entry.node.clone(), |number| format!("client {number}")),
+            server: server.filter(|node| !node.is_empty()).map_or_else(
+                || describe_session_creator(&load.foreign, session, entry.client),
                 ToOwned::to_owned,
-            );
-        let session = field("s");
-        match value["k"].as_str() {
-            Some("op") => Self {
-                name: format!("op {}", value["id"]),
-                who,
-                server,
-                session,
-                asked: describe_request(value),
-                answer: describe_response(value),
-                zxid: field("z"),
-                from_us: since_start("t0"),
-                to_us: since_start("t1"),
-            },
-            Some("event") => Self {
-                name: "watch event".to_owned(),
-                who,
-                server,
-                session,
-                asked: format!("{} {}", field("ev"), field("path")),
-                zxid: field("z"),
-                from_us: since_start("at"),
-                to_us: since_start("at"),
-                ..Self::default()
-            },
-            _ => Self::from_observed_state(value, &who).unwrap_or_else(|| {
-                Self::from_event_or_other(value, who, server, since_start("at"))
-            }),
+            ),
+            session: session.map(|id| id.to_string()).unwrap_or_default(),
+            asked,
+            answer,
+            zxid: entry.zxid.map(|zxid| zxid.to_string()).unwrap_or_default(),
+            from_us: since_start(entry.sent_us.or(entry.at_us)),
+            to_us: since_start(entry.answered_us.or(entry.at_us)),
         }
     }
 
-    /// Formats an observed state: a final state, a znode on a server, or a logged transaction.
-    fn from_observed_state(value: &Value, who: &str) -> Option<Self> {
-        let field = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
-        Some(match value["k"].as_str()? {
-            "final" => Self {
-                name: "final state".to_owned(),
-                asked: field("path"),
-                answer: describe_state(value).join(", "),
-                zxid: field("z"),
-                ..Self::default()
-            },
-            "znode" => Self {
-                name: "data tree".to_owned(),
-                who: who.to_owned(),
-                asked: field("path"),
-                answer: field("differs"),
-                zxid: field("z"),
-                ..Self::default()
-            },
-            "txn" => Self {
-                name: "transaction log".to_owned(),
-                who: who.to_owned(),
-                asked: field("txn"),
-                answer: describe_origin(value),
-                zxid: field("z"),
-                ..Self::default()
-            },
-            _ => return None,
-        })
-    }
-
-    /// Formats a lab event, or any other object that a checker reports.
-    fn from_event_or_other(value: &Value, who: String, server: String, at_us: Option<u64>) -> Self {
+    /// Formats a text, a lab event, or any other object that a checker reports, by listing its
+    /// fields. `known` holds what it has in common with a history entry.
+    fn of_other(value: &Value, known: Self) -> Self {
         const COMMON_KEYS: [&str; 12] = [
             "v", "k", "c", "s", "conn", "seq", "t_us", "at", "lab", "node", "src", "kind",
         ];
-        let name = value["kind"].as_str().or(value["k"].as_str());
-        let rest = value.as_object().into_iter().flatten();
-        let rest: Vec<String> = rest
-            .filter(|(key, _)| !COMMON_KEYS.contains(&key.as_str()))
-            .map(|(key, value)| match value {
-                Value::String(text) => format!("{key} {text}"),
-                value => format!("{key} {value}"),
-            })
-            .collect();
-        let at_us = value["t_us"].as_u64().or(at_us);
+        let text = |value: &Value| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        };
+        let Some(fields) = value.as_object() else {
+            return Self {
+                asked: text(value),
+                ..Self::default()
+            };
+        };
+        let rest = fields
+            .iter()
+            .filter(|(key, _)| !COMMON_KEYS.contains(&key.as_str()));
+        let rest = Vec::from_iter(rest.map(|(key, value)| format!("{key} {}", text(value))));
+        let at_us = fields.get("t_us").and_then(Value::as_u64).or(known.from_us);
+        let node = fields
+            .get("node")
+            .filter(|node| node.is_string() && known.who.is_empty());
         Self {
-            name: name.unwrap_or_default().to_owned(),
-            who,
-            server,
+            name: fields
+                .get("kind")
+                .or(fields.get("k"))
+                .map(text)
+                .unwrap_or_default(),
+            who: node.map_or(known.who, text),
+            server: known.server,
             asked: rest.join(", "),
             from_us: at_us,
             to_us: at_us,
@@ -207,64 +198,59 @@ pub(crate) fn format_as_seconds(us: u64) -> String {
     format!("{}.{:06}", us / 1_000_000, us % 1_000_000)
 }
 
-pub(crate) fn session_of(text: &str) -> Option<SessionId> {
-    let bits = u64::from_str_radix(text.strip_prefix("0x")?, 16).ok()?;
-    Some(SessionId(bits.cast_signed()))
-}
-
-fn describe_request(op: &Value) -> String {
-    let mut parts = Vec::new();
-    for (key, word) in [("seq", "sequential"), ("eph", "ephemeral")] {
-        if op[key] == true {
-            parts.push(word.to_owned());
-        }
-    }
-    parts.extend(op["op"].as_str().map(|word| op_phrase(word).to_owned()));
-    parts.extend(op["path"].as_str().map(ToOwned::to_owned));
-    for part in op["parts"].as_array().into_iter().flatten() {
-        let field = |key: &str| part[key].as_str().unwrap_or_default().to_owned();
-        parts.push(format!("{} {}", field("op"), field("path")));
-    }
-    if op["watch"] == true {
-        parts.push("with a watch".to_owned());
-    }
-    if let Some(version) = op["exp"].as_i64() {
-        parts.push(format!("if version {version}"));
-    }
+fn describe_request(op: &HistoryEntry) -> String {
+    let flags = [
+        (op.is_sequential, "sequential"),
+        (op.is_ephemeral, "ephemeral"),
+    ];
+    let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
+    let mut parts = Vec::from_iter(flags.map(|(_, word)| word.to_owned()));
+    parts.extend([
+        op_phrase(&op.op).to_owned(),
+        op.path.clone(),
+        describe_parts(op),
+    ]);
+    parts.extend(op.sets_watch.then(|| "with a watch".to_owned()));
+    parts.extend(
+        op.expected_version
+            .map(|version| format!("if version {version}")),
+    );
+    parts.retain(|part| !part.is_empty());
     parts.join(" ")
 }
 
+/// Describes the operations of a multi.
+pub(super) fn describe_parts(op: &HistoryEntry) -> String {
+    let parts = op
+        .parts
+        .iter()
+        .map(|part| format!("{} {}", part.op, part.path));
+    Vec::from_iter(parts).join(" ")
+}
+
 /// Describes how an operation ended: `ok`, its error, or `no response`.
-pub(super) fn describe_outcome(op: &Value) -> String {
-    match op["out"].as_str() {
-        Some("ok") => "ok".to_owned(),
-        Some("failed") => {
-            let code = op["code"]
-                .as_i64()
-                .and_then(|code| i32::try_from(code).ok());
-            let known = code.and_then(ErrorCode::from_code);
-            known.map_or_else(|| format!("error {}", op["code"]), |code| code.to_string())
-        }
-        Some("unknown") => "no response".to_owned(),
-        other => other.unwrap_or_default().to_owned(),
+pub(super) fn describe_outcome(op: &HistoryEntry) -> String {
+    match op.outcome {
+        Some(EntryOutcome::Ok) => "ok".to_owned(),
+        Some(EntryOutcome::Failed) => ErrorCode::from_code(op.code)
+            .map_or_else(|| format!("error {}", op.code), |code| code.to_string()),
+        Some(EntryOutcome::Unknown) => "no response".to_owned(),
+        None => String::new(),
     }
 }
 
 /// Describes a response without the znode's mzxid and owner.
-pub(super) fn describe_response_briefly(op: &Value) -> String {
-    let mut op = op.clone();
-    if let Some(fields) = op.as_object_mut() {
-        fields.remove("mz");
-        fields.remove("owner");
-    }
-    describe_response(&op)
+pub(super) fn describe_response_briefly(op: &HistoryEntry) -> String {
+    describe_response(&HistoryEntry {
+        mzxid: None,
+        owner: None,
+        ..op.clone()
+    })
 }
 
-fn describe_response(op: &Value) -> String {
+fn describe_response(op: &HistoryEntry) -> String {
     let mut parts = vec![describe_outcome(op)];
-    if let Some(made) = op["made"].as_str() {
-        parts.push(format!("created {made}"));
-    }
+    parts.extend(op.created_path.iter().map(|path| format!("created {path}")));
     parts.extend(describe_state(op));
     parts.retain(|part| !part.is_empty());
     parts.join(", ")
@@ -298,38 +284,29 @@ fn describe_session_creator(
 }
 
 /// Describes the request that produced a logged transaction.
-fn describe_origin(txn: &Value) -> String {
-    let mut parts = Vec::new();
-    for (key, word) in [
-        ("s", "session"),
-        ("xid", "request"),
-        ("digest", "resulting digest"),
-    ] {
-        match &txn[key] {
-            Value::Null => {}
-            Value::String(text) => parts.push(format!("{word} {text}")),
-            value => parts.push(format!("{word} {value}")),
-        }
-    }
-    parts.join(", ")
+fn describe_origin(txn: &HistoryEntry) -> String {
+    let parts = [
+        txn.session.map(|id| format!("session {id}")),
+        txn.xid.map(|xid| format!("request {xid}")),
+        txn.digest
+            .as_ref()
+            .map(|digest| format!("resulting digest {digest}")),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join(", ")
 }
 
 /// Describes the state of a znode as an entry reports it.
-fn describe_state(value: &Value) -> Vec<String> {
-    let mut parts = Vec::new();
-    let reads = matches!(value["op"].as_str(), Some("get") | None);
-    if let Some(writer) = value["val"].as_u64().filter(|_| reads) {
-        parts.push(format!("value of op {writer}"));
-    }
-    if let Some(version) = value["ver"].as_i64() {
-        parts.push(format!("version {version}"));
-    }
-    for (key, word) in [("mz", "changed at"), ("owner", "owner")] {
-        if let Some(text) = value[key].as_str() {
-            parts.push(format!("{word} {text}"));
-        }
-    }
-    parts
+fn describe_state(entry: &HistoryEntry) -> Vec<String> {
+    let writer = entry
+        .writer
+        .filter(|_| matches!(entry.op.as_str(), "get" | ""));
+    let parts = [
+        writer.map(|id| format!("value of op {id}")),
+        entry.version.map(|version| format!("version {version}")),
+        entry.mzxid.map(|zxid| format!("changed at {zxid}")),
+        entry.owner.map(|id| format!("owner {id}")),
+    ];
+    parts.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

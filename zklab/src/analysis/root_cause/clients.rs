@@ -1,14 +1,14 @@
 //! Findings about the clients involved in a violation: which responses and watch events they
 //! received, from which server, and which they missed.
 
-use serde_json::Value;
 use zkd_proto::ids::Zxid;
 
+use super::Evidence;
 use super::findings::Finding;
-use super::{Evidence, path_of, session_and_xid, zxid};
+use crate::analysis::history_entry::{EntryKind, EntryOutcome, HistoryEntry, or_unknown};
 use crate::analysis::rule_text::capitalize;
 use crate::analysis::time_text::format_time_since_start;
-use crate::analysis::witness::{WitnessEntry, describe_outcome};
+use crate::analysis::witness::{describe_outcome, describe_parts};
 use crate::scenario::artifacts::record::CheckStatus;
 
 /// Maximum number of other clients to list.
@@ -27,18 +27,14 @@ pub(super) fn client_findings(evidence: &Evidence<'_>) -> Vec<Finding> {
 }
 
 impl Evidence<'_> {
-    fn witness_entry(&self, line: &Value) -> WitnessEntry {
-        WitnessEntry::of(line, self.run_dir.run.lab_start_us, &self.run_dir.load)
-    }
-
     /// Describes the client of a history entry, such as `client 3, connected to n2 (session 0x1)`.
-    fn describe_client(&self, line: &Value) -> String {
+    fn describe_client(&self, line: &HistoryEntry) -> String {
         let server = self.server_of(line);
         let server = server.map_or(String::new(), |server| format!(", connected to {server}"));
         format!(
             "client {}{server} (session {})",
-            line["c"],
-            line["s"].as_str().unwrap_or("?")
+            or_unknown(line.client),
+            or_unknown(line.session)
         )
     }
 }
@@ -58,14 +54,13 @@ fn diverged_trees(evidence: &Evidence<'_>) -> Vec<Finding> {
     });
     let at_us = evidence.write_time_us().unwrap_or(evidence.timeline.end_us);
     let znodes = evidence
-        .check
         .witness
         .iter()
-        .filter(|line| line["k"] == "znode");
+        .filter(|line| line.kind == EntryKind::Znode);
     znodes
         .filter_map(|line| {
-            let (node, path) = (line["node"].as_str()?, line["path"].as_str()?);
-            let by = zxid(&line["z"])?;
+            let (node, path) = (line.node.as_str(), line.path.as_str());
+            let by = line.zxid?;
             let txn = evidence.disks.txn(node, by);
             let txn = txn.map_or(String::new(), |txn| format!(" ({})", txn.what));
             let logs = logs
@@ -77,8 +72,8 @@ fn diverged_trees(evidence: &Evidence<'_>) -> Vec<Finding> {
                 text: format!(
                     "The data tree of {node} differs from that of {}: {path}: {}. The responsible \
                      write is {by}{txn}{logs}",
-                    line["than"].as_str()?,
-                    line["differs"].as_str()?
+                    line.than.as_str(),
+                    line.differs.as_str()
                 ),
                 is_violation: true,
             })
@@ -89,16 +84,16 @@ fn diverged_trees(evidence: &Evidence<'_>) -> Vec<Finding> {
 /// Explains a missing watch event: whether it arrived late or never, and which other clients
 /// received it.
 fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
-    let lines = &evidence.check.witness;
+    let lines = &evidence.witness;
     let (watch_op, read_op) = (lines.first()?, lines.last()?);
-    if lines.len() < 2 || watch_op["c"] != read_op["c"] {
+    if lines.len() < 2 || watch_op.client != read_op.client {
         return None;
     }
     let change = evidence.write.as_ref()?.zxid;
     let since = evidence
-        .us_since_lab_start(&watch_op["t1"])
-        .or(evidence.us_since_lab_start(&watch_op["t0"]))?;
-    let of_change = |event: &&Value| zxid(&event["z"]) == Some(change);
+        .us_since_lab_start(watch_op.answered_us)
+        .or(evidence.us_since_lab_start(watch_op.sent_us))?;
+    let of_change = |event: &&HistoryEntry| event.zxid == Some(change);
     let events = || {
         evidence
             .trace
@@ -106,22 +101,22 @@ fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
             .iter()
             .filter(of_change)
     };
-    let own = events().find(|event| event["c"] == watch_op["c"]);
-    let client = watch_op["c"].as_u64();
+    let own = events().find(|event| event.client == watch_op.client);
+    let client = watch_op.client;
     let is_third_party =
         client.is_some_and(|client| evidence.run_dir.load.foreign.contains(&client));
     let others: Vec<String> = events()
-        .filter(|event| event["c"] != watch_op["c"])
+        .filter(|event| event.client != watch_op.client)
         .take(CLIENTS_LISTED_MAX)
         .map(|event| {
             let at = evidence
-                .us_since_lab_start(&event["at"])
+                .us_since_lab_start(event.at_us)
                 .map(format_time_since_start)
                 .unwrap_or_default();
             format!("{} at {at}", evidence.describe_client(event))
         })
         .collect();
-    let path = path_of(evidence.check);
+    let path = &evidence.path;
     let rest = if own.is_some() {
         String::new()
     } else {
@@ -129,13 +124,13 @@ fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
     };
     let own = match own {
         Some(event) => {
-            let at = evidence.us_since_lab_start(&event["at"]);
+            let at = evidence.us_since_lab_start(event.at_us);
             format!(
                 "The notification arrived only at {}, after that response",
                 at.map(format_time_since_start)?
             )
         }
-        None if is_third_party => describe_next_watch_event(evidence, &path, watch_op),
+        None if is_third_party => describe_next_watch_event(evidence, path, watch_op),
         None => "The notification had not arrived by the end of the run".to_owned(),
     };
     let others = if others.is_empty() {
@@ -143,7 +138,7 @@ fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
     } else {
         format!("other clients were notified: {}", others.join("; "))
     };
-    let shown_at = evidence.us_since_lab_start(&read_op["t1"])?;
+    let shown_at = evidence.us_since_lab_start(read_op.answered_us)?;
     Some(Finding {
         at_us: shown_at,
         node: evidence.server_of(watch_op).unwrap_or_default(),
@@ -155,7 +150,7 @@ fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
             evidence.witness_entry(watch_op).asked,
             format_time_since_start(shown_at),
             evidence.witness_entry(read_op).name,
-            read_op["z"].as_str().unwrap_or("?")
+            or_unknown(read_op.zxid)
         ),
         is_violation: true,
     })
@@ -163,17 +158,21 @@ fn missing_watch_event(evidence: &Evidence<'_>) -> Option<Finding> {
 
 /// Describes the next watch event for `path`. For a client library that does not report the zxids
 /// of events, it may be the missing one.
-fn describe_next_watch_event(evidence: &Evidence<'_>, path: &str, watch_op: &Value) -> String {
+fn describe_next_watch_event(
+    evidence: &Evidence<'_>,
+    path: &str,
+    watch_op: &HistoryEntry,
+) -> String {
     let mut events = evidence
         .trace
         .events_for_path_or_change
         .iter()
         .filter(|event| {
-            event["c"] == watch_op["c"]
-                && event["path"] == path
-                && event["at"].as_u64() > watch_op["t1"].as_u64()
+            event.client == watch_op.client
+                && event.path == path
+                && event.at_us > watch_op.answered_us
         });
-    let next = events.find_map(|event| evidence.us_since_lab_start(&event["at"]));
+    let next = events.find_map(|event| evidence.us_since_lab_start(event.at_us));
     let next = next.map_or(
         "none arrived before the end of the run".to_owned(),
         |at_us| {
@@ -189,17 +188,21 @@ fn describe_next_watch_event(evidence: &Evidence<'_>, path: &str, watch_op: &Val
 /// Describes the watch's other events on the same connection, which show whether only one event was
 /// lost or the watch stopped firing.
 fn describe_other_watch_events(evidence: &Evidence<'_>, change: Zxid) -> String {
-    let named = |event: &Value| {
-        let field = |key: &str| event[key].as_str().unwrap_or_default().to_owned();
+    let named = |event: &HistoryEntry| {
         let at = evidence
-            .us_since_lab_start(&event["at"])
+            .us_since_lab_start(event.at_us)
             .map(format_time_since_start)
             .unwrap_or_default();
-        format!("{} {} {} at {at}", field("z"), field("path"), field("ev"))
+        format!(
+            "{} {} {} at {at}",
+            or_unknown(event.zxid),
+            event.path,
+            event.event_type
+        )
     };
     let all = || {
         let events = evidence.trace.suspect_watch_events.iter();
-        events.filter_map(|event| Some((zxid(&event["z"])?, event)))
+        events.filter_map(|event| Some((event.zxid?, event)))
     };
     let before = all().rfind(|(zxid, _)| *zxid < change);
     let after = all().find(|(zxid, _)| *zxid > change);
@@ -226,23 +229,19 @@ fn describe_other_watch_events(evidence: &Evidence<'_>, change: Zxid) -> String 
 /// Explains an ephemeral znode that outlived its session, using the znodes listed in the
 /// closeSession transaction.
 fn leaked_ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
-    let path = path_of(evidence.check);
-    let lines = evidence.check.witness.iter();
-    let close = lines.clone().find(|line| line["op"] == "close")?;
-    let at = zxid(&close["z"])?;
+    let path = &evidence.path;
+    let lines = evidence.witness.iter();
+    let close = lines.clone().find(|line| line.op == "close")?;
+    let at = close.zxid?;
     let mut text = format!(
         "{} closed its session, and the close was acknowledged at {} (zxid {at})",
         capitalize(&evidence.describe_client(close)),
         evidence
-            .us_since_lab_start(&close["t1"])
+            .us_since_lab_start(close.answered_us)
             .map(format_time_since_start)?
     );
     if let Some(txn) = evidence.disks.txn("", at) {
-        let names = txn
-            .what
-            .split(' ')
-            .any(|word| word.trim_end_matches(',') == path);
-        let in_logs = if names {
+        let in_logs = if evidence.disks.close_deletes(at, path) {
             format!(
                 ". In the transaction logs, {at} is a {}, so {path} should have been deleted",
                 txn.what
@@ -258,19 +257,19 @@ fn leaked_ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
     }
     let last = evidence.trace.finals.first();
     if let Some(last) = last {
-        let owner = last["owner"].as_str().unwrap_or_default();
-        let same = if last["owner"] == close["s"] {
+        let owner = or_unknown(last.owner);
+        let same = if last.owner == close.session {
             ", the session that was closed"
         } else {
             ""
         };
         text.push_str(&format!(
             ". At the end of the run {path} still exists, created at {} and owned by {owner}{same}",
-            last["cz"].as_str().unwrap_or("?")
+            or_unknown(last.czxid)
         ));
     }
     Some(Finding {
-        at_us: evidence.us_since_lab_start(&close["t1"])?,
+        at_us: evidence.us_since_lab_start(close.answered_us)?,
         // No single server is to blame: the client's server only forwarded the request.
         node: String::new(),
         text,
@@ -280,31 +279,28 @@ fn leaked_ephemeral(evidence: &Evidence<'_>) -> Option<Finding> {
 
 /// Explains a rejected `multi` that was partially applied.
 fn partial_multi(evidence: &Evidence<'_>) -> Option<Finding> {
-    let [before, rejected, after] = evidence.check.witness.as_slice() else {
+    let [before, rejected, after] = evidence.witness.as_slice() else {
         return None;
     };
-    if rejected["out"] != "failed" {
+    if rejected.outcome != Some(EntryOutcome::Failed) {
         return None;
     }
-    let path = path_of(evidence.check);
-    let version = |line: &Value| {
-        let parts = line["parts"].as_array().into_iter().flatten();
-        let mut versions = parts.filter(|part| part["path"] == *path);
-        let of_part = versions.find_map(|part| part["ver"].as_i64());
-        of_part.or(line["ver"].as_i64())
+    let path = &evidence.path;
+    let version = |line: &HistoryEntry| {
+        let mut parts = line.parts.iter().filter(|part| part.path == *path);
+        parts.find_map(|part| part.version).or(line.version)
     };
-    let refused_at = zxid(&rejected["z"])?;
-    let between = |line: &&Value| {
-        let at = zxid(&line["z"]);
-        at > zxid(&before["z"])
-            && at < zxid(&after["z"])
-            && line["op"] != "get"
-            && line["op"] != "exists"
+    let refused_at = rejected.zxid?;
+    let between = |line: &&HistoryEntry| {
+        let at = line.zxid;
+        at > before.zxid && at < after.zxid && line.op != "get" && line.op != "exists"
     };
     let between = || evidence.trace.ops.iter().filter(between);
-    let good = between().filter(|line| line["out"] == "ok").count();
+    let good = between()
+        .filter(|line| line.outcome == Some(EntryOutcome::Ok))
+        .count();
     let refusals = between()
-        .filter(|line| line["op"] == "multi" && line["out"] == "failed")
+        .filter(|line| line.op == "multi" && line.outcome == Some(EntryOutcome::Failed))
         .count();
     let alone = match (good, refusals) {
         (0, 0 | 1) => {
@@ -318,22 +314,21 @@ fn partial_multi(evidence: &Evidence<'_>) -> Option<Finding> {
         ),
         _ => "so part of the rejected multi was applied".to_owned(),
     };
-    let (refusal, now) = (evidence.witness_entry(rejected), version(after)?);
-    let was = version(before)?;
+    let (was, now) = (version(before)?, version(after)?);
     if now <= was + 1 {
         return None;
     }
     Some(Finding {
-        at_us: evidence.us_since_lab_start(&rejected["t1"])?,
+        at_us: evidence.us_since_lab_start(rejected.answered_us)?,
         node: String::new(),
         text: format!(
             "{} sent a multi ({}) that was rejected at {} ({}) with zxid {refused_at}, so none of \
              it should have been applied. However, {path} had version {was} before, and the next \
              acknowledged write gave it version {now} instead of {}: {alone}",
             capitalize(&evidence.describe_client(rejected)),
-            refusal.asked.trim_start_matches("multi "),
+            describe_parts(rejected),
             evidence
-                .us_since_lab_start(&rejected["t1"])
+                .us_since_lab_start(rejected.answered_us)
                 .map(format_time_since_start)?,
             describe_outcome(rejected),
             was + 1
@@ -345,20 +340,19 @@ fn partial_multi(evidence: &Evidence<'_>) -> Option<Finding> {
 /// Explains a write from a session's old connection that was applied after one from its new
 /// connection.
 fn write_after_session_move(evidence: &Evidence<'_>) -> Option<Finding> {
-    let [old, new] = evidence.check.witness.as_slice() else {
+    let [old, new] = evidence.witness.as_slice() else {
         return None;
     };
-    if old["s"] != new["s"] || old["conn"] == new["conn"] {
+    if old.session != new.session || old.conn == new.conn {
         return None;
     }
-    let opened =
-        evidence.trace.connection_changes.iter().find(|mark| {
-            mark["k"] == "open" && mark["s"] == new["s"] && mark["conn"] == new["conn"]
-        });
-    let moved_at = opened.and_then(|mark| evidence.us_since_lab_start(&mark["at"]));
-    let (session, xid) = session_and_xid(old)?;
+    let opened = evidence.trace.connection_changes.iter().find(|mark| {
+        mark.kind == EntryKind::Open && mark.session == new.session && mark.conn == new.conn
+    });
+    let moved_at = opened.and_then(|mark| evidence.us_since_lab_start(mark.at_us));
+    let (session, xid) = old.request()?;
     let logged = evidence.disks.txns_of_request(session, xid);
-    let after = zxid(&new["z"])?;
+    let after = new.zxid?;
     let late = logged.iter().find(|txn| txn.zxid > after)?;
     let who: Vec<&str> = logged
         .iter()
@@ -369,7 +363,7 @@ fn write_after_session_move(evidence: &Evidence<'_>) -> Option<Finding> {
     let moved_at = moved_at.map_or(String::new(), |at_us| {
         format!(" at {}", format_time_since_start(at_us))
     });
-    let sent_at = evidence.us_since_lab_start(&old["t0"])?;
+    let sent_at = evidence.us_since_lab_start(old.sent_us)?;
     Some(Finding {
         at_us: sent_at,
         // Both servers only forwarded the requests. It is the leader that must reject the old one.
@@ -380,7 +374,7 @@ fn write_after_session_move(evidence: &Evidence<'_>) -> Option<Finding> {
              From then on, the session's requests still pending on {old_server} should have been \
              rejected (SessionMoved). Instead, the request became txn {} ({}), after {after}, \
              and is in the transaction logs of {}",
-            old["c"],
+            old.client?,
             xid.0,
             evidence.witness_entry(old).asked,
             format_time_since_start(sent_at),
@@ -392,13 +386,4 @@ fn write_after_session_move(evidence: &Evidence<'_>) -> Option<Finding> {
         ),
         is_violation: true,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn zxids_are_ordered() {
-        assert!(super::zxid(&"0x2".into()) > super::zxid(&"0x1".into()));
-        assert_eq!(super::zxid(&"x".into()), None);
-    }
 }

@@ -1,10 +1,12 @@
 //! The servers' on-disk state at the end of a run, as saved in the run directory.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
 use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::record::txn::{Txn, TxnRecord};
 
 use crate::check::logs::{self, LoggedTxn, OnDiskState};
 
@@ -12,6 +14,8 @@ use crate::check::logs::{self, LoggedTxn, OnDiskState};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedDisks {
     states: Vec<OnDiskState>,
+    /// The znodes that the selected closeSession transactions delete.
+    closed_znodes: BTreeSet<(Zxid, String)>,
 }
 
 /// Whether a transaction is on a server's disk.
@@ -36,23 +40,36 @@ impl SavedDisks {
         zxids: &[Zxid],
         requests: &[(SessionId, Xid)],
     ) -> Self {
-        let read = |node: &String| {
-            let data = dir.join(node).join("data");
-            // Skip a directory that cannot be read, so that no conclusion is drawn from it.
-            logs::read(node, &data, |record| {
-                let header = &record.header;
-                zxids.contains(&header.zxid) || requests.contains(&(header.client_id, header.cxid))
-            })
-            .ok()
+        let closed_znodes = RefCell::new(BTreeSet::new());
+        let select = |record: &TxnRecord| {
+            let header = &record.header;
+            let is_named = zxids.contains(&header.zxid);
+            if let (true, Txn::CloseSession(close)) = (is_named, &record.txn) {
+                let paths = close.paths.iter().flatten();
+                let znodes = paths.map(|path| (header.zxid, path.clone()));
+                closed_znodes.borrow_mut().extend(znodes);
+            }
+            is_named || requests.contains(&(header.client_id, header.cxid))
         };
+        // Skip a directory that cannot be read, so that no conclusion is drawn from it.
+        let read = |node: &String| logs::read(node, &dir.join(node).join("data"), select).ok();
         Self {
             states: nodes.iter().filter_map(read).collect(),
+            closed_znodes: closed_znodes.take(),
         }
     }
 
     #[cfg(test)]
     pub(crate) fn of(states: Vec<OnDiskState>) -> Self {
-        Self { states }
+        Self {
+            states,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if the transaction `zxid` closes a session and lists `path` for deletion.
+    pub(crate) fn close_deletes(&self, zxid: Zxid, path: &str) -> bool {
+        self.closed_znodes.contains(&(zxid, path.to_owned()))
     }
 
     fn state(&self, node: &str) -> Option<&OnDiskState> {

@@ -16,7 +16,6 @@ mod tests;
 mod trace;
 
 use serde::Deserialize;
-use serde_json::Value;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 
 use self::disk::SavedDisks;
@@ -26,8 +25,9 @@ pub(crate) use self::narrative::NarrativeStep;
 use self::servers::LearnerSync;
 pub(crate) use self::servers::{ProcessLifetime, WriteHistoryOnServer};
 use self::trace::HistoryExcerpt;
+use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
 use super::timeline::RunTimeline;
-use super::witness;
+use super::witness::WitnessEntry;
 use crate::event::{HexZxid, LabEventKind};
 use crate::scenario::CheckResult;
 use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunOutcome};
@@ -78,6 +78,9 @@ pub(crate) struct Evidence<'a> {
     timeline: &'a RunTimeline,
     /// The most informative of the failed checks.
     check: &'a CheckResult,
+    witness: Vec<HistoryEntry>,
+    /// The znode that the check concerns.
+    path: String,
     write: Option<SuspectWrite>,
     disks: SavedDisks,
     trace: HistoryExcerpt,
@@ -128,28 +131,26 @@ impl<'a> Evidence<'a> {
             .iter()
             .map(|lane| lane.node.clone())
             .collect();
-        let candidate = find_suspect(check);
+        let witness = witness_of(check);
+        let candidate = find_suspect(check, &witness);
         let requests: Vec<(SessionId, Xid)> =
-            check.witness.iter().filter_map(session_and_xid).collect();
+            witness.iter().filter_map(HistoryEntry::request).collect();
         let mut zxids: Vec<Zxid> = zxids(&check.message);
-        zxids.extend(check.witness.iter().filter_map(|line| zxid(&line["z"])));
-        let disks = SavedDisks::read(&run_dir.dir, &nodes, &zxids, &requests);
-        let sessions: Vec<String> = check
-            .witness
-            .iter()
-            .filter_map(|line| Some(line["s"].as_str()?.to_owned()))
-            .collect();
-        let watch_op = check.witness.first().filter(|_| check.rule == "watches");
-        let change = candidate.map(|(zxid, ..)| zxid.to_string());
-        let watch_op = watch_op.zip(change.as_deref());
+        zxids.extend(witness.iter().filter_map(|line| line.zxid));
+        let sessions = Vec::from_iter(witness.iter().filter_map(|line| line.session));
+        let watch_op = witness.first().filter(|_| check.rule == "watches");
+        let watch = watch_op.zip(candidate.map(|(zxid, ..)| zxid));
+        let path = path_of(check, &witness);
         let mut evidence = Self {
-            trace: HistoryExcerpt::read(&run_dir.dir, &path_of(check), &sessions, watch_op),
+            trace: HistoryExcerpt::read(&run_dir.dir, &path, &sessions, watch),
+            disks: SavedDisks::read(&run_dir.dir, &nodes, &zxids, &requests),
             syncs: servers::syncs(&run_dir.events),
+            witness: witness.clone(),
             write: None,
             run_dir,
             timeline,
             check,
-            disks,
+            path,
             nodes,
         };
         evidence.write = candidate.map(|found| evidence.describe_write(found));
@@ -157,48 +158,41 @@ impl<'a> Evidence<'a> {
     }
 
     /// Collects what is known about the write itself.
-    fn describe_write(
-        &self,
-        (zxid, why, line): (Zxid, &'static str, Option<&Value>),
-    ) -> SuspectWrite {
-        let op = line.filter(|line| line["k"] == "op");
-        let start = self.run_dir.run.lab_start_us;
+    fn describe_write(&self, (zxid, why, op): Suspect<'_>) -> SuspectWrite {
         let logged = self.disks.txn("", zxid).map(|txn| txn.what.clone());
-        let entry = op.map(|op| witness::WitnessEntry::of(op, start, &self.run_dir.load));
-        let acked = op.filter(|op| op["out"] == "ok").and_then(|op| {
-            let proof = entry.as_ref()?;
-            let at_us = op["t1"].as_u64()?.saturating_sub(start);
-            Some((at_us, proof.server.clone(), proof.who.clone()))
-        });
-        let txn_line = || self.check.witness.iter().find(|line| line["k"] == "txn");
-        let in_witness = txn_line().and_then(|line| line["txn"].as_str());
+        let entry = op.map(|op| self.witness_entry(op));
+        let outcome = op.and_then(|op| op.outcome);
+        let acked = entry.clone().filter(|_| outcome == Some(EntryOutcome::Ok));
         SuspectWrite {
             zxid,
             analysis_reason: why,
-            unacked_outcome_note: match op.and_then(|op| op["out"].as_str()) {
-                Some("failed") => "; its client received an error",
-                Some("unknown") => "; its client received no response",
+            unacked_outcome_note: match outcome {
+                Some(EntryOutcome::Failed) => "; its client received an error",
+                Some(EntryOutcome::Unknown) => "; its client received no response",
                 _ => "",
             },
             description: logged
-                .or_else(|| in_witness.map(ToOwned::to_owned))
+                .or_else(|| self.witness.iter().find_map(|line| line.txn.clone()))
                 .or_else(|| entry.map(|proof| proof.asked))
                 .unwrap_or_default(),
-            ack_time_server_client: acked,
+            ack_time_server_client: acked
+                .and_then(|proof| Some((proof.to_us?, proof.server, proof.who))),
         }
     }
 
+    fn witness_entry(&self, line: &HistoryEntry) -> WitnessEntry {
+        WitnessEntry::of_entry(line, self.run_dir.run.lab_start_us, &self.run_dir.load)
+    }
+
     /// Converts a timestamp from the history to microseconds since the start of the lab.
-    fn us_since_lab_start(&self, value: &Value) -> Option<u64> {
-        let start = self.run_dir.run.lab_start_us;
-        value.as_u64().map(|at| at.saturating_sub(start))
+    fn us_since_lab_start(&self, at_us: Option<u64>) -> Option<u64> {
+        Some(at_us?.saturating_sub(self.run_dir.run.lab_start_us))
     }
 
     /// Returns the server of the connection on which a history entry occurred.
-    fn server_of(&self, line: &Value) -> Option<String> {
-        let session = witness::session_of(line["s"].as_str()?)?;
-        let conn = u32::try_from(line["conn"].as_u64()?).ok()?;
-        self.run_dir.load.node(session, conn).map(ToOwned::to_owned)
+    fn server_of(&self, line: &HistoryEntry) -> Option<String> {
+        let server = self.run_dir.load.node(line.session?, line.conn?);
+        server.map(ToOwned::to_owned)
     }
 
     /// Returns the write if the violation is that servers lost it. Other writes may have been
@@ -237,13 +231,11 @@ impl<'a> Evidence<'a> {
 
 /// Returns the znode that a check concerns: the first path in its message, or else that of its last
 /// operation.
-fn path_of(check: &CheckResult) -> String {
+fn path_of(check: &CheckResult, witness: &[HistoryEntry]) -> String {
     let words = check.message.split_whitespace();
     let mut named = words.filter(|word| word.starts_with('/'));
-    let last = || {
-        let mut lines = check.witness.iter().rev();
-        lines.find_map(|line| line["path"].as_str())
-    };
+    let paths = witness.iter().map(|line| line.path.as_str());
+    let last = || paths.rev().find(|path| !path.is_empty());
     let path = named.next().or_else(last).unwrap_or_default();
     path.trim_end_matches([',', ':']).to_owned()
 }
@@ -251,49 +243,42 @@ fn path_of(check: &CheckResult) -> String {
 /// Returns the zxid of the write that a failed check concerns.
 #[must_use]
 pub(crate) fn suspect_zxid(check: &CheckResult) -> Option<Zxid> {
-    find_suspect(check).map(|(zxid, ..)| zxid)
+    find_suspect(check, &witness_of(check)).map(|(zxid, ..)| zxid)
 }
 
-/// Selects the write that a failed check concerns. Returns its zxid, the reason, and its entry in
-/// the history.
-fn find_suspect(check: &CheckResult) -> Option<(Zxid, &'static str, Option<&Value>)> {
-    let lines = &check.witness;
-    let is_write = |line: &&Value| {
-        let op = line["op"].as_str().unwrap_or_default();
-        line["k"] == "op"
-            && matches!(
-                op,
-                "set" | "create" | "delete" | "multi" | "close" | "setacl"
-            )
-    };
-    let with_zxid = |line: &&Value| zxid(&line["z"]).is_some_and(|zxid| zxid > Zxid::ZERO);
-    let writes: Vec<&Value> = lines.iter().filter(is_write).filter(with_zxid).collect();
+fn witness_of(check: &CheckResult) -> Vec<HistoryEntry> {
+    check.witness.iter().map(HistoryEntry::of).collect()
+}
+
+/// A write's zxid, the reason for analyzing it, and its operation in the history.
+type Suspect<'a> = (Zxid, &'static str, Option<&'a HistoryEntry>);
+
+/// Selects the write that a failed check concerns.
+fn find_suspect<'a>(check: &CheckResult, lines: &'a [HistoryEntry]) -> Option<Suspect<'a>> {
+    let all_writes = || lines.iter().filter(|line| line.is_write());
+    let writes = Vec::from_iter(all_writes().filter(|line| line.zxid > Some(Zxid::ZERO)));
+    let of_kind = |kind| lines.iter().find(|line| line.kind == kind);
+    let unanswered = lines
+        .iter()
+        .find(|line| line.outcome == Some(EntryOutcome::Unknown));
     let (line, why) = match check.rule.as_str() {
         "logs" => {
-            let txn = lines.iter().find(|line| line["k"] == "txn")?;
-            let at = zxid(&txn["z"])?;
-            let is_same_request =
-                |line: &&Value| line["s"] == txn["s"] && line["xid"] == txn["xid"];
-            let op = lines.iter().filter(is_write).find(is_same_request);
-            return Some((at, REASON_LOGS_DISAGREE, op));
+            let txn = of_kind(EntryKind::Txn)?;
+            let op = all_writes().find(|line| line.request() == txn.request());
+            return Some((txn.zxid?, REASON_LOGS_DISAGREE, op));
         }
         "digest" => {
-            let znode = lines.iter().find(|line| line["k"] == "znode")?;
-            return Some((
-                zxid(&znode["z"])?,
-                "the write that caused the difference",
-                None,
-            ));
+            let zxid = of_kind(EntryKind::Znode)?.zxid?;
+            return Some((zxid, "the write that caused the difference", None));
         }
-        "session-fifo" if lines.iter().any(|line| line["out"] == "unknown") => {
+        "session-fifo" if unanswered.is_some() => {
             let at = *zxids(&check.message).last()?;
-            let op = lines.iter().find(|line| line["out"] == "unknown");
-            return Some((at, "the write that should have been rejected", op));
+            return Some((at, "the write that should have been rejected", unanswered));
         }
         "multi" if writes.len() > 2 => (writes.get(1), "the rejected multi"),
         "watches" => (writes.first(), "the change whose notification is missing"),
         "ephemerals" => {
-            let close = writes.iter().find(|line| line["op"] == "close");
+            let close = writes.iter().find(|line| line.op == "close");
             (
                 close.or(writes.first()),
                 "the transaction that closed the session",
@@ -310,14 +295,7 @@ fn find_suspect(check: &CheckResult) -> Option<(Zxid, &'static str, Option<&Valu
     } else {
         why
     };
-    Some((zxid(&line["z"])?, why, Some(line)))
-}
-
-/// Returns the session and xid of an operation or transaction.
-fn session_and_xid(line: &Value) -> Option<(SessionId, Xid)> {
-    let session = witness::session_of(line["s"].as_str()?)?;
-    let number = i32::try_from(line["xid"].as_i64()?).ok()?;
-    Some((session, Xid(number)))
+    Some((line.zxid?, why, Some(line)))
 }
 
 /// Returns the kind and data of an event, or `None` if this version does not know the event.
@@ -331,10 +309,6 @@ fn elected_epoch(event: &RecordedEvent) -> Option<i64> {
         LabEventKind::LeaderElected { epoch } => Some(epoch),
         _ => None,
     }
-}
-
-fn zxid(value: &Value) -> Option<Zxid> {
-    HexZxid::parse(value.as_str()?).map(|zxid| Zxid(zxid.0))
 }
 
 /// Returns the zxids that occur in `text`, in order.

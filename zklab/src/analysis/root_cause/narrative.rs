@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use zkd_proto::ids::Zxid;
 
 use super::findings::Finding;
 use super::{Evidence, decode};
+use crate::analysis::history_entry::{EntryKind, HistoryEntry, or_unknown};
 use crate::analysis::time_text::format_duration;
-use crate::analysis::witness::{WitnessEntry, describe_response_briefly};
+use crate::analysis::witness::describe_response_briefly;
 use crate::event::{FaultDetails, FaultKind, LabEventKind};
 use crate::fault::disk::DiskEffect;
 use crate::scenario::artifacts::read::RecordedEvent;
@@ -91,13 +91,9 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Narrativ
 /// Returns steps for the requests and responses of the operations that prove the violation.
 fn witness_steps(evidence: &Evidence<'_>) -> Vec<NarrativeStep> {
     let mut steps = Vec::new();
-    for line in &evidence.check.witness {
-        let proof = WitnessEntry::of(
-            line,
-            evidence.run_dir.run.lab_start_us,
-            &evidence.run_dir.load,
-        );
-        let Some(from_us) = proof.from_us.filter(|_| line["k"] == "op") else {
+    for line in &evidence.witness {
+        let proof = evidence.witness_entry(line);
+        let Some(from_us) = proof.from_us.filter(|_| line.kind == EntryKind::Op) else {
             continue;
         };
         let server = if proof.server.starts_with('n') {
@@ -148,19 +144,19 @@ fn message_steps(evidence: &Evidence<'_>) -> Vec<NarrativeStep> {
 }
 
 /// Returns a step for an involved client that connects, disconnects or loses its session.
-fn connection_step(evidence: &Evidence<'_>, mark: &Value) -> Option<NarrativeStep> {
-    let at_us = evidence.us_since_lab_start(&mark["at"])?;
-    let who = format!("client {}", mark["c"]);
-    let session = mark["s"].as_str().unwrap_or("?");
+fn connection_step(evidence: &Evidence<'_>, mark: &HistoryEntry) -> Option<NarrativeStep> {
+    let at_us = evidence.us_since_lab_start(mark.at_us)?;
+    let who = format!("client {}", mark.client?);
+    let session = or_unknown(mark.session);
     let server = evidence.server_of(mark);
     let server = server.filter(|server| !server.is_empty());
     let server = server.as_deref().unwrap_or("an unknown server");
-    let text = match mark["k"].as_str()? {
-        "open" => format!(
+    let text = match mark.kind {
+        EntryKind::Open => format!(
             "connects to {server} (session {session}, connection {})",
-            mark["conn"]
+            or_unknown(mark.conn)
         ),
-        "lost" => format!("loses its connection to {server} (session {session})"),
+        EntryKind::Lost => format!("loses its connection to {server} (session {session})"),
         _ => format!("learns that its session {session} has ended"),
     };
     Some(NarrativeStep::new(at_us, &who, text, 1))

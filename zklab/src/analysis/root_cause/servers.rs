@@ -230,9 +230,9 @@ impl Evidence<'_> {
     pub(super) fn write_time_us(&self) -> Option<u64> {
         let subject = self.write.as_ref()?;
         let requested = || {
-            let lines = self.check.witness.iter().filter(|line| line["k"] == "op");
+            let lines = self.witness.iter();
             lines
-                .filter_map(|line| self.us_since_lab_start(&line["t0"]))
+                .filter_map(|line| self.us_since_lab_start(line.sent_us))
                 .min()
         };
         let acked = subject

@@ -5,36 +5,34 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use serde_json::Value;
+use zkd_proto::ids::{SessionId, Zxid};
 
-/// The history entries that relate to a violation, as raw JSON.
+use crate::analysis::history_entry::{EntryKind, HistoryEntry};
+
+/// The history entries that relate to a violation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryExcerpt {
     /// Watch events of any client for the path or for the change.
-    pub(crate) events_for_path_or_change: Vec<Value>,
+    pub(crate) events_for_path_or_change: Vec<HistoryEntry>,
     /// All events that the watch in question delivered on its connection.
-    pub(crate) suspect_watch_events: Vec<Value>,
+    pub(crate) suspect_watch_events: Vec<HistoryEntry>,
     /// Entries for the involved sessions: connection opened, connection lost, session expired.
-    pub(crate) connection_changes: Vec<Value>,
+    pub(crate) connection_changes: Vec<HistoryEntry>,
     /// The final states of the path.
-    pub(crate) finals: Vec<Value>,
+    pub(crate) finals: Vec<HistoryEntry>,
     /// Operations of any client on the path.
-    pub(crate) ops: Vec<Value>,
+    pub(crate) ops: Vec<HistoryEntry>,
 }
 
 /// Maximum number of entries to keep of each kind.
 const ENTRIES_PER_KIND_MAX: usize = 4_000;
 
 /// Returns true if the watch that `watch_op` set covers `event`, on the same connection.
-fn watch_covers_event(watch_op: &Value, event: &Value) -> bool {
-    let (Some(root), Some(path)) = (watch_op["path"].as_str(), event["path"].as_str()) else {
-        return false;
-    };
-    let is_below = path
-        .strip_prefix(root)
-        .is_some_and(|rest| rest.starts_with('/'));
-    let is_covered = path == root || (is_below && watch_op["op"] == "recursive");
-    is_covered && watch_op["s"] == event["s"] && watch_op["conn"] == event["conn"]
+fn watch_covers_event(watch_op: &HistoryEntry, event: &HistoryEntry) -> bool {
+    let rest = event.path.strip_prefix(&watch_op.path);
+    let is_below = rest.is_some_and(|rest| rest.starts_with('/'));
+    let is_covered = event.path == watch_op.path || (is_below && watch_op.op == "recursive");
+    is_covered && (watch_op.session, watch_op.conn) == (event.session, event.conn)
 }
 
 impl HistoryExcerpt {
@@ -43,55 +41,44 @@ impl HistoryExcerpt {
     pub(crate) fn read(
         dir: &Path,
         path: &str,
-        sessions: &[String],
-        watch: Option<(&Value, &str)>,
+        sessions: &[SessionId],
+        watch: Option<(&HistoryEntry, Zxid)>,
     ) -> Self {
         let mut trace = Self::default();
         let Ok(file) = File::open(dir.join("history.ndjson")) else {
             return trace;
         };
         let on_path = format!("\"path\":\"{path}\"");
-        let of_change = watch.map(|(_, zxid)| format!("\"z\":\"{zxid}\""));
         for line in BufReader::new(file).lines().map_while(Result::ok) {
-            let kind = line.strip_prefix("{\"k\":\"").unwrap_or_default();
-            let is_mark = ["open", "lost", "expired"]
-                .iter()
-                .any(|word| kind.starts_with(word));
-            let is_of = |session: &String| line.contains(session.as_str());
-            let is_relevant = if is_mark {
-                sessions.iter().any(is_of)
-            } else if let Some(of_change) = of_change.as_ref().filter(|_| kind.starts_with("event"))
-            {
-                line.contains(&on_path) || line.contains(of_change) || sessions.iter().any(is_of)
-            } else {
-                !path.is_empty() && line.contains(&on_path)
-            };
-            if !is_relevant {
+            // Most lines are operations on other paths, and parsing them would take long.
+            if line.starts_with(r#"{"k":"op""#) && !line.contains(&on_path) {
                 continue;
             }
-            let Ok(value) = serde_json::from_str::<Value>(&line) else {
+            let Ok(entry) = serde_json::from_str::<HistoryEntry>(&line) else {
                 continue;
             };
-            if value["k"] == "event"
-                && watch.is_some_and(|(left, _)| watch_covers_event(left, &value))
-            {
-                trace.suspect_watch_events.push(value.clone());
+            let is_event = entry.kind == EntryKind::Event;
+            if is_event && watch.is_some_and(|(op, _)| watch_covers_event(op, &entry)) {
+                trace.suspect_watch_events.push(entry.clone());
             }
-            let list = match value["k"].as_str() {
-                Some("event")
-                    if value["path"] != path
-                        && watch.is_none_or(|(_, zxid)| value["z"] != zxid) =>
+            let list = match entry.kind {
+                EntryKind::Event
+                    if entry.path == path
+                        || watch.is_some_and(|(_, zxid)| entry.zxid == Some(zxid)) =>
                 {
-                    continue;
+                    &mut trace.events_for_path_or_change
                 }
-                Some("event") => &mut trace.events_for_path_or_change,
-                Some("final") => &mut trace.finals,
-                Some("op") => &mut trace.ops,
-                Some("open" | "lost" | "expired") => &mut trace.connection_changes,
+                EntryKind::Final if entry.path == path => &mut trace.finals,
+                EntryKind::Op => &mut trace.ops,
+                EntryKind::Open | EntryKind::Lost | EntryKind::Expired
+                    if entry.session.is_some_and(|id| sessions.contains(&id)) =>
+                {
+                    &mut trace.connection_changes
+                }
                 _ => continue,
             };
             if list.len() < ENTRIES_PER_KIND_MAX {
-                list.push(value);
+                list.push(entry);
             }
         }
         trace
@@ -121,8 +108,8 @@ mod tests {
         let trace = HistoryExcerpt::read(
             dir.path(),
             "/e/0",
-            &["0x30".to_owned()],
-            Some((&watch_op, "0x5")),
+            &[SessionId(0x30)],
+            Some((&HistoryEntry::of(&watch_op), Zxid(5))),
         );
         let counts = (
             trace.suspect_watch_events.len(),
@@ -135,10 +122,10 @@ mod tests {
         );
         assert_eq!(
             (
-                &trace.suspect_watch_events[0]["z"],
-                &trace.events_for_path_or_change[0]["c"]
+                trace.suspect_watch_events[0].zxid,
+                trace.events_for_path_or_change[0].client
             ),
-            (&"0x5".into(), &5.into())
+            (Some(Zxid(5)), Some(5))
         );
     }
 }
