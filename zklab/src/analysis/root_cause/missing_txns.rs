@@ -32,10 +32,11 @@ fn explain_gap(
 ) -> Option<Finding> {
     let (first, last) = (*missing.first()?, *missing.last()?);
     let mut syncs = evidence.syncs.iter().filter(|sync| sync.learner == node);
-    if syncs
-        .clone()
-        .any(|sync| sync.mode == SyncMode::Snap && sync.to >= last)
-    {
+    // A learner may apply the transactions that follow a SNAP before it saves its own snapshot.
+    let is_saved = evidence.disks.has_snapshot_in(node, last..next);
+    let covers_gap =
+        |sync: &LearnerSync| sync.mode == SyncMode::Snap && (sync.to >= last || is_saved);
+    if syncs.clone().any(covers_gap) {
         return None;
     }
     let sync = syncs.rfind(|sync| sync.from < next)?;

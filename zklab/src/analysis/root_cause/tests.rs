@@ -491,3 +491,44 @@ fn missing_watch_event_is_searched_in_whole_history() {
         ],
     );
 }
+
+/// Returns a run in which the log of n1 skips the transactions 3 and 4 of epoch 1.
+fn log_with_gap(events: Vec<Value>) -> TestRun {
+    let whole = [(1, 1), (1, 2), (1, 3), (1, 4), (1, 5)];
+    logs_differ(events)
+        .with_log("n1", &[(1, 1), (1, 2), (1, 5)])
+        .with_log("n2", &whole)
+        .with_log("n3", &whole)
+}
+
+#[test]
+fn gap_is_traced_to_the_synchronization_or_restart_that_left_it() {
+    let skipped = log_with_gap(vec![sync(500, "n3", "n1", "DIFF", &zx(1, 2), &zx(1, 4))]);
+    assert_one_finding(
+        &skipped.violations(),
+        &[
+            "The log of n1 lacks",
+            "0x100000003",
+            "n3 synchronized it with a DIFF",
+        ],
+    );
+    let mut events = kill_and_restart("n1", 700);
+    events.insert(1, sync(500, "n3", "n1", "DIFF", &zx(1, 4), &zx(1, 4)));
+    assert_one_finding(
+        &log_with_gap(events).violations(),
+        &["rejoined n3 from 0x100000004, which it had only in memory"],
+    );
+}
+
+#[test]
+fn gap_that_a_received_snapshot_fills_is_no_violation() {
+    let after_snap = |sent: i64, saved: i64| {
+        let mut run = log_with_gap(vec![sync(500, "n3", "n1", "SNAP", &zx(1, 2), &zx(1, sent))]);
+        run.disks[0].snapshots.push(Zxid(1 << 32 | saved));
+        run.violations().len()
+    };
+    assert_eq!(
+        [after_snap(4, 4), after_snap(3, 4), after_snap(3, 3)],
+        [0, 0, 1]
+    );
+}
