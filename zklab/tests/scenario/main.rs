@@ -6,6 +6,7 @@
 mod exit_codes;
 #[path = "../fixture/mod.rs"]
 mod fixture;
+mod recovery_steps;
 mod reports;
 #[path = "../verdict/mod.rs"]
 mod verdict;

@@ -418,6 +418,7 @@ mod tests {
         let time = SystemTime::now();
         // The kernel's file times advance only every few milliseconds.
         while {
+            drop(fs::remove_file(disk.path("log.1")));
             disk.write("log.1", 0, b"too recent");
             fs::metadata(disk.path("log.1"))
                 .unwrap()
