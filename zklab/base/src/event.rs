@@ -7,10 +7,13 @@
 //! fields are only ever added. Zxids are hexadecimal strings, because JSON numbers are exact only
 //! up to 53 bits.
 
+pub mod election;
+
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 use zkd_proto::ids::Zxid;
 
+use self::election::ElectionRecord;
 use crate::id::{NodeId, VotingRole};
 
 #[doc(hidden)]
@@ -253,7 +256,7 @@ pub struct WireMessageDetails {
 }
 
 /// Serialized names of all variants of [`LabEventKind`].
-pub const KINDS: [&str; 33] = [
+pub const KINDS: [&str; 34] = [
     "node.added",
     "node.removed",
     "node.spawned",
@@ -269,6 +272,7 @@ pub const KINDS: [&str; 33] = [
     "election.started",
     "election.vote",
     "election.ended",
+    "election.result",
     "epoch.proposed",
     "epoch.acked",
     "epoch.bumped",
@@ -428,6 +432,9 @@ pub enum LabEventKind {
         /// Whether every reachable voter agreed, so that the final wait was skipped.
         early: bool,
     },
+    /// An election is over, and its learners have caught up or have had time to.
+    #[serde(rename = "election.result")]
+    ElectionResult(Box<ElectionRecord>),
     /// A leader proposes an epoch, or a learner accepted the proposal.
     #[serde(rename = "epoch.proposed")]
     EpochProposed {

@@ -1,7 +1,12 @@
 //! Groups lab events into elections, and determines each one's outcome and message sequence.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
+
+use crate::event::election::{CatchUp, ElectionRecord};
+use crate::event::{LabEvent, LabEventKind};
+use crate::observe::election_recorder::ElectionRecorder;
 use crate::scenario::artifacts::read::RecordedEvent;
 
 /// After this long without an event, the next event belongs to a new election.
@@ -108,6 +113,34 @@ struct PendingElection<'e> {
     elected_us: Option<u64>,
 }
 
+/// Returns the record of each election that produced a leader.
+pub(crate) fn records(events: &[RecordedEvent]) -> Vec<ElectionRecord> {
+    let mut recorder = ElectionRecorder::default();
+    for event in events
+        .iter()
+        .filter_map(|event| LabEvent::deserialize(&event.rest).ok())
+    {
+        recorder.observe(event.t_us, event.node, event.src, &event.kind);
+    }
+    recorder.records().to_vec()
+}
+
+/// Returns the synchronization with which each LOOKING node joined an existing leader.
+pub(crate) fn rejoins(events: &[RecordedEvent], election: &Election) -> Vec<CatchUp> {
+    let first = events.partition_point(|event| event.t_us < election.from_us);
+    let during = events[first..]
+        .iter()
+        .take_while(|event| event.t_us <= election.to_us);
+    let syncs = during
+        .filter_map(|event| CatchUp::of_event(&LabEventKind::deserialize(&event.rest).ok()?, None));
+    // The packets come last, and show the most.
+    let latest = BTreeMap::from_iter(syncs.map(|sync| (sync.id, sync)));
+    latest
+        .into_values()
+        .filter(|sync| election.looking.contains(&sync.id.to_string()))
+        .collect()
+}
+
 /// Groups events into elections.
 #[must_use]
 pub(crate) fn group_into_elections(events: &[RecordedEvent]) -> Vec<Election> {
@@ -133,10 +166,11 @@ pub(crate) fn group_into_elections(events: &[RecordedEvent]) -> Vec<Election> {
             );
         }
         // A polled server may be seen as the new leader without ever being seen in LOOKING.
-        let begins = matches!(
-            event.kind.as_str(),
-            "election.started" | "election.vote" | "leader.elected"
-        ) || (event.kind == "wire.message" && is_vote(&event.text("msg")));
+        let begins =
+            matches!(
+                event.kind.as_str(),
+                "election.started" | "election.vote" | "leader.elected"
+            ) || (event.kind == "wire.message" && is_vote(&event.text("msg")) && is_looking(event));
         if open.is_none() && !begins {
             continue;
         }
@@ -208,6 +242,11 @@ fn is_election_event(event: &RecordedEvent) -> bool {
             | "node.exited"
             | "wire.message"
     )
+}
+
+/// Returns true unless the sender of a notification has a leader.
+fn is_looking(message: &RecordedEvent) -> bool {
+    matches!(message.text("state").as_str(), "" | "looking")
 }
 
 fn is_vote(msg: &str) -> bool {
@@ -375,15 +414,15 @@ fn message_row(event: &RecordedEvent) -> DiagramRow {
         "UPTODATE" => RowKind::Good,
         _ => RowKind::Sync,
     };
-    let mut text = if is_vote(&msg) {
-        "vote".to_owned()
-    } else {
-        msg
-    };
+    // A server that has a leader answers a vote with its role, which is no vote.
     let vote = event.text("for");
-    if !vote.is_empty() {
-        text.push_str(&format!(" for {vote}"));
-    }
+    let (mut text, tone) = match event.text("state").as_str() {
+        "leader" => ("reports that it leads".to_owned(), RowKind::Plain),
+        "follower" | "observer" => (format!("reports that it follows {vote}"), RowKind::Plain),
+        _ if !is_vote(&msg) => (msg, tone),
+        _ if vote.is_empty() => ("vote".to_owned(), tone),
+        _ => (format!("vote for {vote}"), tone),
+    };
     let details: Vec<String> = [("epoch", "epoch "), ("zxid", "zxid "), ("round", "round ")]
         .into_iter()
         .filter(|(key, _)| !event.text(key).is_empty())

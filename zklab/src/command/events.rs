@@ -1,12 +1,13 @@
 //! `zklab events`: prints the lab's events, one per line.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Context, hangup};
 use crate::cli::EventsArgs;
 use crate::error::{Exit, LabError, closest_match};
+use crate::event::election::CatchUp;
 use crate::event::{
-    DeliveryStatus, EventSource, KINDS, LabEvent, LabEventKind, WireMessageDetails,
+    DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent, LabEventKind, WireMessageDetails,
 };
 use crate::id::NodeId;
 use crate::node::process::ExitReason;
@@ -50,6 +51,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     let mut wanted = |event: &LabEvent| {
         let by_kind = has_wanted_kind(event, &args.kind, duplicates.admit(event));
         let by_node = nodes.is_empty()
+            || matches!(&event.kind, LabEventKind::Sync { to, .. } if nodes.contains(to))
             || event
                 .node
                 .is_some_and(|node| nodes.contains(&node.to_string()));
@@ -103,6 +105,9 @@ struct DuplicateFilter {
     /// The nodes whose current process has an event feed.
     nodes_with_feed: BTreeSet<NodeId>,
     elected: BTreeSet<(NodeId, i64)>,
+    has_wire_events: bool,
+    /// For each learner, the target of the synchronization that one end has reported.
+    reported_syncs: BTreeMap<String, HexZxid>,
 }
 
 impl DuplicateFilter {
@@ -113,7 +118,17 @@ impl DuplicateFilter {
         if event.src == EventSource::Zkd {
             self.nodes_with_feed.insert(node);
         }
+        self.has_wire_events |= event.src == EventSource::Wire;
         match event.kind {
+            // Only the packets show how much was sent.
+            K::Sync { .. } if self.has_wire_events => event.src == EventSource::Wire,
+            K::Sync {
+                ref to, to_zxid, ..
+            } => {
+                let is_new = self.reported_syncs.remove(to) != Some(to_zxid);
+                (self.reported_syncs).extend(is_new.then(|| (to.clone(), to_zxid)));
+                is_new
+            }
             K::NodeSpawned { .. } => {
                 self.nodes_with_feed.remove(&node);
                 true
@@ -166,7 +181,7 @@ fn check_kind(filter: &str) -> Result<(), LabError> {
     )
 }
 
-/// Formats an event as a line, such as `+4.118233 n3  election.started by n3 …`.
+/// Formats an event as lines, such as `+4.118233 n3  election.started by n3 …`.
 fn format_line(context: &Context, event: &LabEvent) -> String {
     let paint = context.out.paint;
     let node = event.node.map_or("–".to_owned(), |node| node.to_string());
@@ -184,13 +199,13 @@ fn format_line(context: &Context, event: &LabEvent) -> String {
         }
         _ => kind,
     };
-    let text = format!(
-        "+{}.{:06} {node:<3} {kind} {}",
-        event.t_us / 1_000_000,
-        event.t_us % 1_000_000,
-        describe(&event.kind)
-    );
-    text.trim_end().to_owned()
+    let (seconds, micros) = (event.t_us / 1_000_000, event.t_us % 1_000_000);
+    let line = |text: &str| {
+        format!("+{seconds}.{micros:06} {node:<3} {kind} {text}")
+            .trim_end()
+            .to_owned()
+    };
+    Vec::from_iter(describe(&event.kind).split('\n').map(line)).join("\n")
 }
 
 /// Describes the start of an application, or the exit of an application or server.
@@ -215,11 +230,17 @@ fn describe_process(kind: &LabEventKind) -> String {
     format!("{app}{}{own}", ExitReason { code, signal })
 }
 
-/// Formats the amount of data sent in a learner synchronization, as far as it is known.
-fn format_size(txns: Option<u64>, bytes: Option<u64>) -> String {
-    let txns = txns.map_or_else(String::new, |txns| format!(", {txns} txns"));
-    let bytes = bytes.map_or_else(String::new, |bytes| format!(", {bytes} bytes"));
-    format!("{txns}{bytes}")
+/// Describes a learner synchronization, such as `n1 from 0x100000004, DIFF: received 5 transactions`.
+fn describe_sync(kind: &LabEventKind, bytes: Option<u64>) -> String {
+    let bytes = bytes.map_or_else(String::new, |bytes| format!(" ({bytes} bytes)"));
+    CatchUp::of_event(kind, None).map_or_else(String::new, |sync| {
+        format!(
+            "{} from {}, {}{bytes}",
+            sync.id,
+            sync.from_zxid,
+            sync.describe()
+        )
+    })
 }
 
 /// Formats a wire message, such as `ACKEPOCH n2 → n4, epoch 3, zxid 0x200000001`.
@@ -245,7 +266,7 @@ fn format_message(note: &WireMessageDetails) -> String {
     text
 }
 
-/// Describes the fields of an event, without its kind.
+/// Describes the fields of an event, without its kind. An election's result has several lines.
 pub(super) fn describe(kind: &LabEventKind) -> String {
     use LabEventKind as K;
     match kind {
@@ -285,19 +306,11 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         }
         K::EpochProposed { epoch } | K::EpochAcked { epoch } => format!("epoch {epoch}"),
         K::LeaderElected { epoch } => format!("a quorum is synchronized, epoch {epoch}"),
-        K::Sync {
-            to,
-            mode,
-            from_zxid,
-            to_zxid,
-            txns,
-            bytes,
-            ..
-        } => {
-            let size = format_size(*txns, *bytes);
-            let mode = format!("{mode:?}").to_uppercase();
-            format!("{mode} to {to}, {from_zxid} → {to_zxid}{size}")
+        K::ElectionResult(record) => {
+            let head = [record.explain(), record.describe_course()];
+            [&head[..], &record.describe_servers()].concat().join("\n")
         }
+        K::Sync { bytes, .. } => describe_sync(kind, *bytes),
         K::UpToDate { leader, epoch } => format!("by {leader}, epoch {epoch}"),
         K::WireMessage(note) => format_message(note),
         K::FirstCommit { zxid } | K::WriteAcked { zxid } => format!("zxid {zxid}"),
@@ -341,6 +354,17 @@ mod tests {
         let elected = || LabEventKind::LeaderElected { epoch: 2 };
         assert!(admit(EventSource::Zkd, acked()) && !admit(EventSource::Wire, acked()));
         assert!(admit(EventSource::Wire, elected()) && !admit(EventSource::Zkd, elected()));
+        let sync = || LabEventKind::Sync {
+            to: "n2".to_owned(),
+            mode: zkd_proto::event::SyncMode::Diff,
+            from_zxid: HexZxid(1),
+            to_zxid: HexZxid(2),
+            txns: None,
+            bytes: None,
+            took_us: None,
+        };
+        let sources = [EventSource::Zkd, EventSource::Zkd, EventSource::Wire];
+        assert_eq!(sources.map(|src| admit(src, sync())), [false, false, true]);
         // The node restarts as Apache ZooKeeper, which has no feed.
         assert!(admit(
             EventSource::Proc,

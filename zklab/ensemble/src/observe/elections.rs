@@ -1,9 +1,10 @@
 //! Reconstructs elections from the messages observed between servers.
 //!
 //! This is a state machine without I/O that turns each [`Observation`] into events. An event
-//! carries the delivery time of the message that proves it. An election counts as finished when a
-//! quorum has sent the same vote, and an epoch as established when a quorum has accepted it. The
-//! leader counts toward the quorum as soon as it acts as leader. The inferred states are those of
+//! carries the delivery time of the message that proves it. A server's election counts as
+//! finished when it acts in its new role, because it may wait for better votes after a quorum has
+//! agreed. An epoch is established when a quorum has accepted it. The leader counts toward the
+//! quorum as soon as it acts as leader. The inferred states are those of
 //! Apache ZooKeeper's `FastLeaderElection`, `Leader` and `LearnerHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +40,6 @@ struct ServerElection {
     cast: BTreeSet<Ballot>,
     /// Number of votes received since the server entered the LOOKING state.
     votes_received: u64,
-    /// True if the end of the server's election has been reported.
-    is_end_reported: bool,
     /// Likely reason for the server's next election.
     next_election_reason: Option<&'static str>,
 }
@@ -77,8 +76,6 @@ pub struct ElectionEventInferrer {
     servers: Vec<ServerElection>,
     learners: BTreeMap<(usize, usize), LearnerProgress>,
     epochs: BTreeMap<usize, EpochProgress>,
-    /// Most recent vote on which a quorum agreed.
-    last_quorum_ballot: Option<Ballot>,
 }
 
 impl ElectionEventInferrer {
@@ -91,7 +88,6 @@ impl ElectionEventInferrer {
             servers: voters.iter().map(|_| ServerElection::default()).collect(),
             learners: BTreeMap::new(),
             epochs: BTreeMap::new(),
-            last_quorum_ballot: None,
         }
     }
 
@@ -243,7 +239,6 @@ impl ElectionEventInferrer {
                 .unwrap_or("the node lost its leader");
             // Servers that started their election earlier have already sent it their votes.
             server.votes_received = others;
-            server.is_end_reported = false;
             let reason = reason.to_owned();
             events.push((obs.at_us, node, LabEventKind::ElectionStarted { reason }));
         }
@@ -255,45 +250,6 @@ impl ElectionEventInferrer {
             epoch: ballot.epoch,
         };
         events.push((obs.at_us, node, vote));
-        self.end_election_if_quorum(obs.at_us, ballot, events);
-    }
-
-    /// Reports the end of the election if a quorum has now cast this ballot.
-    fn end_election_if_quorum(
-        &mut self,
-        at_us: u64,
-        ballot: Ballot,
-        events: &mut Vec<InferredEvent>,
-    ) {
-        let agrees =
-            |(server, votes): &(&ServerElection, &bool)| **votes && server.vote == Some(ballot);
-        let count = self
-            .servers
-            .iter()
-            .zip(&self.is_voter_by_index)
-            .filter(agrees)
-            .count();
-        if count < self.quorum_size() || self.last_quorum_ballot == Some(ballot) {
-            return;
-        }
-        self.last_quorum_ballot = Some(ballot);
-        let Some(winner) = self.index_of(ballot.leader) else {
-            return;
-        };
-        let server = &mut self.servers[winner];
-        server.is_end_reported = true;
-        let ended = LabEventKind::ElectionEnded {
-            winner: node_name(ballot.leader),
-            round: ballot.round,
-            votes: server.votes_received,
-            early: false,
-        };
-        events.push((at_us, NodeId::from_index(winner), ended));
-    }
-
-    fn index_of(&self, sid: i64) -> Option<usize> {
-        let index = NodeId::of_sid(sid)?.index();
-        (index < self.servers.len()).then_some(index)
     }
 
     /// Records that a server has left the LOOKING state.
@@ -310,9 +266,6 @@ impl ElectionEventInferrer {
         let Some(vote) = server.vote.take() else {
             return;
         };
-        if std::mem::replace(&mut server.is_end_reported, true) {
-            return;
-        }
         let ended = LabEventKind::ElectionEnded {
             winner: node_name(leader),
             round: if round > 0 { round } else { vote.round },
@@ -582,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn election_ends_when_quorum_agrees() {
+    fn election_ends_when_a_server_acts_in_its_new_role() {
         let mut script = new_script();
         script.vote(1, 2, VoteState::Looking, 1, 1);
         script.expect(&[
@@ -597,13 +550,10 @@ mod tests {
             "n3 election.started the node started",
             "n3 election.vote 1 n3 0x9 1",
             "n1 election.vote 1 n3 0x9 1",
-            "n3 election.ended n3 1 2 false",
         ]);
-        // An observer's vote does not count.
-        script.vote(4, 3, VoteState::Looking, 3, 1);
-        script.events.clear();
+        // A quorum agrees, but the winner may still wait for a better vote.
         script.vote(3, 4, VoteState::Leading, 3, 1);
-        script.expect(&[]);
+        script.expect(&["n3 election.ended n3 1 2 false"]);
         script.learner(1, 3, FOLLOWERINFO, 0, Some(1));
         script.expect(&["n1 election.ended n3 1 1 false"]);
         // Votes that are resent later on a new connection are ignored.

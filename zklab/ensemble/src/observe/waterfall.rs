@@ -2,14 +2,16 @@
 //!
 //! The phases are computed from events, without I/O. They are contiguous, so they add up to the
 //! total. Each phase ends with an event, mostly of the new leader; if one is missing, only the
-//! total is reported. The events come either from the dissector or from the servers' event feeds,
-//! never from both.
+//! total is reported. The events come either from the dissector or from the servers' event feeds.
+//! No packet marks the end of the winner's wait for better votes, so both use the winner's own report
+//! of that, if it has a feed.
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
 use crate::clock::ms;
+use crate::event::election::ElectionRecord;
 use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
@@ -107,6 +109,9 @@ pub struct Reelection {
     pub host_stall_max_ms: f64,
     /// Human-readable details of each phase.
     pub notes: PhaseNotes,
+    /// Why the new leader won, and how the others caught up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub election: Option<Box<ElectionRecord>>,
     /// Explanation of each skipped epoch, if the epoch increased by more than 1.
     pub failed_attempts: Vec<String>,
     /// `pass`, `over budget`, or `inconclusive` if a stall of the host explains the excess.
@@ -356,6 +361,7 @@ fn describe_sync(mode: SyncMode, is_up_to_date: bool, size: Option<(u64, Option<
         None if is_up_to_date => format!("empty {name}"),
         None => name,
         Some((_, Some(bytes))) => format!("{name} {} kB", bytes.div_ceil(1000)),
+        Some((txns, None)) if mode == SyncMode::Trunc => format!("{name} and {txns} new txns"),
         Some((1, None)) => format!("{name} 1 txn"),
         Some((txns, None)) => format!("{name} {txns} txns"),
     }
@@ -369,10 +375,18 @@ pub type AnalysisBySource = [(EventSource, PhaseAnalysis); 2];
 /// Analyzes the dissector's events and the events of the servers' feeds separately.
 #[must_use]
 pub fn analyze_by_source(kill: &LeaderKill, events: &[LabEvent]) -> AnalysisBySource {
+    let mut own = events
+        .iter()
+        .filter(|event| event.node == Some(kill.new_leader));
+    let has_feed = own.any(|event| event.src == EventSource::Zkd);
     [EventSource::Wire, EventSource::Zkd].map(|source| {
         let is_wire = source == EventSource::Wire;
-        let is_from_source = |event: &&LabEvent| (event.src == EventSource::Wire) == is_wire;
-        let events: Vec<LabEvent> = events.iter().filter(is_from_source).cloned().collect();
+        let is_from_source = |event: &&LabEvent| match event.kind {
+            LabEventKind::ElectionEnded { .. } if has_feed => event.src == EventSource::Zkd,
+            _ => (event.src == EventSource::Wire) == is_wire,
+        };
+        let mut events: Vec<LabEvent> = events.iter().filter(is_from_source).cloned().collect();
+        events.sort_by_key(|event| event.t_us);
         (source, analyze(kill, &events))
     })
 }

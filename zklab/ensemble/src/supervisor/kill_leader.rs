@@ -8,12 +8,15 @@ use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
 
+use super::election_results::CATCH_UP_TIMEOUT;
 use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
+use crate::ensemble::status::DigestStatus;
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, status};
 use crate::error::{ErrorContext, Exit, LabError};
+use crate::event::election::ElectionRecord;
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::signal::{self, Termination};
 use crate::fault::{HealTimer, process};
@@ -25,6 +28,8 @@ use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelect
 const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for all clients and servers to recover after the first client has.
 const ALL_CLIENTS_RECOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for the servers to reach the same zxid after the last write.
+const DIGEST_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum time for a restarted server to serve.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -62,7 +67,11 @@ pub async fn run(
         progress.send(ProgressMessage::Reelection(Box::new(reelection.clone())));
         kills.push(reelection);
     }
-    let read_back = clients.verify_and_stop().await;
+    let mut read_back = clients.verify_and_stop().await;
+    let trees = compare_trees(ensemble).await;
+    if let Some(trees) = trees.as_ref().filter(|trees| !trees.equal) {
+        (read_back.violations).push(format!("the data trees differ at {}", trees.zxid));
+    }
     let died = unexpected_exits(ensemble, seq);
     let exit = exit_status(&kills, &read_back, &died);
     let verdict = match exit {
@@ -81,6 +90,7 @@ pub async fn run(
         read_on: read_back.verified_nodes,
         findings: read_back.violations,
         died,
+        trees,
         verdict: verdict.to_owned(),
         exit,
     })
@@ -169,8 +179,7 @@ async fn kill_once(
     clients
         .move_clients_to_home_nodes(Instant::now() + ALL_CLIENTS_RECOVER_TIMEOUT)
         .await;
-    let tally = clients.stats();
-    let seq = ensemble.journal.last_seq();
+    let (tally, seq) = (clients.stats(), ensemble.journal.last_seq());
     let (survivors, absent) = split_other_nodes(ensemble, victim);
     let at = format_utc_time_of_day();
     let (killed_us, fault_id) = kill_node(lab, victim, request).await?;
@@ -225,6 +234,7 @@ async fn kill_once(
         felt: clients.impact(victim),
         host_stall_max_ms: ms(lab.stall.longest_stall_us(killed_us, ack.at_us)),
         notes,
+        election: await_record(ensemble, seq, new_epoch).await,
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
         verdict: budget_verdict(request.budget_ms, pause_us, lost_us).to_string(),
     };
@@ -233,6 +243,40 @@ async fn kill_once(
         heal_kill_and_await_serving(lab, victim, fault_id, left_ms).await?;
     }
     Ok(reelection)
+}
+
+/// Waits for the record of the election that established `epoch`, after the event `seq`.
+async fn await_record(ensemble: &Ensemble, seq: u64, epoch: i64) -> Option<Box<ElectionRecord>> {
+    let find = |lab: &Ensemble| {
+        let mut events = lab.journal.after(seq).into_iter();
+        events.find_map(|event| match event.kind {
+            LabEventKind::ElectionResult(record) if record.epoch == epoch => Some(record),
+            _ => None,
+        })
+    };
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT * 2;
+    ensemble
+        .wait_until(deadline, |lab| find(lab).is_some())
+        .await;
+    find(ensemble)
+}
+
+/// Compares the digests that the servers report, once they are at the same zxid.
+async fn compare_trees(ensemble: &Ensemble) -> Option<DigestStatus> {
+    let deadline = Instant::now() + DIGEST_TIMEOUT;
+    loop {
+        let status = status::probe_all_nodes(ensemble).await;
+        let count = status
+            .nodes
+            .iter()
+            .filter(|node| node.digest.is_some())
+            .count();
+        let digests = status.digest?;
+        if digests.nodes.len() == count || Instant::now() >= deadline {
+            return Some(digests).filter(|digests| digests.nodes.len() > 1);
+        }
+        tokio::time::sleep(DIGEST_TIMEOUT / 50).await;
+    }
 }
 
 /// Splits the running nodes other than `victim` into those that serve and those that do not.

@@ -9,6 +9,7 @@
 
 mod apps;
 pub mod client;
+mod election_results;
 mod faults;
 mod first_use;
 pub mod import;
@@ -351,6 +352,9 @@ impl Lab {
                 ensemble.journal.push(end_us, None, EventSource::Host, kind);
             })
         };
+        tokio::spawn(election_results::publish_until_down(Arc::downgrade(
+            &ensemble,
+        )));
         let wire = Arc::new(PacketObserverState::default());
         if !request.no_wire {
             packet_events::start_packet_observer(&ensemble, &wire)?;

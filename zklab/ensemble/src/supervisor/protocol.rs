@@ -438,6 +438,9 @@ pub struct KillReport {
     pub findings: Vec<String>,
     /// Nodes that exited unexpectedly.
     pub died: Vec<NodeId>,
+    /// Comparison of the data trees at the end, if the servers report digests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trees: Option<crate::ensemble::status::DigestStatus>,
     /// `pass`, or the kind of failure.
     pub verdict: String,
     /// Exit status of the command.

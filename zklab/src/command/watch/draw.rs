@@ -10,10 +10,11 @@ use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
 use super::model::{NodeLane, ViewModel};
 use crate::command::events;
 use crate::ensemble::status::Status;
+use crate::event::LabEventKind;
 use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Column at which the lanes and plots start. Labels are to its left.
-const LABEL_WIDTH: u16 = 22;
+const LABEL_WIDTH: u16 = 34;
 /// Minimum terminal size: columns and rows.
 const MIN_SIZE: (u16, u16) = (60, 16);
 /// Height of a plot in rows.
@@ -181,6 +182,22 @@ fn column_time_range(screen: &ViewModel, column: u16, columns: u16) -> Option<(u
     Some((begin, begin + width))
 }
 
+/// Draws a node's last zxid, and its vote during an election or else its lag.
+fn draw_position(pen: &mut Painter<'_>, lane: &NodeLane, y: u16) {
+    if let Some(zxid) = lane.zxid {
+        pen.write_text(14, y, &zxid.to_string(), dim());
+    }
+    let lag = lane.status.as_ref().and_then(|status| status.lag);
+    let (text, color) = match (&lane.vote, lag) {
+        (Some(vote), _) if lane.current_state() == Some(NodeDisplayState::Looking) => {
+            (format!("for {vote}"), ORANGE)
+        }
+        (_, Some(lag @ 1..)) => (format!("-{lag}"), RED),
+        _ => return,
+    };
+    pen.write_text(26, y, &format!("{text:>7}"), plain().fg(color));
+}
+
 fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selected: bool, y: u16) {
     let now = lane.current_state();
     let mark = if selected { "▶" } else { " " };
@@ -193,10 +210,7 @@ fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selecte
     pen.write_text(1, y, &lane.node, style);
     let label = now.map_or("", NodeDisplayState::as_str);
     pen.write_text(5, y, label, glyph(now).1);
-    let lag = lane.status.as_ref().and_then(|status| status.lag);
-    if let Some(lag) = lag.filter(|lag| *lag > 0) {
-        pen.write_text(14, y, &format!("{:>7}", format!("-{lag}")), plain().fg(RED));
-    }
+    draw_position(pen, lane, y);
     let columns = pen.area.width - LABEL_WIDTH;
     let faults: Vec<&FaultSpan> = screen
         .faults
@@ -350,8 +364,13 @@ fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u1
         .events
         .iter()
         .filter(|event| !frozen || event.t_us <= edge);
-    let events: Vec<_> = events.rev().take(rows).collect();
-    for (row, event) in events.iter().rev().enumerate() {
+    // The first line of an election's result is the most important, so it comes last.
+    let lines = events.rev().flat_map(|event| {
+        let lines = Vec::from_iter(events::describe(&event.kind).split('\n').map(str::to_owned));
+        lines.into_iter().map(move |line| (event, line))
+    });
+    let lines: Vec<_> = lines.take(rows).collect();
+    for (row, (event, line)) in lines.iter().rev().enumerate() {
         let y = top + u16::try_from(row).unwrap_or(u16::MAX);
         let at = format!(
             "+{}.{:03}",
@@ -362,8 +381,13 @@ fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u1
         let node = event.node.map_or("–".to_owned(), |node| node.to_string());
         pen.write_text(11, y, &node, bold());
         let kind = event.kind_name();
+        // A result needs the whole width.
+        if matches!(event.kind, LabEventKind::ElectionResult(_)) {
+            pen.write_text(11, y, line, bold());
+            continue;
+        }
         let x = pen.write_text(15, y, &format!("{kind:<18}"), event_style(&kind));
-        pen.write_text(x + 1, y, &events::describe(&event.kind), plain());
+        pen.write_text(x + 1, y, line, plain());
     }
 }
 
@@ -403,6 +427,7 @@ fn footer(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
         ("k", "kill"),
         ("p", "pause"),
         ("i", "isolate"),
+        ("t", "throttle"),
         ("h", "heal"),
         ("↑↓", "select"),
         ("space", "freeze"),
@@ -424,6 +449,7 @@ const HELP: [(&str, &str); 13] = [
     ("k", "kill the node, or start it if it is down"),
     ("p", "pause the node (SIGSTOP), or resume it"),
     ("i", "isolate the node from all other nodes"),
+    ("t", "throttle the node's links to 64 kbit/s"),
     ("h", "heal all faults"),
     ("↑ ↓", "select a node (default: keys act on the leader)"),
     ("l", "select the current leader"),
@@ -432,7 +458,6 @@ const HELP: [(&str, &str); 13] = [
     ("space", "freeze or unfreeze the display"),
     ("s", "save your actions as a scenario (TOML)"),
     ("q", "quit; the lab keeps running"),
-    ("", ""),
     ("█ ▆ ▃", "leader, follower, observer; red: active fault"),
 ];
 

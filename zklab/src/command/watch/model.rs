@@ -6,7 +6,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::feed::Update;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::event::{LabEvent, Role};
+use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
 use crate::node::VotingRole;
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
 use crate::supervisor::protocol::LabInfo;
@@ -54,6 +54,10 @@ pub(super) struct NodeLane {
     states: VecDeque<(u64, NodeDisplayState)>,
     /// Most recent status of the node.
     pub(super) status: Option<NodeStatus>,
+    /// The candidate for which the node has last voted.
+    pub(super) vote: Option<String>,
+    /// The last zxid that the node has reported, in its status or in its vote for itself.
+    pub(super) zxid: Option<HexZxid>,
 }
 
 impl NodeLane {
@@ -123,6 +127,8 @@ impl ViewModel {
             has_feed: false,
             states: VecDeque::new(),
             status: None,
+            vote: None,
+            zxid: None,
         });
         Self {
             lab: info.lab.clone(),
@@ -240,6 +246,16 @@ impl ViewModel {
         }
         if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == parsed.node) {
             lane.has_feed |= parsed.src == "zkd" && parsed.kind == "node.serving";
+            match &event.kind {
+                LabEventKind::ElectionVote { vote, zxid, .. } => {
+                    lane.zxid = (*vote == lane.node).then_some(*zxid).or(lane.zxid);
+                    lane.vote = Some(vote.clone());
+                }
+                LabEventKind::NodeServing { .. } | LabEventKind::NodeExited { .. } => {
+                    lane.vote = None
+                }
+                _ => {}
+            }
             if let Some(state) = NodeDisplayState::of_event(&parsed)
                 && (parsed.src != "wire" || !lane.has_feed)
             {
@@ -332,6 +348,8 @@ impl ViewModel {
                         has_feed: false,
                         states: VecDeque::new(),
                         status: None,
+                        vote: None,
+                        zxid: None,
                     });
                     self.lanes.last_mut().expect("a lane was just pushed")
                 }
@@ -345,6 +363,7 @@ impl ViewModel {
                     state,
                 );
             }
+            lane.zxid = node.zxid.or(lane.zxid);
             lane.status = Some(node.clone());
         }
         let zxids = status.nodes.iter().filter_map(|node| node.zxid);
@@ -407,7 +426,7 @@ impl ViewModel {
             KeyCode::Char('-') => self.zoom = (self.zoom + 1).min(ZOOM_COLUMN_US.len() - 1),
             KeyCode::Char('s') => return Some(KeyAction::Save),
             KeyCode::Char('h') => return Some(self.record_action("heal", "heal")),
-            KeyCode::Char(verb @ ('k' | 'p' | 'i')) => return self.node_action_for_key(verb),
+            KeyCode::Char(verb @ ('k' | 'p' | 'i' | 't')) => return self.node_action_for_key(verb),
             _ => {}
         }
         None
@@ -422,7 +441,8 @@ impl ViewModel {
         });
     }
 
-    /// Returns the action that kills or starts, pauses or resumes, or isolates the target node.
+    /// Returns the action that kills or starts, pauses or resumes, isolates or throttles the target
+    /// node.
     fn node_action_for_key(&mut self, verb: char) -> Option<KeyAction> {
         let Some(lane) = self.key_target_lane() else {
             let text = "there is no leader; select a node with the arrow keys".to_owned();
@@ -436,6 +456,7 @@ impl ViewModel {
             ('p', Some(NodeDisplayState::Paused)) => ("resume", true),
             ('k', _) => ("kill", false),
             ('p', _) => ("pause", false),
+            ('t', _) => ("throttle", false),
             _ => ("isolate", false),
         };
         // Record the role instead of the node, because a replay may have a different leader.
@@ -444,8 +465,9 @@ impl ViewModel {
             (true, false) => "leader",
             (false, false) => &node,
         };
-        let request = format!("{verb} {node}");
-        Some(self.record_action(&request, &format!("{verb} {selector}")))
+        let rate = if verb == "throttle" { " 64kbit" } else { "" };
+        let request = format!("{verb} {node}{rate}");
+        Some(self.record_action(&request, &format!("{verb} {selector}{rate}")))
     }
 
     fn record_action(&mut self, request: &str, step: &str) -> KeyAction {

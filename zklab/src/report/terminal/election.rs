@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::event::EventSource;
+use crate::event::election::ElectionRecord;
 use crate::load::writers::WriterStats;
 use crate::observe::waterfall::{Reelection, join_names};
 use crate::report::{Printer, format_ms};
@@ -60,6 +61,12 @@ pub fn waterfall(out: &Printer, failover: &Reelection) -> String {
         let line = format!("  {} {attempt}", paint.yellow("extra epoch:"));
         lines.push(out.wrap(&line, 4));
     }
+    lines.extend(
+        failover
+            .election
+            .iter()
+            .flat_map(|record| explanation(out, record)),
+    );
     let leaderless = failover
         .ms
         .no_leader
@@ -75,6 +82,16 @@ pub fn waterfall(out: &Printer, failover: &Reelection) -> String {
     lines.push(client_impact(std::slice::from_ref(failover)));
     lines.push(stall(failover));
     lines.join("\n")
+}
+
+/// Formats why the winner won, and one line for each server.
+fn explanation(out: &Printer, record: &ElectionRecord) -> Vec<String> {
+    let servers = record.describe_servers().into_iter();
+    let servers = servers.map(|line| format!("  {line}"));
+    [out.wrap(&record.explain(), 2)]
+        .into_iter()
+        .chain(servers)
+        .collect()
 }
 
 /// Lists the phases whose duration in the servers' event feed differs by more than 1 ms from that
@@ -252,6 +269,17 @@ pub fn print_result(out: &Printer, report: &KillReport) {
         );
         out.line(&out.wrap(&text, 2));
     }
+    if let Some(trees) = report
+        .trees
+        .as_ref()
+        .filter(|trees| trees.equal && report.kills.len() == 1)
+    {
+        out.line(&format!(
+            "{} data trees are equal at {}",
+            trees.nodes.len(),
+            trees.zxid
+        ));
+    }
     for finding in &report.findings {
         out.line(&format!("{} {finding}", out.paint.red("BUG:")));
     }
@@ -299,6 +327,7 @@ fn json(out: &Printer, report: &KillReport) {
         value["lab"] = report.lab.clone().into();
         value["verdict"] = report.verdict.clone().into();
         value["findings"] = report.findings.clone().into();
+        value["trees"] = serde_json::json!(report.trees);
         value["died"] = serde_json::json!(report.died);
         value["writes"] = serde_json::json!({
             "acked": report.clients.acked,

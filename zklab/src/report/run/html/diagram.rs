@@ -2,16 +2,20 @@
 //! event. Rows are evenly spaced, so only the timestamps at the left show durations.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
-use super::{format_duration, format_time_since_start};
-use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};
+use super::{election_summary, format_duration, format_time_since_start};
+use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::timeline::RunTimeline;
 use crate::report::markup::{Markup, format_coordinate};
+use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Maximum number of rows drawn for one election.
 const ROWS_MAX: usize = 160;
 /// Maximum number of rows in all diagrams together. Further elections get only a summary line.
 const ALL_ROWS_MAX: usize = 5_000;
+/// Number of elections whose summary is expanded at first.
+const EXPANDED_MAX: usize = 10;
 const ROW_HEIGHT: f64 = 17.0;
 const LEFT: f64 = 92.0;
 const COLUMN_WIDTH: f64 = 74.0;
@@ -19,7 +23,11 @@ const COLUMN_WIDTH: f64 = 74.0;
 const CHAR_WIDTH: f64 = 6.6;
 
 /// Writes the section with all elections, followed by the votes that produced no new leader.
-pub(super) fn elections_section(page: &mut Markup, timeline: &RunTimeline) {
+pub(super) fn elections_section(
+    page: &mut Markup,
+    events: &[RecordedEvent],
+    timeline: &RunTimeline,
+) {
     if timeline.elections.is_empty() {
         return;
     }
@@ -30,7 +38,7 @@ pub(super) fn elections_section(page: &mut Markup, timeline: &RunTimeline) {
         .collect();
     page.open("section", &[("id", &"elections")]);
     page.element("h2", &[], "Elections and their messages");
-    let mut drawn = 0;
+    let (records, mut drawn) = (elections::records(events), 0);
     let (won, others): (Vec<_>, Vec<_>) = timeline.elections.iter().partition(|one| one.is_won());
     for (index, election) in won.iter().chain(&others).enumerate() {
         if index == won.len() {
@@ -38,7 +46,21 @@ pub(super) fn elections_section(page: &mut Markup, timeline: &RunTimeline) {
         }
         let rows = election.rows.len().min(ROWS_MAX);
         let fits = drawn + rows <= ALL_ROWS_MAX;
-        election_details(page, index + 1, election, &nodes, fits);
+        open_election(
+            page,
+            index + 1,
+            election,
+            index < EXPANDED_MAX && election.is_won(),
+        );
+        let record = records.iter().find(|record| {
+            matches!(election.end, ElectionOutcome::Won { epoch, .. } if epoch == record.epoch)
+        });
+        match record {
+            Some(record) => election_summary::write(page, record),
+            None => write_reason_and_rejoins(page, events, election),
+        }
+        write_messages(page, election, &nodes, fits);
+        page.close("details");
         drawn += if fits { rows } else { 0 };
     }
     page.close("section");
@@ -76,31 +98,27 @@ fn summary(election: &Election) -> String {
     format!("{who}; {end}")
 }
 
-fn election_details(
-    page: &mut Markup,
-    number: usize,
-    election: &Election,
-    nodes: &[&str],
-    fits: bool,
-) {
+fn open_election(page: &mut Markup, number: usize, election: &Election, is_expanded: bool) {
     let id = format!("election-{number}");
     let from = format_coordinate(election.from_us as f64 / 1e3);
     let to = format_coordinate(election.to_us as f64 / 1e3);
-    page.open(
-        "details",
-        &[
-            ("id", &id),
-            ("class", &"electing"),
-            ("data-from", &from),
-            ("data-to", &to),
-        ],
-    );
+    let attributes: [(&str, &dyn Display); 5] = [
+        ("id", &id),
+        ("class", &"electing"),
+        ("data-from", &from),
+        ("data-to", &to),
+        ("open", &""),
+    ];
+    page.open("details", &attributes[..4 + usize::from(is_expanded)]);
     page.open("summary", &[]);
     if election.is_won() {
         page.element("b", &[], number);
     }
     page.element("time", &[], format_time_since_start(election.from_us));
     page.text(" ").text(summary(election)).close("summary");
+}
+
+fn write_reason_and_rejoins(page: &mut Markup, events: &[RecordedEvent], election: &Election) {
     if !election.reason.is_empty() {
         page.element(
             "p",
@@ -108,6 +126,21 @@ fn election_details(
             format!("Started by {}", election.reason),
         );
     }
+    for sync in elections::rejoins(events, election) {
+        let text = format!(
+            "{} had zxid {}. {}.",
+            sync.id,
+            sync.from_zxid,
+            sync.describe()
+        );
+        page.element("p", &[], text);
+    }
+}
+
+/// Writes the folded message diagram.
+fn write_messages(page: &mut Markup, election: &Election, nodes: &[&str], fits: bool) {
+    page.open("details", &[("class", &"messages")]);
+    page.element("summary", &[], "Messages");
     if fits {
         diagram(page, election, nodes);
         if election.rows.len() > ROWS_MAX {

@@ -8,6 +8,7 @@ mod applications;
 mod canvas;
 mod compare;
 mod diagram;
+mod election_summary;
 mod index;
 mod plots;
 mod root_cause;
@@ -62,7 +63,7 @@ pub fn page(run_dir: &RunData) -> String {
         timeline::draw(&mut page, run_dir, &timeline, &witness);
         page.close("section");
     }
-    diagram::elections_section(&mut page, &timeline);
+    diagram::elections_section(&mut page, &run_dir.events, &timeline);
     tables::steps(&mut page, run_dir);
     tables::expectations(&mut page, run_dir);
     tables::checks(&mut page, run_dir);

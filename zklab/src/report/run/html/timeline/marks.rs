@@ -21,7 +21,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
     for (index, (election, leader, epoch)) in won.enumerate() {
         let number = index + 1;
         let title = format!(
-            "election {number} at {}: {leader} leads epoch {epoch}; click to see its messages",
+            "election {number} at {}: {leader} leads epoch {epoch}; click for details",
             format_time_since_start(election.from_us)
         );
         let target = format!("#election-{number}");

@@ -188,7 +188,7 @@ fn legend(page: &mut Markup, timelines: &[&RunTimeline], has_marks: bool) {
         entries.push(("stalled", "stall", "the host stalled"));
     }
     if has_marks {
-        entries.push(("election", "election", "click a number to see the messages"));
+        entries.push(("election", "election", "click a number for details"));
     }
     page.open("ul", &[("class", &"legend")]);
     for (class, word, meaning) in entries {

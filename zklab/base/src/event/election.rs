@@ -1,0 +1,294 @@
+//! The record of one leader election, which every command and report shows.
+//!
+//! Invariant: a fact that the lab has not observed is `None`, and is described as unknown.
+
+use serde::{Deserialize, Serialize};
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::Zxid;
+
+use super::{HexZxid, LabEventKind};
+use crate::id::NodeId;
+
+/// Why a server won an election, and how the others caught up with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ElectionRecord {
+    /// The winner.
+    pub leader: NodeId,
+    /// The epoch that the winner established.
+    pub epoch: i64,
+    /// The epoch that was established before it.
+    pub previous_epoch: Option<i64>,
+    /// The first candidate that entered the election.
+    pub started_by: Option<NodeId>,
+    /// That candidate's reason.
+    pub reason: Option<String>,
+    /// When that candidate entered the election, in microseconds since the start of the lab.
+    pub started_us: Option<u64>,
+    /// The voters that took part, the winner first.
+    pub candidates: Vec<Candidate>,
+    /// The first value in which the winner beat the best other candidate.
+    pub decided_by: Option<Criterion>,
+    /// The voters that took no part, each with the reason.
+    pub absent: Vec<(NodeId, String)>,
+    /// The first synchronization of each learner with the winner.
+    pub catch_ups: Vec<CatchUp>,
+    /// When the last reachable server had the winner's history and served clients.
+    pub caught_up_us: Option<u64>,
+}
+
+/// A voter with the values that an election compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Candidate {
+    /// The voter.
+    pub id: NodeId,
+    /// The epoch in its vote for itself.
+    pub epoch: Option<i64>,
+    /// The last zxid in its vote for itself.
+    pub zxid: Option<HexZxid>,
+}
+
+/// A value of a vote. An election compares them in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Criterion {
+    /// The epoch of the last leader that the candidate followed or was.
+    Epoch,
+    /// The candidate's last zxid.
+    Zxid,
+    /// The candidate's server id.
+    Id,
+}
+
+/// One learner synchronization.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatchUp {
+    /// The learner.
+    pub id: NodeId,
+    /// DIFF, TRUNC or SNAP.
+    pub mode: SyncMode,
+    /// The learner's last zxid before the synchronization.
+    pub from_zxid: HexZxid,
+    /// The zxid in the DIFF, TRUNC or SNAP packet.
+    pub to_zxid: HexZxid,
+    /// Number of transactions that the learner received, apart from those in a snapshot.
+    pub received: Option<u64>,
+    /// Number of the learner's transactions that the leader did not have.
+    pub discarded: Option<u64>,
+}
+
+/// Returns by how many transactions `newer` is ahead. Zxids show that only within one epoch.
+fn count_between(older: HexZxid, newer: HexZxid) -> Option<u64> {
+    let is_same_epoch = Zxid(older.0).epoch() == Zxid(newer.0).epoch();
+    is_same_epoch.then(|| u64::try_from(newer.0 - older.0).unwrap_or(0))
+}
+
+fn format_txns(count: Option<u64>) -> String {
+    match count {
+        None => "an unknown number of transactions".to_owned(),
+        Some(1) => "1 transaction".to_owned(),
+        Some(count) => format!("{count} transactions"),
+    }
+}
+
+impl CatchUp {
+    /// Converts a `sync` event. `leader_zxid` is the leader's last zxid at its election.
+    pub fn of_event(kind: &LabEventKind, leader_zxid: Option<HexZxid>) -> Option<Self> {
+        let &LabEventKind::Sync {
+            ref to,
+            mode,
+            from_zxid,
+            to_zxid,
+            txns,
+            ..
+        } = kind
+        else {
+            return None;
+        };
+        let (received, discarded) = match mode {
+            SyncMode::Diff => (txns.or(count_between(from_zxid, to_zxid)), Some(0)),
+            SyncMode::Trunc => (txns, count_between(to_zxid, from_zxid)),
+            SyncMode::Snap => (
+                txns,
+                count_between(leader_zxid.unwrap_or(to_zxid), from_zxid),
+            ),
+        };
+        Some(Self {
+            id: to.parse().ok()?,
+            mode,
+            from_zxid,
+            to_zxid,
+            received,
+            discarded,
+        })
+    }
+
+    /// Describes the synchronization, such as `DIFF: received 5 transactions`.
+    pub fn describe(&self) -> String {
+        let (to, received) = (self.to_zxid, format_txns(self.received));
+        let discarded = format_txns(self.discarded);
+        match (self.mode, self.received, self.discarded) {
+            (SyncMode::Diff, Some(0), _) => "DIFF: lacked nothing".to_owned(),
+            (SyncMode::Diff, ..) => format!("DIFF: received {received}"),
+            (SyncMode::Trunc, Some(0), _) => format!("TRUNC: discarded {discarded} after {to}"),
+            (SyncMode::Trunc, ..) => {
+                format!("TRUNC: discarded {discarded} after {to}, received {received}")
+            }
+            (SyncMode::Snap, _, Some(1..)) => {
+                format!("SNAP: discarded {discarded}, received the whole tree at {to}")
+            }
+            (SyncMode::Snap, ..) => format!("SNAP: replaced its data with the whole tree at {to}"),
+        }
+    }
+}
+
+impl Candidate {
+    fn ballot(&self) -> Option<(i64, HexZxid, NodeId)> {
+        Some((self.epoch?, self.zxid?, self.id))
+    }
+
+    /// Describes the values, such as `epoch 1, zxid 0x100000005`.
+    pub fn describe(&self) -> String {
+        match self.ballot() {
+            Some((epoch, zxid, _)) => format!("epoch {epoch}, zxid {zxid}"),
+            None => "epoch and zxid unknown".to_owned(),
+        }
+    }
+}
+
+impl ElectionRecord {
+    /// Creates the record of an election without learners. `candidates` starts with the winner.
+    pub fn new(leader: NodeId, epoch: i64, candidates: Vec<Candidate>) -> Self {
+        let mut record = Self {
+            leader,
+            epoch,
+            previous_epoch: None,
+            started_by: None,
+            reason: None,
+            started_us: None,
+            candidates,
+            decided_by: None,
+            absent: Vec::new(),
+            catch_ups: Vec::new(),
+            caught_up_us: None,
+        };
+        record.decided_by = record.compare_best_two();
+        record
+    }
+
+    fn compare_best_two(&self) -> Option<Criterion> {
+        let ballots = self.candidates.iter().map(Candidate::ballot);
+        let ballots: Vec<_> = ballots.collect::<Option<_>>()?;
+        let (winner, others) = ballots.split_first()?;
+        let second = others.iter().max().filter(|second| *second < winner)?;
+        Some(match (winner.0 > second.0, winner.1 > second.1) {
+            (true, _) => Criterion::Epoch,
+            (false, true) => Criterion::Zxid,
+            (false, false) => Criterion::Id,
+        })
+    }
+
+    /// Returns a learner's synchronization, if it was observed.
+    pub fn catch_up_of(&self, id: NodeId) -> Option<&CatchUp> {
+        self.catch_ups.iter().find(|one| one.id == id)
+    }
+
+    /// Says in one sentence why the winner won.
+    pub fn explain(&self) -> String {
+        let leader = self.leader;
+        let best = self.candidates.first().and_then(Candidate::ballot);
+        let second = self
+            .candidates
+            .iter()
+            .skip(1)
+            .filter_map(Candidate::ballot)
+            .max();
+        let (Some(criterion), Some((epoch, zxid, _)), Some(second)) =
+            (self.decided_by, best, second)
+        else {
+            return format!(
+                "{leader} won; the reason is unknown, because not all votes were observed"
+            );
+        };
+        let (other_epoch, other_zxid, other) = second;
+        let why = match (criterion, count_between(other_zxid, zxid)) {
+            (Criterion::Epoch, _) if other_zxid > zxid => format!(
+                "its epoch {epoch} was the newest ({other} had a newer zxid, but epoch {other_epoch})"
+            ),
+            (Criterion::Epoch, _) => {
+                format!("its epoch {epoch} was the newest ({other} had epoch {other_epoch})")
+            }
+            (Criterion::Zxid, None) => {
+                format!("its zxid {zxid} was the newest ({other} had {other_zxid})")
+            }
+            (Criterion::Zxid, count) => {
+                format!(
+                    "its zxid {zxid} was the newest ({other} lacked {})",
+                    format_txns(count)
+                )
+            }
+            (Criterion::Id, _) => {
+                format!("its id was the highest ({other} had the same epoch and zxid)")
+            }
+        };
+        format!("{leader} won: {why}")
+    }
+
+    /// Returns every server of the record with its values, or with why it took no part.
+    pub fn servers(&self) -> Vec<(NodeId, String)> {
+        let mut servers =
+            Vec::from_iter(self.candidates.iter().map(|one| (one.id, one.describe())));
+        servers.extend(
+            self.absent
+                .iter()
+                .map(|(id, why)| (*id, format!("took no part ({why})"))),
+        );
+        for CatchUp { id, .. } in &self.catch_ups {
+            if servers.iter().all(|(known, _)| known != id) {
+                servers.push((*id, "observer".to_owned()));
+            }
+        }
+        servers
+    }
+
+    /// Returns one line for each server: its values, and how it caught up.
+    pub fn describe_servers(&self) -> Vec<String> {
+        let servers = self.servers();
+        let present = servers
+            .iter()
+            .filter(|(id, _)| self.catch_up_of(*id).is_some());
+        let width = present.map(|(_, text)| text.len()).max().unwrap_or(0);
+        let line = |(id, values): &(NodeId, String)| {
+            let after = match self.catch_up_of(*id) {
+                _ if *id == self.leader => format!("leads epoch {}", self.epoch),
+                Some(catch_up) => catch_up.describe(),
+                None if self.absent.iter().any(|(absent, _)| absent == id) => String::new(),
+                None => "synchronization not observed".to_owned(),
+            };
+            format!("{id} {values:width$}  {after}")
+                .trim_end()
+                .to_owned()
+        };
+        servers.iter().map(line).collect()
+    }
+
+    /// Says what started the election, how the epoch changed, and when the servers had caught up.
+    pub fn describe_course(&self) -> String {
+        let start = match (self.started_by, &self.reason) {
+            (Some(node), Some(reason)) => format!("started by {node} ({reason})"),
+            _ => "start not observed".to_owned(),
+        };
+        let epochs = match self.previous_epoch {
+            Some(previous) => format!("epoch {previous} → {}", self.epoch),
+            None => format!("epoch {}", self.epoch),
+        };
+        let end = match (self.started_us, self.caught_up_us) {
+            (Some(from), Some(to)) => {
+                let took = to.saturating_sub(from) as f64 / 1e3;
+                format!("; all reachable servers had the leader's history after {took:.1} ms")
+            }
+            _ => String::new(),
+        };
+        format!("{start}; {epochs}{end}")
+    }
+}

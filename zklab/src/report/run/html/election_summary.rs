@@ -1,0 +1,84 @@
+//! The summary of an election: why the winner won, and the servers' transaction logs before and
+//! after it. The bars show which parts the logs share, and are not to scale.
+
+use zkd_proto::event::SyncMode;
+
+use crate::event::election::{CatchUp, ElectionRecord};
+use crate::report::capitalize;
+use crate::report::markup::Markup;
+use crate::report::page::Table;
+
+/// Width of the leader's log, and the range of the width of a part that differs, in percent.
+const LEADER_WIDTH: f64 = 70.0;
+const PART_WIDTHS: (f64, f64) = (16.0, 30.0);
+
+/// A part of a log: its CSS class, width and label.
+type LogPart = (&'static str, f64, String);
+
+pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
+    page.element("p", &[("class", &"why")], format!("{}.", record.explain()));
+    let course = format!("{}.", capitalize(&record.describe_course()));
+    page.element("p", &[("class", &"reason")], course);
+    let counts = record
+        .catch_ups
+        .iter()
+        .flat_map(|one| [one.received, one.discarded]);
+    let largest = counts.flatten().max().unwrap_or(0).max(1);
+    let titles = [
+        "server",
+        "in the election",
+        "log before",
+        "log after",
+        "afterwards",
+    ];
+    let mut table = Table::begin(page, "cards logs", titles);
+    for (id, values) in record.servers() {
+        let whole = || vec![("shared", LEADER_WIDTH, String::new())];
+        let (logs, afterwards) = match record.catch_up_of(id) {
+            _ if id == record.leader => {
+                ([whole(), whole()], format!("leads epoch {}", record.epoch))
+            }
+            Some(catch_up) => (log_parts(catch_up, largest), catch_up.describe()),
+            None => (
+                Default::default(),
+                "not seen to join this leader".to_owned(),
+            ),
+        };
+        table.row("").cell("mark", id).cell("", values);
+        for parts in logs {
+            table.markup_cell("log", |page| {
+                for (class, width, label) in &parts {
+                    let style = format!("width: {width:.0}%");
+                    page.element("span", &[("class", class), ("style", &style)], label);
+                }
+            });
+        }
+        table.cell("", afterwards);
+    }
+    table.end();
+}
+
+/// Returns the parts of a learner's log before and after its synchronization.
+fn log_parts(catch_up: &CatchUp, largest: u64) -> [Vec<LogPart>; 2] {
+    let part = |class, sign: char, count: Option<u64>| {
+        let share = count.unwrap_or(0) as f64 / largest as f64;
+        let width = PART_WIDTHS.0 + (PART_WIDTHS.1 - PART_WIDTHS.0) * share;
+        let label = count.map_or_else(|| "?".to_owned(), |count| format!("{sign}{count}"));
+        (count != Some(0)).then_some((class, width, label))
+    };
+    let discarded = part("discarded", '−', catch_up.discarded);
+    if catch_up.mode == SyncMode::Snap {
+        let old = (
+            "replaced",
+            LEADER_WIDTH - PART_WIDTHS.0,
+            "replaced".to_owned(),
+        );
+        let discarded = discarded.filter(|_| catch_up.discarded.is_some());
+        let new = ("received", LEADER_WIDTH, "snapshot".to_owned());
+        return [[old].into_iter().chain(discarded).collect(), vec![new]];
+    }
+    let received = part("received", '+', catch_up.received);
+    let lacking = received.as_ref().map_or(0.0, |(_, width, _)| *width);
+    let shared = ("shared", LEADER_WIDTH - lacking, String::new());
+    [discarded, received].map(|end| [shared.clone()].into_iter().chain(end).collect())
+}
