@@ -70,6 +70,7 @@ const NAMESPACE_TESTS: &[Test] = tests![
     a_cut_is_one_way_until_healed,
     jam_releases_all_packets_when_healed,
     cut_also_drops_packets_in_flight,
+    queued_packets_follow_generated_link_changes,
     corrupt_packets_never_reach_a_reader,
     faults_can_change_during_a_stream,
     change_is_active_when_acknowledged,
@@ -615,6 +616,39 @@ fn try_cut_in_flight() -> bool {
     assert!(receives_nothing(&b));
     assert_eq!(dropped(), 1);
     true
+}
+
+/// The proxy has the same test for its streams, among its unit tests.
+fn queued_packets_follow_generated_link_changes() {
+    let net = three_nodes();
+    let (a, b) = (udp(&net, N1, N2), udp(&net, N2, N1));
+    for seed in 0..30 {
+        let mut prng = Prng::new(seed);
+        let count = 1 + prng.below(8);
+        for number in 0..count {
+            // Each of these faults keeps a packet for minutes at least.
+            let faults = LinkFaults {
+                delay_us: prng.below(2) * 3_600_000_000,
+                rate_bps: prng.below(3),
+                jam: prng.below(4) == 0,
+                ..LinkFaults::default()
+            };
+            set_faults(&net, faults);
+            a.send(&number.to_be_bytes()).unwrap();
+            flush_n1(&net);
+        }
+        let last = LinkFaults {
+            delay_us: prng.below(2) * 1000,
+            rate_bps: prng.below(2) * 10_000_000,
+            ..LinkFaults::default()
+        };
+        set_faults(&net, last);
+        for number in 0..count {
+            let mut packet = [0; 8];
+            assert!(b.recv(&mut packet).is_ok(), "seed {seed}");
+            assert_eq!(u64::from_be_bytes(packet), number, "seed {seed}");
+        }
+    }
 }
 
 /// Streams random bytes from n1 to n2 and asserts that they arrive intact. Calls `meanwhile`

@@ -3,7 +3,7 @@
 //! [`StreamCarrier`] takes the place of all devices.
 
 use std::cmp::{Ordering as Order, Reverse};
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::checksum::{self, VIRTIO_HEADER};
 use super::device::Device;
 use super::dissect::{ReleasedFrame, Tap, TapAction};
 use super::emulator::{EndpointCommand, LinkCounters, RuleCommand, SharedState};
-use super::link::{Link, LinkFaults, PacketAction};
+use super::link::{Delivery, Link, LinkFaults, PacketAction};
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 use super::namespaced::{CLIENT_ADDRESS_PREFIX, NODE_PREFIX};
 use super::proxy::StreamCarrier;
@@ -40,8 +40,8 @@ const SPIN_BEFORE_DEADLINE_NS: u64 = 50_000;
 /// Packet that is scheduled for later delivery.
 #[derive(Debug)]
 struct DelayedPacket {
-    at_ns: u64,
-    /// Tie-breaker that keeps packets with the same delivery time in order.
+    delivery: Delivery,
+    /// Position in the order of sending. It keeps packets with the same delivery time in order.
     tie_breaker: u64,
     link: usize,
     to: usize,
@@ -64,7 +64,7 @@ impl PartialOrd for DelayedPacket {
 
 impl Ord for DelayedPacket {
     fn cmp(&self, other: &Self) -> Order {
-        (self.at_ns, self.tie_breaker).cmp(&(other.at_ns, other.tie_breaker))
+        (self.delivery.at_ns, self.tie_breaker).cmp(&(other.delivery.at_ns, other.tie_breaker))
     }
 }
 
@@ -262,7 +262,7 @@ impl Forwarder {
 
     /// Returns the poll timeout until the next timed work is due, or `None` if there is none.
     fn poll_timeout(&self, now_ns: u64) -> Option<TimeSpec> {
-        let packet_ns = self.delayed.peek().map(|Reverse(next)| next.at_ns);
+        let packet_ns = self.delayed.peek().map(|Reverse(next)| next.delivery.at_ns);
         let stream_ns = self.carrier.as_ref().and_then(StreamCarrier::next_due_ns);
         let next_ns = packet_ns.into_iter().chain(stream_ns).min()?;
         let wait_ns = next_ns.saturating_sub(now_ns);
@@ -343,6 +343,8 @@ impl Forwarder {
     }
 
     fn apply_matrix(&mut self, matrix: Arc<LinkMatrix>) {
+        let now_ns = self.now_ns();
+        self.deliver_due(now_ns);
         let old = std::mem::replace(&mut self.matrix, Arc::clone(&matrix));
         if let Some(carrier) = &mut self.carrier {
             carrier.set_matrix(&matrix);
@@ -359,6 +361,7 @@ impl Forwarder {
                 log::error!(%error, "cannot change a device's offload settings");
             }
         }
+        let mut changed = BTreeMap::new();
         for (from, to) in matrix.pairs() {
             let is_new = !old.has(from) || !old.has(to);
             let clean = LinkFaults::default();
@@ -376,13 +379,44 @@ impl Forwarder {
                     .first_delivery_after_heal_us
                     .store(0, Ordering::Relaxed);
             }
-            if before.jam && !now.jam || before.jam_servers && !now.jam_servers {
+            changed.insert(number, *before);
+        }
+        self.revise_delayed_packets(&changed, now_ns);
+        for (number, before) in changed {
+            let now = *self.faults(number);
+            let blocking = |it: &LinkFaults| [it.jam, it.jam_servers, it.cut, it.cut_servers];
+            if blocking(&before) != blocking(&now) {
                 self.release_jam(number);
             }
             if now.reset && !before.reset {
+                let (from, to) = matrix.ends(number);
                 self.reset_connections(from, to, !now.cut);
             }
         }
+    }
+
+    /// Applies the current faults to the packets on the links in `changed`, which has the previous
+    /// faults of each.
+    fn revise_delayed_packets(&mut self, changed: &BTreeMap<usize, LinkFaults>, now_ns: u64) {
+        let packets = std::mem::take(&mut self.delayed).into_iter();
+        let (mut affected, others): (Vec<_>, Vec<_>) =
+            packets.partition(|Reverse(packet)| changed.contains_key(&packet.link));
+        self.delayed = others.into();
+        affected.sort_by_key(|Reverse(packet)| packet.tie_breaker);
+        for Reverse(mut packet) in affected {
+            let (number, size) = (packet.link, packet.frame.len() - VIRTIO_HEADER);
+            let faults = (&changed[&number], &self.faults_for(number, &packet.frame));
+            match self.links[number].revise_packet_action(faults, now_ns, size, packet.delivery) {
+                PacketAction::Drop => self.record_drop(number, &packet.frame),
+                PacketAction::Hold => self.hold_in_jam_queue(number, packet.to, packet.frame),
+                PacketAction::Deliver(delivery) => {
+                    packet.delivery = delivery;
+                    self.delayed.push(Reverse(packet));
+                }
+            }
+        }
+        // Otherwise new packets would overtake these on a healed link.
+        self.deliver_due(now_ns);
     }
 
     /// Resets the TCP connections of a link at both ends.
@@ -400,30 +434,25 @@ impl Forwarder {
         }
     }
 
-    /// Delivers the packets of a healed jam in order, or drops them if the link is now cut.
+    /// Sends the packets of a jam over their link again, in order and under its current faults.
     fn release_jam(&mut self, number: usize) {
         let jam = std::mem::take(&mut self.jams[number]);
         self.counters[number].held.store(0, Ordering::Relaxed);
-        for (to, frame) in jam.frames {
-            self.deliver(number, to, &frame);
+        for (to, mut frame) in jam.frames {
+            self.send(number, to, &mut frame);
             self.recycle(frame);
         }
     }
 
     fn deliver_due(&mut self, now_ns: u64) {
         while let Some(Reverse(next)) = self.delayed.peek()
-            && next.at_ns <= now_ns
+            && next.delivery.at_ns <= now_ns
         {
-            let Some(Reverse(due)) = self.delayed.pop() else {
+            let Some(Reverse(mut due)) = self.delayed.pop() else {
                 return;
             };
-            // A jam or cut also affects packets that were already in flight.
-            if self.is_jammed(due.link, &due.frame) {
-                self.hold_in_jam_queue(due.link, due.to, due.frame);
-            } else {
-                self.deliver(due.link, due.to, &due.frame);
-                self.recycle(due.frame);
-            }
+            self.arrive(due.link, due.to, &mut due.frame, due.delivery);
+            self.recycle(due.frame);
         }
     }
 
@@ -446,14 +475,16 @@ impl Forwarder {
         let Some(to) = self.destination_endpoint(frame).filter(|to| *to != from) else {
             return;
         };
-        let number = self.matrix.link_number(from, to);
+        self.send(self.matrix.link_number(from, to), to, frame);
+    }
+
+    /// Puts a frame on a link.
+    fn send(&mut self, number: usize, to: usize, frame: &mut [u8]) {
         if self.link_is_fault_free[number] {
             return self.deliver(number, to, frame);
         }
         let now_ns = self.now_ns();
-        let faults = self.matrix.link(from, to);
-        let mut faults = faults.effective_for_packet(is_between_servers(frame));
-        faults.cut |= faults.firewall && is_server_connection_attempt(frame);
+        let faults = self.faults_for(number, frame);
         let size = frame.len() - VIRTIO_HEADER;
         match self.links[number].decide_packet_action(&faults, now_ns, size) {
             PacketAction::Drop => self.record_drop(number, frame),
@@ -461,20 +492,22 @@ impl Forwarder {
                 let copy = self.copy_into_spare_buffer(frame);
                 self.hold_in_jam_queue(number, to, copy);
             }
-            PacketAction::Deliver(arrival) => {
-                if let Some(bit) = arrival.flip
-                    && checksum::complete_checksum(frame)
-                {
-                    checksum::flip_bit(frame, bit);
-                }
-                for _ in 0..1 + usize::from(arrival.duplicate) {
-                    if arrival.at_ns <= now_ns {
-                        self.deliver(number, to, frame);
-                    } else {
-                        self.send_later(arrival.at_ns, number, to, frame);
-                    }
-                }
+            PacketAction::Deliver(delivery) if delivery.at_ns <= now_ns => {
+                self.arrive(number, to, frame, delivery);
             }
+            PacketAction::Deliver(delivery) => self.send_later(delivery, number, to, frame),
+        }
+    }
+
+    /// Delivers a frame that has crossed its link, corrupted or twice if the link decided so.
+    fn arrive(&mut self, number: usize, to: usize, frame: &mut [u8], delivery: Delivery) {
+        if let Some(bit) = delivery.flip
+            && checksum::complete_checksum(frame)
+        {
+            checksum::flip_bit(frame, bit);
+        }
+        for _ in 0..1 + usize::from(delivery.duplicate) {
+            self.deliver(number, to, frame);
         }
     }
 
@@ -497,11 +530,11 @@ impl Forwarder {
         self.endpoint_by_last_octet[kind].get_mut(usize::from(last))
     }
 
-    fn send_later(&mut self, at_ns: u64, link: usize, to: usize, frame: &[u8]) {
+    fn send_later(&mut self, delivery: Delivery, link: usize, to: usize, frame: &[u8]) {
         self.next_tie_breaker += 1;
         let frame = self.copy_into_spare_buffer(frame);
         self.delayed.push(Reverse(DelayedPacket {
-            at_ns,
+            delivery,
             tie_breaker: self.next_tie_breaker,
             link,
             to,
@@ -509,11 +542,13 @@ impl Forwarder {
         }));
     }
 
-    fn is_jammed(&self, number: usize, frame: &[u8]) -> bool {
-        let faults = self
+    /// Returns the faults of a link as they apply to this frame.
+    fn faults_for(&self, number: usize, frame: &[u8]) -> LinkFaults {
+        let mut faults = self
             .faults(number)
             .effective_for_packet(is_between_servers(frame));
-        faults.jam && !faults.cut
+        faults.cut |= faults.firewall && is_server_connection_attempt(frame);
+        faults
     }
 
     fn is_cut(&self, number: usize, frame: &[u8]) -> bool {

@@ -3,6 +3,9 @@
 //! [`Link`] does no I/O and reads no clock. It takes a packet's size and time and returns a
 //! [`PacketAction`]. Each link has its own random generator, so a seed determines its choices
 //! regardless of the traffic on other links.
+//!
+//! Invariant: a change of the faults applies at once to the packets that are on the link, so no
+//! delivery time depends on a setting that is no longer in force.
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
@@ -152,6 +155,10 @@ pub(super) enum PacketAction {
 pub(super) struct Delivery {
     /// Delivery time in nanoseconds, never before the packet entered the link.
     pub(super) at_ns: u64,
+    /// Time at which the packet's last bit leaves the queue, and its delay starts.
+    sent_ns: u64,
+    /// Whether later packets may overtake this one.
+    is_reordered: bool,
     /// Deliver the packet twice.
     pub(super) duplicate: bool,
     /// Index of a bit to flip before delivery.
@@ -225,8 +232,8 @@ impl Link {
         }
     }
 
-    /// Resets the state after the faults have changed, so that earlier packets do not delay new
-    /// ones.
+    /// Empties the link after its faults have changed. [`Self::revise_packet_action`] must then be
+    /// called for the packets that were on it, oldest first.
     pub(super) fn reset(&mut self) {
         self.in_burst = false;
         self.busy_until_ns = 0;
@@ -253,21 +260,77 @@ impl Link {
         let flip = self.draw_bool(faults.corrupt).then(|| self.prng.next_u64());
         let duplicate = self.draw_bool(faults.duplicate);
         let is_reordered = self.draw_bool(faults.reorder);
-        let Some(sent_ns) = self.schedule_transmission(faults, now_ns, bytes) else {
+        let Some(sent_ns) = self.schedule_transmission(faults, now_ns, nanobits(bytes as u64))
+        else {
             return PacketAction::Drop;
         };
-        let mut at_ns = sent_ns + self.delay_ns(faults, sent_ns);
-        if is_reordered {
-            at_ns += REORDER_DELAY_MIN_NS.max(faults.delay_us.min(DELAY_MAX_US) * 500);
-        } else {
-            at_ns = at_ns.max(self.last_in_order_delivery_ns);
-            self.last_in_order_delivery_ns = at_ns;
-        }
         PacketAction::Deliver(Delivery {
-            at_ns,
+            at_ns: self.schedule_arrival(faults, now_ns, sent_ns, is_reordered),
+            sent_ns,
+            is_reordered,
             duplicate,
             flip,
         })
+    }
+
+    /// Decides again what happens to a packet of `bytes` bytes that is on the link when its faults
+    /// change from `old` to `new`. The packet keeps the progress that it has made, and the random
+    /// choices whose probability is unchanged.
+    pub(super) fn revise_packet_action(
+        &mut self,
+        (old, new): (&LinkFaults, &LinkFaults),
+        now_ns: u64,
+        bytes: usize,
+        mut delivery: Delivery,
+    ) -> PacketAction {
+        if new.cut {
+            return PacketAction::Drop;
+        }
+        if new.jam {
+            return PacketAction::Hold;
+        }
+        // The packet has already survived the old probability.
+        if new.loss > old.loss && self.draw_bool((new.loss - old.loss) / (1.0 - old.loss)) {
+            return PacketAction::Drop;
+        }
+        let differs = |old: f64, new: f64| old.total_cmp(&new).is_ne();
+        if differs(old.corrupt, new.corrupt) {
+            delivery.flip = self.draw_bool(new.corrupt).then(|| self.prng.next_u64());
+        }
+        if differs(old.duplicate, new.duplicate) {
+            delivery.duplicate = self.draw_bool(new.duplicate);
+        }
+        if differs(old.reorder, new.reorder) {
+            delivery.is_reordered = self.draw_bool(new.reorder);
+        }
+        if delivery.sent_ns > now_ns {
+            let unsent = u128::from(delivery.sent_ns - now_ns) * u128::from(old.rate_bps);
+            let unsent = unsent.min(nanobits(bytes as u64));
+            let Some(sent_ns) = self.schedule_transmission(new, now_ns, unsent) else {
+                return PacketAction::Drop;
+            };
+            delivery.sent_ns = sent_ns;
+        }
+        delivery.at_ns =
+            self.schedule_arrival(new, now_ns, delivery.sent_ns, delivery.is_reordered);
+        PacketAction::Deliver(delivery)
+    }
+
+    /// Returns the delivery time of a packet that leaves the queue at `sent_ns`.
+    fn schedule_arrival(
+        &mut self,
+        faults: &LinkFaults,
+        now_ns: u64,
+        sent_ns: u64,
+        is_reordered: bool,
+    ) -> u64 {
+        let at_ns = sent_ns + self.delay_ns(faults, sent_ns);
+        if is_reordered {
+            let extra_ns = REORDER_DELAY_MIN_NS.max(faults.delay_us.min(DELAY_MAX_US) * 500);
+            return now_ns.max(at_ns + extra_ns);
+        }
+        self.last_in_order_delivery_ns = self.last_in_order_delivery_ns.max(at_ns).max(now_ns);
+        self.last_in_order_delivery_ns
     }
 
     /// Decides whether to drop a packet, using the Gilbert model: a good state without losses and a
@@ -293,20 +356,19 @@ impl Link {
         &mut self,
         faults: &LinkFaults,
         now_ns: u64,
-        bytes: usize,
+        size_nanobits: u128,
     ) -> Option<u64> {
         if faults.rate_bps == 0 {
             return Some(now_ns);
         }
-        let bits_to_ns = |bits: u128| {
-            u64::try_from(bits * 1_000_000_000 / u128::from(faults.rate_bps)).unwrap_or(u64::MAX)
-        };
+        let to_ns =
+            |size: u128| u64::try_from(size / u128::from(faults.rate_bps)).unwrap_or(u64::MAX);
         let begin = self.busy_until_ns.max(now_ns);
         let waiting_ns = begin - now_ns;
-        if waiting_ns > bits_to_ns(u128::from(faults.queue_bytes) * 8) {
+        if waiting_ns > to_ns(nanobits(faults.queue_bytes)) {
             return None;
         }
-        self.busy_until_ns = begin.saturating_add(bits_to_ns(bytes as u128 * 8));
+        self.busy_until_ns = begin.saturating_add(to_ns(size_nanobits));
         Some(self.busy_until_ns)
     }
 
@@ -329,6 +391,11 @@ impl Link {
         let drawn = self.prng.below(1 << 53);
         (drawn as f64) < probability * (1_u64 << 53) as f64
     }
+}
+
+/// Converts bytes to the unit in which a size is the product of bits per second and nanoseconds.
+fn nanobits(bytes: u64) -> u128 {
+    u128::from(bytes) * 8_000_000_000
 }
 
 #[cfg(test)]
@@ -364,6 +431,8 @@ mod tests {
         for now_ns in 0..100 {
             let expected = Delivery {
                 at_ns: now_ns,
+                sent_ns: now_ns,
+                is_reordered: false,
                 duplicate: false,
                 flip: None,
             };
@@ -552,5 +621,87 @@ mod tests {
         assert_eq!(run(1, 1), run(1, 1));
         assert_ne!(run(1, 1), run(1, 2));
         assert_ne!(run(1, 1), run(2, 1));
+    }
+
+    /// Changes the faults of a link that has these packets of 1,000 bytes.
+    fn change(
+        link: &mut Link,
+        faults: (&LinkFaults, &LinkFaults),
+        now_ns: u64,
+        packets: &[Delivery],
+    ) -> Vec<Delivery> {
+        link.reset();
+        let revise = |it: &Delivery| delivery(link.revise_packet_action(faults, now_ns, 1000, *it));
+        packets.iter().filter_map(revise).collect()
+    }
+
+    fn send(link: &mut Link, faults: &LinkFaults, count: u64) -> Vec<Delivery> {
+        let actions = (0..count).map(|_| link.decide_packet_action(faults, 0, 1000));
+        actions.filter_map(delivery).collect()
+    }
+
+    #[test]
+    fn queue_drains_at_the_rate_and_with_the_delay_of_each_moment() {
+        for seed in 0..200 {
+            let mut prng = Prng::new(seed);
+            let mut draw = || LinkFaults {
+                // From 1 to 8 bytes per millisecond.
+                rate_bps: 8000 << prng.below(4),
+                delay_us: prng.below(1 << 30),
+                ..LinkFaults::default()
+            };
+            let (mut link, mut old) = (Link::new(seed, 1), draw());
+            let mut packets = send(&mut link, &old, 20);
+            let (mut now_ns, mut sent_bytes) = (0, 0);
+            for _ in 0..20 {
+                let new = draw();
+                now_ns += 30_000_000;
+                sent_bytes += 30 * old.rate_bps / 8000;
+                packets = change(&mut link, (&old, &new), now_ns, &packets);
+                assert_eq!(packets.len(), 20);
+                for (number, packet) in (1..).zip(&packets) {
+                    if number * 1000 > sent_bytes {
+                        let wait_ns = (number * 1000 - sent_bytes) * 8_000_000_000 / new.rate_bps;
+                        assert_eq!(packet.sent_ns, now_ns + wait_ns, "seed {seed}");
+                    }
+                    let at_ns = now_ns.max(packet.sent_ns + new.delay_us * 1000);
+                    assert_eq!(packet.at_ns, at_ns, "seed {seed}");
+                }
+                old = new;
+            }
+            let healed = change(&mut link, (&old, &LinkFaults::default()), now_ns, &packets);
+            assert!(healed.iter().all(|packet| packet.at_ns == now_ns));
+        }
+    }
+
+    #[test]
+    fn changed_probabilities_and_queue_size_apply_to_packets_on_the_link() {
+        let slow = LinkFaults {
+            rate_bps: 8000,
+            queue_bytes: 1 << 30,
+            ..LinkFaults::default()
+        };
+        let with = |probability| LinkFaults {
+            loss: probability,
+            corrupt: probability,
+            duplicate: probability,
+            reorder: probability,
+            ..slow
+        };
+        let mut link = Link::new(3, 1);
+        let packets = send(&mut link, &with(0.2), PACKETS);
+        let packets = change(&mut link, (&with(0.2), &with(0.6)), 1, &packets);
+        assert_near(packets.len() as u64, PACKETS, 0.4);
+        let duplicates = packets.iter().filter(|it| it.duplicate).count();
+        assert_near(duplicates as u64, packets.len() as u64, 0.6);
+        let healed = change(&mut link, (&with(0.6), &slow), 2, &packets);
+        assert_eq!(healed.len(), packets.len());
+        let is_affected = |it: &Delivery| it.duplicate || it.is_reordered || it.flip.is_some();
+        assert!(!healed.iter().any(is_affected));
+        let short = LinkFaults {
+            queue_bytes: 2500,
+            ..slow
+        };
+        assert_eq!(change(&mut link, (&slow, &short), 3, &healed).len(), 3);
     }
 }

@@ -115,24 +115,20 @@ impl StreamCarrier {
 
     /// Passes a frame that has crossed its link to the receiving side.
     pub(in crate::net) fn on_delivered(&mut self, frame: &[u8], now_ns: u64) {
-        self.with_sender(frame, |connection, side, matrix| {
-            connection.on_delivered(1 - side, frame, matrix, now_ns);
+        self.with_sender(frame, |connection, side| {
+            connection.on_delivered(1 - side, frame, now_ns);
         });
     }
 
     /// Schedules the retransmission of a frame that its link has dropped.
     pub(in crate::net) fn on_lost(&mut self, frame: &[u8], now_ns: u64) {
-        self.with_sender(frame, |connection, side, matrix| {
-            connection.on_lost(side, frame, matrix, now_ns);
+        self.with_sender(frame, |connection, side| {
+            connection.on_lost(side, frame, now_ns);
         });
     }
 
     /// Calls `work` with the connection of a frame and its sending side, unless it is closed.
-    fn with_sender(
-        &mut self,
-        frame: &[u8],
-        work: impl FnOnce(&mut ProxiedConnection, usize, &LinkMatrix),
-    ) {
+    fn with_sender(&mut self, frame: &[u8], work: impl FnOnce(&mut ProxiedConnection, usize)) {
         let Some(StreamSegment { from, to, .. }) = StreamSegment::parse(frame) else {
             return;
         };
@@ -142,7 +138,7 @@ impl StreamCarrier {
                 && connection.addresses() == addresses
             {
                 self.due_ns.insert(id, 0);
-                return work(connection, side, &self.matrix);
+                return work(connection, side);
             }
         }
     }

@@ -36,6 +36,25 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// Frames for the emulator, each with the endpoint that sends it.
 pub(super) type Outbox = Vec<(usize, Vec<u8>)>;
 
+/// Frame that a link has dropped, and that waits for its retransmission.
+#[derive(Debug)]
+struct LostFrame {
+    frame: Vec<u8>,
+    lost_ns: u64,
+    /// Time at which a later frame first arrived, and showed the gap to the receiver.
+    gap_seen_ns: Option<u64>,
+}
+
+impl LostFrame {
+    /// Returns the time of the retransmission, given the current delays from and to the sender.
+    fn due_ns(&self, [forward_ns, back_ns]: [u64; 2]) -> u64 {
+        let timeout_ns = self.lost_ns + forward_ns + back_ns + RETRANSMISSION_TIMEOUT_NS;
+        // A selective acknowledgement would report the gap, for a fast retransmit.
+        let reported_ns = self.gap_seen_ns.map(|seen_ns| seen_ns + back_ns);
+        reported_ns.map_or(timeout_ns, |at_ns| at_ns.min(timeout_ns))
+    }
+}
+
 /// One socket of a connection, with the state of the segments from and to it.
 #[derive(Debug, Default)]
 struct Side {
@@ -46,8 +65,8 @@ struct Side {
     /// Sequence number of the next new segment from this side.
     next_sent: u64,
     has_sent_fin: bool,
-    /// Lost frames from this side, each with the time of its retransmission.
-    lost: Vec<(u64, Vec<u8>)>,
+    /// Lost frames from this side.
+    lost: Vec<LostFrame>,
     /// Time at which TCP would stop sending, because a cut leaves its data unacknowledged.
     stalls_at_ns: Option<u64>,
     /// Whether the kernel discards the socket's packets, so that the process's TCP timeouts run.
@@ -194,20 +213,16 @@ impl ProxiedConnection {
     }
 
     /// Schedules the retransmission of a frame that `side` has sent.
-    pub(super) fn on_lost(&mut self, side: usize, frame: &[u8], matrix: &LinkMatrix, now_ns: u64) {
-        let round_trip_ns = self.delay_ns(matrix, 0) + self.delay_ns(matrix, 1);
-        let at_ns = now_ns + round_trip_ns + RETRANSMISSION_TIMEOUT_NS;
-        self.sides[side].lost.push((at_ns, frame.to_vec()));
+    pub(super) fn on_lost(&mut self, side: usize, frame: &[u8], now_ns: u64) {
+        self.sides[side].lost.push(LostFrame {
+            frame: frame.to_vec(),
+            lost_ns: now_ns,
+            gap_seen_ns: None,
+        });
     }
 
     /// Processes a frame that has arrived at `side`.
-    pub(super) fn on_delivered(
-        &mut self,
-        side: usize,
-        frame: &[u8],
-        matrix: &LinkMatrix,
-        now_ns: u64,
-    ) {
+    pub(super) fn on_delivered(&mut self, side: usize, frame: &[u8], now_ns: u64) {
         let Some(segment) = StreamSegment::parse(frame) else {
             return;
         };
@@ -237,10 +252,8 @@ impl ProxiedConnection {
             receiver.has_received_fin |= segment.flags & FIN != 0;
         }
         if !receiver.out_of_order.is_empty() {
-            // A selective acknowledgement would report the gap, for a fast retransmit.
-            let reported_ns = now_ns + self.delay_ns(matrix, side);
-            for (at_ns, _) in &mut self.sides[1 - side].lost {
-                *at_ns = reported_ns.min(*at_ns);
+            for lost in &mut self.sides[1 - side].lost {
+                lost.gap_seen_ns.get_or_insert(now_ns);
             }
         }
     }
@@ -269,8 +282,9 @@ impl ProxiedConnection {
         for side in [0, 1] {
             let (sender, endpoint) = (&mut self.sides[side], self.ends.endpoints[side]);
             sender.update_stall(is_cut, now_ns);
-            let due = sender.lost.extract_if(.., |(at_ns, _)| *at_ns <= now_ns);
-            outbox.extend(due.map(|(_, frame)| (endpoint, frame)));
+            let delays_ns = [side, 1 - side].map(|side| delay_ns(&faults[side]));
+            let due = (sender.lost).extract_if(.., |lost| lost.due_ns(delays_ns) <= now_ns);
+            outbox.extend(due.map(|lost| (endpoint, lost.frame)));
             if self.read(side, &faults[side], buffer, outbox) {
                 next_ns = now_ns;
                 let stalls_at_ns = &mut self.sides[side].stalls_at_ns;
@@ -280,8 +294,8 @@ impl ProxiedConnection {
             self.close_if_finished(side, outbox);
             let sender = &self.sides[side];
             let stall = sender.stalls_at_ns.filter(|_| !sender.is_stalled);
-            let timers = sender.lost.iter().map(|(at_ns, _)| *at_ns).chain(stall);
-            next_ns = timers.fold(next_ns, u64::min);
+            let timers = sender.lost.iter().map(|lost| lost.due_ns(delays_ns));
+            next_ns = timers.chain(stall).fold(next_ns, u64::min);
         }
         (next_ns < u64::MAX).then_some(next_ns)
     }
@@ -359,10 +373,10 @@ impl ProxiedConnection {
             self.ends.destination,
         ]
     }
+}
 
-    fn delay_ns(&self, matrix: &LinkMatrix, side: usize) -> u64 {
-        self.ends.faults(matrix, side).delay_us.min(u32::MAX.into()) * 1000
-    }
+fn delay_ns(link: &LinkFaults) -> u64 {
+    link.delay_us.min(u32::MAX.into()) * 1000
 }
 
 /// Returns the number of bytes that may be in flight. On a rate-limited link, it is what congestion

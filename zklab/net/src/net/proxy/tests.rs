@@ -133,6 +133,69 @@ fn streams_stay_intact_while_random_faults_change() {
     }
 }
 
+/// Returns faults under which a segment may take hours.
+fn random_slow_faults(prng: &mut Prng) -> LinkFaults {
+    LinkFaults {
+        delay_us: prng.below(2) * 3_600_000_000,
+        rate_bps: prng.below(2) * 8,
+        ..random_faults(prng)
+    }
+}
+
+#[test]
+fn queued_bytes_follow_generated_link_changes() {
+    for seed in 0..12 {
+        let (lab, mut prng) = (Fixture::new(seed), Prng::new(seed));
+        let mut ends = lab.connect();
+        let mut sent = Vec::new();
+        for _ in 0..=prng.below(6) {
+            lab.set(0, 1, random_slow_faults(&mut prng));
+            lab.set(1, 0, random_slow_faults(&mut prng));
+            let bytes = Vec::from_iter((0..3000).map(|_| prng.next_u64() as u8));
+            for end in &mut ends {
+                end.write_all(&bytes).unwrap();
+            }
+            sent.extend(bytes);
+            // The emulator reads its sockets between two changes.
+            for _ in 0..3 {
+                lab.set(0, 2, LinkFaults::default());
+            }
+        }
+        let last = LinkFaults {
+            delay_us: prng.below(2) * 1000,
+            rate_bps: prng.below(2) * 10_000_000,
+            ..LinkFaults::default()
+        };
+        lab.set(0, 1, last);
+        lab.set(1, 0, last);
+        for end in &mut ends {
+            let mut received = vec![0; sent.len()];
+            end.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+            let result = end.read_exact(&mut received);
+            assert!(result.is_ok() && received == sent, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn released_jam_is_subject_to_the_remaining_faults() {
+    let lab = Fixture::new(1);
+    let [mut client, mut server] = lab.connect();
+    let mut faults = LinkFaults {
+        jam: true,
+        rate_bps: 1,
+        ..LinkFaults::default()
+    };
+    lab.set(0, 1, faults);
+    client.write_all(b"abc").unwrap();
+    assert_eq!(read(&mut server, SILENCE), Err(ErrorKind::WouldBlock));
+    faults.jam = false;
+    lab.set(0, 1, faults);
+    assert_eq!(read(&mut server, SILENCE), Err(ErrorKind::WouldBlock));
+    lab.set(0, 1, LinkFaults::default());
+    assert_eq!(read(&mut server, WAIT_TIMEOUT), Ok(3));
+}
+
 #[test]
 fn cut_is_silent_for_its_source_only_and_a_closed_port_refuses() {
     let mut lab = Fixture::new(1);
