@@ -48,6 +48,8 @@ use crate::id::NodeId;
 /// Environment variable with the UDP port at which a process looks up addresses.
 pub const LOOKUP_PORT_VAR: &str = "ZKLAB_PROXY_PORT";
 const PRELOAD_VAR: &str = "LD_PRELOAD";
+/// Repeats the library's `__asan_default_options` for a program that defines that function itself.
+const ASAN_OPTIONS: (&str, &str) = ("ASAN_OPTIONS", "verify_asan_link_order=0");
 const PRELOAD_LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/libpreload.so"));
 
 /// Network of nodes on the host's loopback interface, whose connections cross an [`Emulator`].
@@ -106,15 +108,16 @@ fn unconnected(to: SocketAddrV4) -> io::Result<UnconnectedSocket> {
     })
 }
 
-/// Adds the variables of [`Network::environment`] to a command, and keeps the libraries that the
-/// user preloads.
+/// Adds the variables of [`Network::environment`] to a command, and keeps the user's preloaded
+/// libraries and sanitizer options.
 pub fn extend_environment(command: &mut std::process::Command, variables: &[(String, String)]) {
     for (name, value) in variables {
         let own = command
             .get_envs()
             .find(|(other, _)| *other == name.as_str());
         let old = own.map_or_else(|| std::env::var_os(name), |(_, old)| old.map(Into::into));
-        let mut joined = old.filter(|_| name == PRELOAD_VAR).unwrap_or_default();
+        let is_list = [PRELOAD_VAR, ASAN_OPTIONS.0].contains(&name.as_str());
+        let mut joined = old.filter(|_| is_list).unwrap_or_default();
         if !joined.is_empty() {
             joined.push(":");
         }
@@ -151,6 +154,7 @@ impl Network for ProxyNetwork {
         let port = self.routes.lookup_port(endpoint).unwrap_or_default();
         vec![
             (PRELOAD_VAR.to_owned(), library),
+            (ASAN_OPTIONS.0.to_owned(), ASAN_OPTIONS.1.to_owned()),
             (LOOKUP_PORT_VAR.to_owned(), port.to_string()),
         ]
     }

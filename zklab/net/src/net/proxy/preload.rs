@@ -55,6 +55,13 @@ unsafe extern "C" fn connect(fd: c_int, address: *const u8, length: u32) -> c_in
     unsafe { call(SYS_CONNECT, b'c', fd, address, length as usize) }
 }
 
+/// Returns the default options of GCC's `AddressSanitizer`, which otherwise exits if a library
+/// precedes its own. This library replaces no allocator function, so the order does not matter.
+#[unsafe(no_mangle)]
+extern "C" fn __asan_default_options() -> *const c_char {
+    c"verify_asan_link_order=0".as_ptr()
+}
+
 /// Makes the system call with the address that the lab chooses. `address` must be null, or point
 /// to `length` readable bytes.
 unsafe fn call(number: c_long, kind: u8, fd: c_int, address: *const u8, length: usize) -> c_int {

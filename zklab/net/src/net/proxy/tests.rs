@@ -303,6 +303,16 @@ fn preloaded_library_redirects_an_unmodified_program() {
 }
 
 #[test]
+fn sanitizer_options_of_the_user_are_kept() {
+    let lab = Fixture::new(1);
+    let mut command = std::process::Command::new("printenv");
+    command.arg("ASAN_OPTIONS").env("ASAN_OPTIONS", "a=1");
+    extend_environment(&mut command, &lab.net.environment(0));
+    let options = command.output().unwrap().stdout;
+    assert_eq!(options, b"a=1:verify_asan_link_order=0\n");
+}
+
+#[test]
 fn connection_to_an_application_crosses_its_link() {
     let (lab, app) = (Fixture::new(1), HOST_CLIENTS_ENDPOINT + 1);
     lab.net.admit(app).unwrap();
