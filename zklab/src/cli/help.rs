@@ -4,9 +4,11 @@ use std::fmt::Write;
 
 use clap::builder::Styles;
 use clap::builder::styling::Style;
+use clap::error::{ContextKind, ContextValue};
 use clap::{Command, CommandFactory};
 
 use super::Cli;
+use crate::fault::registry::TABLE;
 
 /// Headings and their commands. Commands that are in no group are listed last.
 const GROUPS: [(&str, &[&str]); 7] = [
@@ -30,7 +32,16 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     (
         "Network, disk and clock faults",
-        &["partition", "link", "drop", "hold", "disk", "clock", "heal"],
+        &[
+            "partition",
+            "throttle",
+            "link",
+            "drop",
+            "hold",
+            "disk",
+            "clock",
+            "heal",
+        ],
     ),
     (
         "Request faults and client traffic",
@@ -71,6 +82,24 @@ pub fn command_with_grouped_help() -> Command {
     let command = Cli::command();
     let template = template(&command);
     command.help_template(template)
+}
+
+/// Adds the right command to the error for a kind of partition that was used as a command. Only a
+/// scenario step may omit `partition`.
+pub(crate) fn suggest_partition(mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(verb)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let mut verbs = TABLE.iter().map(|row| row.verbs);
+    if verbs.any(|verbs| verbs[0] == "partition" && verbs[1..].contains(&verb.as_str())) {
+        let tip = format!("{verb} is a kind of partition; use 'zklab partition {verb} …'");
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
+    error
 }
 
 fn template(command: &Command) -> String {
@@ -139,5 +168,16 @@ mod tests {
         for line in help.lines() {
             assert!(line.chars().count() <= 80, "{line:?}");
         }
+    }
+
+    #[test]
+    fn kind_of_partition_as_a_command_gets_the_right_command() {
+        let error = |line: &str| {
+            let parsed = command_with_grouped_help().try_get_matches_from(line.split(' '));
+            suggest_partition(parsed.unwrap_err()).to_string()
+        };
+        assert!(error("zklab isolate n2 --for 1s").contains("zklab partition isolate"));
+        assert!(error("zklab -q halves").contains("zklab partition halves"));
+        assert!(!error("zklab stauts").contains("partition"));
     }
 }

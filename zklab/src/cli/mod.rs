@@ -28,6 +28,7 @@ pub use self::client::{CliArgs, ClientCli, ClientCommand};
 pub use self::digest::DigestArgs;
 pub use self::export::ExportCommand;
 pub use self::help::command_with_grouped_help;
+pub(crate) use self::help::suggest_partition;
 pub use self::lab::{DownArgs, StatusArgs, UpArgs};
 pub use self::message::MessageFaultArgs;
 pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs, ShellArgs};
@@ -164,7 +165,9 @@ pub enum Command {
     /// Run a client command: ls, get, set, create, delete, stat
     #[command(override_usage = "zklab cli [OPTIONS] [NODE] <COMMAND> …")]
     Cli(CliArgs),
-    /// Throttle a link, or add delay or packet loss; show links
+    /// Limit the bandwidth of links: zklab throttle leader 64kbit
+    Throttle(network::ThrottleArgs),
+    /// Add delay, packet loss or a rate limit to links; show links
     Link {
         /// The subcommand to run.
         #[command(subcommand)]
@@ -250,6 +253,7 @@ mod tests {
             ["zklab", "events", "--since", "1 hour ago"],
             ["zklab", "digest", "--at", "0x1a"],
             ["zklab", "digest", "--at", "1a"],
+            ["zklab", "throttle", "leader", "64kbit"],
         ] {
             let parsed = command_with_grouped_help().try_get_matches_from(args);
             assert!(parsed.is_ok(), "{args:?}");

@@ -35,7 +35,7 @@ pub enum LinkCommand {
 }
 
 /// Arguments of `zklab link set`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "Examples:\n  \
     zklab link set n1:n2 --delay 20ms --jitter 5ms --loss 1%\n  \
     zklab link set clients:leader --delay 300ms")]
@@ -79,6 +79,29 @@ pub struct LinkSetArgs {
     /// from millisecond MS on. To repeat the trace, end the file with the line `MS again`
     #[arg(long, value_name = "FILE", conflicts_with = "profile")]
     pub trace: Option<PathBuf>,
+    /// Heal the fault after this time
+    #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
+    pub for_: Option<Duration>,
+    /// Wait until the fault is healed and every voter is serving
+    #[arg(long, requires = "for_")]
+    pub wait: bool,
+}
+
+/// Arguments of `zklab throttle`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Short for `zklab link set LINK --rate RATE`. Examples:\n  \
+    zklab throttle leader 64kbit\n  \
+    zklab throttle n1:n2 1mbit --for 10s"
+)]
+pub struct ThrottleArgs {
+    /// Links to throttle: n1 (all links to other nodes), n1:n2 (both directions), 'n1>n2' (one
+    /// direction), clients:n1 or web:n1; roles also work
+    #[arg(required = true, value_name = "LINK")]
+    pub links: Vec<String>,
+    /// Bandwidth limit, such as 64kbit or 10mbit
+    #[arg(value_parser = change::parse_rate, value_name = "RATE")]
+    pub rate: u64,
     /// Heal the fault after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,

@@ -44,7 +44,7 @@ use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
 
 use crate::bench::baseline;
-use crate::cli::{Cli, Color, Command, command_with_grouped_help};
+use crate::cli::{Cli, Color, Command, command_with_grouped_help, suggest_partition};
 use crate::clock::now_us;
 use crate::ensemble::select;
 use crate::ensemble::status::Status;
@@ -158,7 +158,7 @@ pub fn main() -> ExitCode {
     });
     let cli = match parsed {
         Ok(cli) => cli,
-        Err(error) => error.format(&mut command).exit(),
+        Err(error) => suggest_partition(error.format(&mut command)).exit(),
     };
     let color = match cli.global.color {
         Color::Auto => None,
@@ -199,6 +199,7 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Down(args) => labs::down(context, args),
         Command::Ls => labs::ls(context),
         Command::Status(args) => labs::status(context, &args),
+        Command::Throttle(args) => network::throttle(context, args),
         Command::Link { command } => network::link(context, command),
         Command::Partition(args) => network::partition(context, args),
         Command::Drop(args) => message::drop_or_hold_messages(context, args, false),

@@ -1,7 +1,8 @@
-//! Network fault commands: `link`, `partition` and `heal`.
+//! Network fault commands: `throttle`, `link`, `partition` and `heal`.
 
 use super::Context;
 use super::up::millis;
+use crate::cli::network::ThrottleArgs;
 use crate::cli::{HealArgs, LinkCommand, LinkSetArgs, PartitionArgs};
 use crate::error::{Exit, LabError};
 use crate::fault::{LinkChange, LinkProfile, LinkSettingsTrace};
@@ -28,6 +29,17 @@ pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, LabE
             Ok(report.exit)
         }
     }
+}
+
+pub(super) fn throttle(context: &Context, args: ThrottleArgs) -> Result<Exit, LabError> {
+    let args = LinkSetArgs {
+        links: args.links,
+        rate: Some(args.rate),
+        for_: args.for_,
+        wait: args.wait,
+        ..LinkSetArgs::default()
+    };
+    set(context, args)
 }
 
 fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, LabError> {

@@ -208,6 +208,9 @@ pub(super) fn links_are_set_shown_and_reset() {
     let text = lab.run("link show n1>n2");
     let text = String::from_utf8_lossy(&text.stdout);
     assert!(text.contains("30ms") && text.contains("1%"), "{text}");
+    lab.json("throttle n1:n2 10mbit");
+    let throttled = json_lines(&lab.run("--json link show n1>n2"));
+    assert_eq!(throttled[0]["rate_bps"], 10_000_000);
     lab.json("link reset n1");
     let shown = json_lines(&lab.run("--json link show n1:n2"));
     assert!(

@@ -38,13 +38,16 @@ pub use crate::compat::in_fault_network::*;
 
 /// Entry of `link` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["link"],
+    verbs: &["link", "throttle"],
     how: &[],
     random: Some("link"),
     sort: Some("net"),
     chaos: r#"  { kind = "link", delay = "0..40ms", jitter = "0..10ms", loss = "0..5%", dup = "0..2%", reorder = "0..5%", weight = 2 },
 "#,
-    step: |words, options, count| parse_step(&words[1..], options, count),
+    step: |words, options, count| match words[0] {
+        "throttle" => parse_throttle_step(&words[1..], options, count),
+        _ => parse_step(&words[1..], options, count),
+    },
 };
 
 /// Names of the link settings that a step accepts.
@@ -524,6 +527,21 @@ pub(super) fn validate_links(
         }
     }
     Ok(selectors.iter().map(|word| (*word).to_owned()).collect())
+}
+
+/// Parses `LINKS RATE`, which is short for the step `link LINKS rate RATE`.
+fn parse_throttle_step(
+    words: &[&str],
+    options: &StepOptions,
+    node_count: u8,
+) -> Result<ParsedStep, StepParseError> {
+    const EXAMPLE: &str = "throttle leader 64kbit";
+    let Some((rate, links @ [_, ..])) = words.split_last() else {
+        return Err(StepParseError::new("\"throttle\" needs a link and a rate").hint(EXAMPLE));
+    };
+    change::parse_rate(rate).map_err(|cause| StepParseError::new(cause).hint(EXAMPLE))?;
+    validate_links(links, options, node_count)?;
+    parse_step(&[links, &["rate", *rate]].concat(), options, node_count)
 }
 
 fn parse_step(

@@ -333,6 +333,10 @@ mod tests {
         assert_eq!(json("isolate n2"), json("partition isolate n2"));
         assert!(json("restart all rolling").contains("\"rolling\":true"));
         assert!(json("link n1:n2 delay 20ms loss 1%").contains("\"delay_us\":20000"));
+        assert_eq!(
+            json("throttle n2 n1>n3 64kbit for 1s"),
+            json("link n2 n1>n3 rate 64kbit for 1s")
+        );
         assert!(json("heal core n1,n2").contains("\"core\":[\"n1\",\"n2\"]"));
         assert!(json("link reset").contains("\"all\""));
         assert!(json("pause leader for 2s").contains("\"for_ms\":2000"));
@@ -369,6 +373,10 @@ mod tests {
             "one-way n1",
             "isolate",
             "link n1:n2",
+            "throttle n2",
+            "throttle 64kbit",
+            "throttle n2 64",
+            "throttle reset 64kbit",
             "heal a b",
             "partition",
         ] {
