@@ -23,7 +23,7 @@ use crate::scenario::artifacts::record::{
 use crate::scenario::artifacts::recovery::{Recovery, convergence_period};
 use crate::scenario::spec::action;
 use crate::scenario::spec::expect::{self, ExpectationResult, Measurements, Period, Timing};
-use crate::scenario::verdict::slow_host::HostDelays;
+use crate::scenario::verdict::slow_host::{HostDelays, timeout_elections_us};
 use crate::scenario::verdict::tree_diff::TreeComparison;
 use crate::scenario::verdict::{self, VerdictInputs, exits, resource_exhaustion};
 
@@ -149,7 +149,9 @@ fn blame_host(
     let end_us = executor.lab.timeline_now_us();
     let final_heal_us = execution.convergence.begin_us.unwrap_or(0);
     let healed_us = last_recovery(execution, events).map_or(final_heal_us, |it| it.start);
+    let measured = executor.begin_us..execution.convergence.reload_us.unwrap_or(u64::MAX);
     let delays = HostDelays {
+        election_times_us: timeout_elections_us(events, &measured),
         measurements: executor.lost_time().into_iter().chain([reported]).collect(),
         is_overloaded: host.is_overloaded(),
         workload: 0..end_us,

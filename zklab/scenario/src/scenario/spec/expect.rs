@@ -200,7 +200,10 @@ pub enum Timing {
     /// A count of session timeouts.
     Sessions,
     /// A count of elections, which the servers' timeouts trigger.
-    Elections,
+    Elections {
+        /// The number of elections above the maximum.
+        extra: u64,
+    },
     /// A count of operations, with its minimum.
     Operations {
         /// The smallest count that passes.
@@ -293,7 +296,8 @@ pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<Ex
             format!("{low} to {high}")
         };
         let ok = (low..=high).contains(&got);
-        record("epoch_bumps", text, got, ok, Timing::Elections);
+        let extra = got.saturating_sub(high);
+        record("epoch_bumps", text, got, ok, Timing::Elections { extra });
     }
     if let Some(least) = expect.ops_min {
         let (wanted, got) = (format!("at least {least}"), measured.ops_ok);

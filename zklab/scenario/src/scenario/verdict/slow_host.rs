@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use crate::event::{LabEvent, LabEventKind};
 use crate::observe::stall::LostTime;
 use crate::scenario::spec::expect::{Period, Timing};
 
@@ -19,6 +20,8 @@ pub(crate) struct HostDelays {
     pub(crate) convergence: Range<u64>,
     /// The write pauses that exceed their limit. Empty if their times are unknown.
     pub(crate) long_write_pauses: Vec<Range<u64>>,
+    /// The start of each election that replaced a running leader.
+    pub(crate) election_times_us: Vec<u64>,
     pub(crate) session_timeout_us: u64,
     /// Silence after which the followers give up their leader.
     pub(crate) leader_timeout_us: u64,
@@ -39,9 +42,10 @@ impl HostDelays {
                 limit_us,
                 got_us,
             } => self.explain_duration(during, limit_us, got_us?),
-            Timing::Sessions => self.explain_timeout(self.session_timeout_us),
+            Timing::Sessions => self.explain_timeout(&self.workload, self.session_timeout_us),
+            Timing::Elections { extra } => self.explain_elections(extra),
             // Steps wait and retry, so a stall makes one fail only by changing the servers' roles.
-            Timing::Elections | Timing::Unmeasured => self.explain_timeout(self.leader_timeout_us),
+            Timing::Unmeasured => self.explain_timeout(&self.workload, self.leader_timeout_us),
             Timing::Operations { least, got } => {
                 let length_us = self.workload.end.saturating_sub(self.workload.start);
                 let lost_us = self.lost_us(&self.workload, length_us);
@@ -69,10 +73,22 @@ impl HostDelays {
         }
     }
 
-    /// Returns the lost time if it could trigger a timeout. The margin is a third of the timeout: a
-    /// client pings after one third, and disconnects after two.
-    fn explain_timeout(&self, timeout_us: u64) -> Option<u64> {
-        Some(self.lost_us(&self.workload, timeout_us)).filter(|lost_us| *lost_us >= timeout_us / 3)
+    /// Returns the most time lost before an election, if at least `extra` elections each started
+    /// within the leader timeout after a stall. A stall never explains a missing election.
+    fn explain_elections(&self, extra: u64) -> Option<u64> {
+        let timeout_us = self.leader_timeout_us;
+        let explain = |at_us: &u64| {
+            self.explain_timeout(&(at_us.saturating_sub(timeout_us)..*at_us), timeout_us)
+        };
+        let lost_us = Vec::from_iter(self.election_times_us.iter().filter_map(explain));
+        let is_explained = (1..=lost_us.len() as u64).contains(&extra);
+        lost_us.into_iter().max().filter(|_| is_explained)
+    }
+
+    /// Returns the time lost during `period` if it could trigger a timeout. The margin is a third
+    /// of the timeout: a client pings after one third, and disconnects after two.
+    fn explain_timeout(&self, period: &Range<u64>, timeout_us: u64) -> Option<u64> {
+        Some(self.lost_us(period, timeout_us)).filter(|lost_us| *lost_us >= timeout_us / 3)
     }
 
     fn lost_us(&self, period: &Range<u64>, window_us: u64) -> u64 {
@@ -83,9 +99,34 @@ impl HostDelays {
     }
 }
 
+/// Returns the start of each election during `period` that a timeout can have caused, because the
+/// leader had not exited. It is the loss of the quorum, or else the start of the new epoch.
+pub(crate) fn timeout_elections_us(events: &[LabEvent], period: &Range<u64>) -> Vec<u64> {
+    let mut times_us = Vec::new();
+    let (mut leader, mut has_leader_exited, mut lost_us) = (None, false, None);
+    for event in events {
+        match &event.kind {
+            LabEventKind::NodeServing { role, .. } if role.leads() => leader = event.node,
+            LabEventKind::NodeExited { .. } => has_leader_exited |= event.node == leader,
+            LabEventKind::QuorumLost { .. } => lost_us = Some(event.t_us),
+            LabEventKind::QuorumRegained { .. } => lost_us = None,
+            LabEventKind::EpochBumped { .. } => {
+                let start_us = lost_us.take().unwrap_or(event.t_us);
+                if !std::mem::take(&mut has_leader_exited) && period.contains(&event.t_us) {
+                    times_us.push(start_us);
+                }
+            }
+            _ => {}
+        }
+    }
+    times_us
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::{EventSource, HexZxid, Role};
+    use crate::id::NodeId;
 
     /// Returns a run with these stalls, each an end time and a length, that two meters have seen.
     fn delays(stalls: &[(u64, u64)]) -> HostDelays {
@@ -95,6 +136,7 @@ mod tests {
             workload: 0..10_000,
             convergence: 8_000..10_000,
             long_write_pauses: Vec::new(),
+            election_times_us: vec![5_100, 9_000],
             session_timeout_us: 3_000,
             leader_timeout_us: 900,
         }
@@ -140,7 +182,7 @@ mod tests {
         let explain = |length, timing| delays(&[(5_000, length)]).explain_all([timing]);
         for (timing, least_us) in [
             (Timing::Sessions, 1_000),
-            (Timing::Elections, 300),
+            (Timing::Elections { extra: 1 }, 300),
             (Timing::Unmeasured, 300),
         ] {
             assert_eq!(explain(least_us, timing), Some(least_us));
@@ -151,5 +193,51 @@ mod tests {
         assert!(delays.explain(of_100(89)).is_some());
         delays.is_overloaded = false;
         assert!(delays.explain(of_100(90)).is_some() && delays.explain(of_100(89)).is_none());
+    }
+
+    #[test]
+    fn stall_excuses_only_an_extra_election_that_follows_it() {
+        let explain = |stalls: &[_], extra| delays(stalls).explain(Timing::Elections { extra });
+        assert_eq!(explain(&[(5_000, 400)], 1), Some(400));
+        assert_eq!(explain(&[(5_000, 400)], 0), None, "too few elections");
+        assert_eq!(explain(&[(5_000, 400)], 2), None, "one has another cause");
+        assert_eq!(explain(&[(5_000, 400), (8_900, 500)], 2), Some(500));
+        assert_eq!(explain(&[(3_000, 2_000)], 1), None, "long before");
+        assert_eq!(explain(&[(6_000, 800)], 1), None, "after the start");
+    }
+
+    #[test]
+    fn election_after_the_exit_of_the_leader_is_not_due_to_a_timeout() {
+        let starts_us = |exited_node| {
+            let leads = LabEventKind::NodeServing {
+                role: Role::Leader,
+                epoch: 1,
+                zxid: HexZxid(0),
+            };
+            let exited = LabEventKind::NodeExited {
+                code: None,
+                signal: Some(9),
+                expected: true,
+            };
+            let kinds = [
+                (Some(NodeId(1)), leads),
+                (None, LabEventKind::EpochBumped { from: 0, to: 1 }),
+                (Some(NodeId(exited_node)), exited),
+                (None, LabEventKind::QuorumLost { have: 1, need: 2 }),
+                (None, LabEventKind::EpochBumped { from: 1, to: 2 }),
+            ];
+            let events = (1_u64..).zip(kinds).map(|(seq, (node, kind))| LabEvent {
+                v: 1,
+                seq,
+                t_us: seq * 1000,
+                lab: "x".to_owned(),
+                node,
+                src: EventSource::Zkd,
+                kind,
+            });
+            timeout_elections_us(&Vec::from_iter(events), &(2_500..9_000))
+        };
+        assert!(starts_us(1).is_empty());
+        assert_eq!(starts_us(2), [4_000]);
     }
 }
