@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use self::cases::CaseGenerator;
+use self::cases::{CaseGenerator, portable_name};
 use super::queue::{CaseQueue, QueuedCase};
 use super::{Context, interrupt, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
@@ -378,7 +378,7 @@ pub(super) fn assign_run_dirs(
         .map(|case| case.plan.seed);
     let home = create_invocation_dir(runs, seed)?;
     for case in cases {
-        let (plan, server) = (&case.plan, case.servers.word.replace('/', "_"));
+        let (plan, server) = (&case.plan, portable_name(&case.servers.word));
         case.folder = match (is_single, with_server) {
             (true, _) => home.clone(),
             (false, true) => home.join(format!("{}-{}-{server}", plan.stem, plan.seed)),

@@ -30,6 +30,7 @@ use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::{self, Network};
 use crate::node::{NodeSpec, ServerKind, VotingRole, tail};
+use crate::probe::four_letter;
 use crate::probe::session::{Session, SessionError};
 use crate::syscall::seccomp;
 
@@ -40,6 +41,8 @@ pub use crate::compat::in_supervisor_up::*;
 const FIRST_WRITE_ZNODE: &str = "/zklab-ready";
 /// Timeout of the first write, once a leader is serving.
 const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for asking a server for its version.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time to wait for an application to exit at once, as a shell does for an unknown command.
 const APP_EARLY_EXIT_WAIT: Duration = Duration::from_millis(50);
@@ -224,7 +227,8 @@ pub async fn run(
                 .hint("check the server logs; run again with --data disk to keep them on disk")
         })?;
     start_apps(ensemble, &request.apps).await?;
-    let mut report = report(lab, request, steps, zxid, acked_us)?;
+    let server = server_name(ensemble).await;
+    let mut report = report(lab, request, server, steps, zxid, acked_us)?;
     if let (Some(from), Some((_, first))) = (&from, report.phases.first_mut()) {
         // The data was copied during the first phase, so report that time as a phase of its own.
         *first = (*first - from.ms).max(0.0);
@@ -441,6 +445,7 @@ fn is_serving_or_vote_settled(lab: &Ensemble) -> bool {
 fn report(
     lab: &Lab,
     request: &UpRequest,
+    server: String,
     steps: Vec<StateAfterNodeStart>,
     zxid: Zxid,
     acked_us: u64,
@@ -460,7 +465,7 @@ fn report(
         v: 1,
         cmd: "up".to_owned(),
         lab: ensemble.spec.name.clone(),
-        server: server_name(ensemble),
+        server,
         net: ensemble.net.kind(),
         rootless: net::is_in_own_user_namespace(),
         no_links: ensemble.spec.no_links.clone(),
@@ -501,18 +506,36 @@ fn report(
 
 /// Returns the server program and its version, such as `zkd 0.1.0`. For a mixed lab, lists each
 /// program once.
-fn server_name(ensemble: &Ensemble) -> String {
+async fn server_name(ensemble: &Ensemble) -> String {
+    let mut versions: Vec<(ServerKind, Option<String>)> = Vec::new();
+    for (id, _) in ensemble.reported_states() {
+        let server = ensemble.node(id).server;
+        match versions.iter_mut().find(|(known, _)| *known == server) {
+            Some((_, Some(_))) => {}
+            Some((_, unknown)) => *unknown = server_version(ensemble, id).await,
+            None => versions.push((server, server_version(ensemble, id).await)),
+        }
+    }
     let mut names: Vec<String> = Vec::new();
-    for node in ensemble.nodes().iter() {
-        let name = match ensemble.reported_state(node.id).version {
-            Some(version) => format!("{} {version}", node.server.name()),
-            None => node.server.name().to_owned(),
+    for (server, version) in versions {
+        let name = match version {
+            Some(version) => format!("{} {version}", server.name()),
+            None => server.name().to_owned(),
         };
         if !names.contains(&name) {
             names.push(name);
         }
     }
     names.join(" + ")
+}
+
+/// Returns the version from a server's event feed, or else from its response to `srvr`.
+async fn server_version(ensemble: &Ensemble, id: NodeId) -> Option<String> {
+    if let Some(version) = ensemble.reported_state(id).version {
+        return Some(version);
+    }
+    let response = four_letter::send(ensemble.net.way(id).ok()?, "srvr", VERSION_TIMEOUT).await;
+    four_letter::parse_status("", &response.ok()?).version
 }
 
 /// Splits the startup time into consecutive phases, with durations in microseconds.

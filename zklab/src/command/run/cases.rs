@@ -165,16 +165,38 @@ impl CaseGenerator {
 
     /// Returns a name that no other case has for the plan on the server with this index.
     fn dir_name(&self, plan: &Plan, server: usize) -> String {
-        let word = &self.servers[server].word;
+        let word = portable_name(&self.servers[server].word);
         let mut name = format!("{}-{}", plan.stem, plan.seed);
         if self.servers.len() > 1 {
-            name = format!("{name}-{}", word.replace('/', "_"));
+            name = format!("{name}-{word}");
         }
-        let alike =
-            |servers: &[ServerSelection]| servers.iter().filter(|one| one.word == *word).count();
+        let is_alike = |one: &&ServerSelection| portable_name(&one.word) == word;
+        let alike = |servers: &[ServerSelection]| servers.iter().filter(is_alike).count();
         match self.earlier_same_name_count * alike(&self.servers) + alike(&self.servers[..server]) {
             0 => name,
             earlier => format!("{name}.{}", earlier + 1),
         }
+    }
+}
+
+/// Converts a `--server` value to POSIX's portable file name characters. Windows and GitHub's
+/// artifact upload reject others, such as the colon in `apache:3.9.4`.
+pub(super) fn portable_name(server: &str) -> String {
+    let convert = |it: char| match it {
+        ':' => '-',
+        'a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '-' => it,
+        _ => '_',
+    };
+    server.chars().map(convert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_values_become_portable_names() {
+        assert_eq!(portable_name("apache:3.9.4"), "apache-3.9.4");
+        assert_eq!(portable_name("apache:/a b/\"*?"), "apache-_a_b____");
     }
 }

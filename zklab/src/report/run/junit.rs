@@ -6,7 +6,7 @@
 //! counts as attributes, times in seconds, and at most one of `failure`, `error` and `skipped` per
 //! case. These are followed by `system-out`, which holds what would otherwise be properties.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use crate::analysis::witness;
 use crate::report::markup::Markup;
@@ -209,8 +209,16 @@ pub fn junit(cases: &[CaseEntry]) -> String {
         let name = cases[0].suite();
         let started = cases[0].run.started.trim_end_matches('Z');
         begin(&mut xml, "testsuite", name, cases, Some(started));
+        let mut servers: HashMap<String, HashSet<&str>> = HashMap::new();
+        for case in cases {
+            let words = servers.entry(case.stable_name()).or_default();
+            words.insert(&case.run.server_word);
+        }
         for case in cases {
             let mut name = case.stable_name();
+            if servers[&name].len() > 1 {
+                name += &format!(" ({})", case.run.server_word);
+            }
             let count = counts.entry(name.clone()).or_default();
             *count += 1;
             if *count > 1 {
@@ -404,5 +412,17 @@ mod tests {
         }
         assert_eq!(names(&later), names(&cases()));
         assert_eq!(names(&later)[1..3], ["swarm on zkd", "swarm on zkd #2"]);
+    }
+
+    #[test]
+    fn compared_releases_are_named() {
+        let mut compared = cases();
+        compared[1].run.server_word = "apache:3.8.4".to_owned();
+        compared[2].run.server_word = "apache:3.9.4".to_owned();
+        let xml = junit(&compared);
+        for version in ["3.8.4", "3.9.4"] {
+            let name = format!("name=\"swarm on apache (apache:{version})\"");
+            assert!(xml.contains(&name), "{xml}");
+        }
     }
 }

@@ -336,7 +336,11 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         started: timestamp::utc_timestamp(),
         ms: 0.0,
         lab_start_us: start_us,
-        server: case.servers.server.name().to_owned(),
+        // A lab that starts replaces this with the name and version that its servers report.
+        server: match case.servers.word.strip_prefix("apache:") {
+            Some(release) => format!("{} {release}", case.servers.server.name()),
+            None => case.servers.server.name().to_owned(),
+        },
         servers: BTreeMap::new(),
         server_word: case.servers.word.clone(),
         net: case.net.to_string(),
