@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use serde_json::json;
 use zkd_proto::ids::Zxid;
-use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
+use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, Stat};
 
 use super::{Context, delete_all};
 use crate::cli::{CliArgs, ClientCli, ClientCommand};
@@ -39,7 +39,9 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
         .build()
         .doing(|| "cannot start a client".to_owned())?;
     runtime.block_on(async {
+        // Makes the client send `create`, which every release has, instead of `create2`.
         let connector = Client::connector()
+            .with_server_version(3, 4, 0)
             .with_session_timeout(Duration::from_secs(10))
             .with_connection_timeout(TIMEOUT)
             .with_fail_eagerly();
@@ -110,18 +112,7 @@ async fn execute(
             if let Some(ttl) = ttl {
                 options = options.with_ttl(ttl);
             }
-            let (stat, sequence) = client
-                .create(&path, data.as_bytes(), &options)
-                .await
-                .map_err(|error| create_error(&path, &error))?;
-            let path = if sequential {
-                format!("{path}{sequence}")
-            } else {
-                path
-            };
-            let text = format!("{path} created, zxid {}", Zxid(stat.czxid));
-            print_result(context, "create", &path, Some(&stat), &text);
-            Ok(())
+            create(context, client, &path, &data, &options, sequential).await
         }
         ClientCommand::Delete {
             path,
@@ -129,6 +120,30 @@ async fn execute(
             recursive,
         } => delete(context, client, &path, version, recursive).await,
     }
+}
+
+async fn create(
+    context: &Context,
+    client: &Client,
+    path: &str,
+    data: &str,
+    options: &CreateOptions<'_>,
+    is_sequential: bool,
+) -> Result<(), LabError> {
+    let created = client.create(path, data.as_bytes(), options).await;
+    let (_, sequence) = created.map_err(|error| create_error(path, &error))?;
+    let path = match is_sequential {
+        true => format!("{path}{sequence}"),
+        false => path.to_owned(),
+    };
+    // The response to `create` has no stat. The znode was created even if this read fails.
+    let stat = client.check_stat(&path).await.ok().flatten();
+    let text = match &stat {
+        Some(stat) => format!("{path} created, zxid {}", Zxid(stat.czxid)),
+        None => format!("{path} created"),
+    };
+    print_result(context, "create", &path, stat.as_ref(), &text);
+    Ok(())
 }
 
 async fn delete(
@@ -234,6 +249,9 @@ fn create_error(path: &str, error: &Error) -> LabError {
         Error::NoChildrenForEphemerals => LabError::new(
             Exit::Missed,
             format!("{path} cannot be created: {parent} is ephemeral"),
+        ),
+        Error::Unimplemented => request_error(path, error).hint(
+            "--container needs ZooKeeper 3.5 or newer, and --ttl also needs extendedTypesEnabled",
         ),
         _ => request_error(path, error),
     }
