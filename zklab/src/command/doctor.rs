@@ -167,7 +167,7 @@ fn check_tmpfs() -> Result<String, LabError> {
         ));
     }
     Err(LabError::environment(
-        "/dev/shm is missing or small; data is stored in /var/tmp",
+        "/dev/shm is missing or small; data is stored in /var/tmp, or else in TMPDIR",
     ))
 }
 

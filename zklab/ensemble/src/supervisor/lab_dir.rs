@@ -8,7 +8,8 @@
 //! (`ZKLAB_RUNTIME_DIR`) never share files.
 //!
 //! The root directory is the same for a login shell, cron and `docker exec`. `XDG_RUNTIME_DIR` is
-//! not used, because it does not always exist and is removed when the login session ends.
+//! not used, because it does not always exist and is removed when the login session ends. For the
+//! same reasons, `TMPDIR` applies only if `/tmp` is not writable.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nix::unistd::{Pid, Uid, User, getuid};
+use nix::unistd::{AccessFlags, Pid, Uid, User, access, getuid};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::free_space::writable_bytes;
@@ -33,12 +34,16 @@ pub const RUNTIME_DIR_ENV_VAR: &str = "ZKLAB_RUNTIME_DIR";
 
 /// Maximum length of a lab name. The path of the lab's socket must fit in 108 bytes.
 const NAME_MAX: usize = 40;
+/// Maximum length of a root directory's path with which every lab's socket fits.
+const ROOT_PATH_MAX: usize = 107 - NAME_MAX - "//socket".len();
 
 /// Path prefix of a user's root directory; the uid is appended.
 const ROOT_PREFIX: &str = "/tmp/zklab-";
 
-/// Parent directories of lab data: on tmpfs, and on disk.
-const DATA_PARENT_DIRS: [&str; 2] = ["/dev/shm", "/var/tmp"];
+/// Parent directory of lab data on tmpfs.
+const TMPFS_DIR: &str = "/dev/shm";
+/// Parent directory of lab data on disk, unless it is not writable.
+const DISK_DIR: &str = "/var/tmp";
 /// Free space on tmpfs that lasts five servers for more than 20 minutes of `zklab load`.
 const TMPFS_BYTES_MIN: u64 = 1000 << 20;
 
@@ -54,6 +59,8 @@ pub struct RuntimeDir {
     /// Appended to data directory names to keep those of different roots apart. Empty for the
     /// default root.
     data_dir_suffix: String,
+    /// Whether the user has named the directory, which may then contain other files.
+    is_chosen: bool,
 }
 
 /// The runtime directory of one lab, with its socket and logs.
@@ -99,7 +106,7 @@ pub enum DataLocation {
 impl DataLocation {
     /// Returns the default location: tmpfs, unless it is small and the disk has more space.
     pub fn with_enough_space() -> Self {
-        let [tmpfs, disk] = DATA_PARENT_DIRS.map(|dir| writable_bytes(Path::new(dir)));
+        let [tmpfs, disk] = user_data_parents().map(|dir| dir.parent().map_or(0, writable_bytes));
         if tmpfs >= disk.min(TMPFS_BYTES_MIN) {
             Self::Tmpfs
         } else {
@@ -114,28 +121,57 @@ impl RuntimeDir {
     /// # Errors
     /// Fails if it cannot be created, belongs to another user or is writable by others.
     pub fn open() -> Result<Self, LabError> {
-        let root = Self::locate();
-        ensure_private_dir(&root.path)?;
+        let root = Self::locate()?;
+        ensure_private_dir(&root.path).map_err(|failure| match failure.hint {
+            Some(_) => failure,
+            None => failure.hint(format!(
+                "set {RUNTIME_DIR_ENV_VAR} to a directory in a writable location"
+            )),
+        })?;
         Ok(root)
     }
 
     /// Determines the path of the root directory without creating it.
-    fn locate() -> Self {
-        if let Some(path) = std::env::var_os(RUNTIME_DIR_ENV_VAR) {
-            let hash = path
-                .as_encoded_bytes()
-                .iter()
-                .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-                    (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-                });
-            return Self {
-                path: path.into(),
-                data_dir_suffix: format!("-{hash:016x}"),
-            };
+    fn locate() -> Result<Self, LabError> {
+        match std::env::var_os(RUNTIME_DIR_ENV_VAR).filter(|path| !path.is_empty()) {
+            Some(path) => Self::chosen(path.into()),
+            None => Ok(Self::default_among(&std::env::temp_dir(), is_writable)),
         }
+    }
+
+    /// Returns the root directory that the user has named. A relative path is rejected, because the
+    /// supervisor, the applications and later commands have other working directories.
+    fn chosen(path: PathBuf) -> Result<Self, LabError> {
+        if path.is_relative() {
+            let absolute = std::path::absolute(&path).unwrap_or_default();
+            let cause = format!("{RUNTIME_DIR_ENV_VAR} is relative: {}", path.display());
+            let hint = format!("set it to an absolute path, such as {}", absolute.display());
+            return Err(LabError::usage(cause).hint(hint));
+        }
+        Ok(Self {
+            data_dir_suffix: data_dir_suffix(&path),
+            path,
+            is_chosen: true,
+        })
+    }
+
+    /// Returns the root directory in `/tmp`, or else in the first usable one of `temp_dir` and the
+    /// parents of lab data.
+    fn default_among(temp_dir: &Path, is_writable: impl Fn(&Path) -> bool) -> Self {
+        let usual = PathBuf::from(format!("{ROOT_PREFIX}{}", getuid()));
+        // The name differs from that of the data directories' parent.
+        let name = format!("zklab-run-{}", getuid());
+        let others = [temp_dir, Path::new(DISK_DIR), Path::new(TMPFS_DIR)].map(|it| it.join(&name));
+        let is_usable = |root: &PathBuf| {
+            root.as_os_str().len() <= ROOT_PATH_MAX && root.parent().is_some_and(&is_writable)
+        };
+        let other = others
+            .into_iter()
+            .find(|it| !is_usable(&usual) && is_usable(it));
         Self {
-            path: PathBuf::from(format!("{ROOT_PREFIX}{}", getuid())),
-            data_dir_suffix: String::new(),
+            data_dir_suffix: other.as_deref().map(data_dir_suffix).unwrap_or_default(),
+            path: other.unwrap_or(usual),
+            is_chosen: false,
         }
     }
 
@@ -195,7 +231,7 @@ impl RuntimeDir {
             let name = name.to_string_lossy().into_owned();
             // The user may have chosen a root directory that also has other files.
             if let Ok(home) = self.lab_dir(&name)
-                && (self.data_dir_suffix.is_empty() || home.is_lab())
+                && (!self.is_chosen || home.is_lab())
             {
                 dirs.push((name, home));
             }
@@ -208,7 +244,7 @@ impl RuntimeDir {
     /// # Errors
     /// Fails if a file cannot be removed.
     pub fn clean_up_after_supervisor(supervisor: Pid) -> Result<(), LabError> {
-        let root = Self::locate();
+        let root = Self::locate()?;
         // A child that the supervisor had just forked may hold the lab's lock for a moment.
         let deadline = Instant::now() + SERVER_EXIT_TIMEOUT;
         loop {
@@ -254,7 +290,7 @@ impl RuntimeDir {
         let lab_dir = self.lab_dir(name)?;
         let _lock = self.lock()?;
         if lab_dir.dir.exists() {
-            if !self.data_dir_suffix.is_empty() && !lab_dir.is_lab() {
+            if self.is_chosen && !lab_dir.is_lab() {
                 let cause = format!("{} exists and is not a lab", lab_dir.dir.display());
                 return Err(LabError::usage(cause).hint(format!(
                     "use another name, or another {RUNTIME_DIR_ENV_VAR}"
@@ -304,12 +340,12 @@ impl RuntimeDir {
     /// # Errors
     /// Fails if the user's private parent directory cannot be created.
     pub fn data_dir(&self, location: &DataLocation, lab: &str) -> Result<PathBuf, LabError> {
-        let base = match location {
+        let [tmpfs, disk] = user_data_parents();
+        let shared = match location {
             DataLocation::Dir(dir) => return Ok(dir.clone()),
-            DataLocation::Tmpfs => DATA_PARENT_DIRS[0],
-            DataLocation::Disk => DATA_PARENT_DIRS[1],
+            DataLocation::Tmpfs => tmpfs,
+            DataLocation::Disk => disk,
         };
-        let shared = user_data_parent(base);
         ensure_private_dir(&shared)?;
         Ok(shared.join(format!("{lab}{}", self.data_dir_suffix)))
     }
@@ -400,7 +436,7 @@ impl RuntimeDir {
     /// Releases the lock, and removes the root directory if it is empty and the user did not choose
     /// it.
     fn unlock_and_remove_if_empty(&self, lock: File) {
-        if self.data_dir_suffix.is_empty() {
+        if !self.is_chosen {
             // This fails while the directory still contains labs.
             let _ = fs::remove_dir(&self.path);
         }
@@ -506,7 +542,7 @@ impl CleanupList {
     fn create_and_lock_data_dir(&self) -> Result<Option<File>, LabError> {
         let dir = &self.data_dir;
         let context = || format!("cannot create {}", dir.display());
-        let shared_parents = DATA_PARENT_DIRS.map(user_data_parent);
+        let shared_parents = user_data_parents();
         match shared_parents.iter().find(|one| dir.parent() == Some(one)) {
             Some(parent) => create_in_private_dir(parent, dir)?,
             None => fs::create_dir_all(dir).doing(context)?,
@@ -577,15 +613,34 @@ fn is_any_cwd_in(dirs: &[PathBuf]) -> bool {
         .any(|place| dirs.contains(&place))
 }
 
-/// Returns the parent of this user's data directories under `base`.
-fn user_data_parent(base: &str) -> PathBuf {
-    Path::new(base).join(format!("zklab-{}", getuid()))
+/// Returns true if this user can create files in a directory, and its path is absolute.
+fn is_writable(dir: &Path) -> bool {
+    dir.is_absolute() && dir.is_dir() && access(dir, AccessFlags::W_OK | AccessFlags::X_OK).is_ok()
+}
+
+/// Returns the suffix of the data directories of the labs under a root directory.
+fn data_dir_suffix(root: &Path) -> String {
+    let bytes = root.as_os_str().as_encoded_bytes().iter();
+    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+    });
+    format!("-{hash:016x}")
+}
+
+/// Returns the parents of this user's data directories: on tmpfs, and on disk.
+fn user_data_parents() -> [PathBuf; 2] {
+    let [tmpfs, disk] = [TMPFS_DIR, DISK_DIR].map(|it| format!("{it}/zklab-{}", getuid()).into());
+    let temp_dir = std::env::temp_dir();
+    if !is_writable(Path::new(DISK_DIR)) && is_writable(&temp_dir) {
+        return [tmpfs, temp_dir.join(format!("zklab-data-{}", getuid()))];
+    }
+    [tmpfs, disk]
 }
 
 /// Removes this user's data parent directories if they are empty.
 fn remove_empty_data_parents() {
-    for base in DATA_PARENT_DIRS {
-        let _ = fs::remove_dir(user_data_parent(base));
+    for dir in user_data_parents() {
+        let _ = fs::remove_dir(dir);
     }
 }
 

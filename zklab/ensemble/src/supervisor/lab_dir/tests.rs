@@ -6,6 +6,7 @@ fn root(dir: &tempfile::TempDir) -> RuntimeDir {
     RuntimeDir {
         path: dir.path().to_owned(),
         data_dir_suffix: String::new(),
+        is_chosen: false,
     }
 }
 
@@ -44,8 +45,7 @@ fn cleanup_removes_only_files_of_dead_lab() {
 #[test]
 fn other_files_in_a_chosen_root_stay() {
     let dir = tempfile::tempdir().unwrap();
-    let mut root = root(&dir);
-    root.data_dir_suffix = "-chosen".to_owned();
+    let root = RuntimeDir::chosen(dir.path().to_owned()).unwrap();
     let files = ["src/a.txt", "src/lab.json", "notes"].map(|name| dir.path().join(name));
     fs::create_dir(dir.path().join("src")).unwrap();
     for file in &files {
@@ -184,4 +184,25 @@ fn rejects_names_that_could_escape_root() {
     for name in ["", "..", "a/b", ".a", "-x", "ä", &"x".repeat(41)] {
         assert!(root(&dir).lab_dir(name).is_err(), "{name:?}");
     }
+}
+
+#[test]
+fn relative_root_is_rejected() {
+    let failure = RuntimeDir::chosen("tmp/labs".into()).unwrap_err();
+    assert!(failure.cause.contains(RUNTIME_DIR_ENV_VAR), "{failure}");
+    assert!(failure.hint.unwrap().ends_with("/tmp/labs"));
+}
+
+#[test]
+fn root_is_in_the_first_usable_directory() {
+    let parent = |temp_dir: &str, read_only: &[&str]| {
+        let is_writable = |dir: &Path| !read_only.iter().any(|it| dir == Path::new(it));
+        let root = RuntimeDir::default_among(Path::new(temp_dir), is_writable);
+        assert!(!user_data_parents().contains(&root.path));
+        root.path.parent().unwrap().display().to_string()
+    };
+    assert_eq!(parent("/scratch", &[]), "/tmp");
+    assert_eq!(parent("/scratch", &["/tmp"]), "/scratch");
+    assert_eq!(parent(&"/too-long".repeat(6), &["/tmp"]), "/var/tmp");
+    assert_eq!(parent("/tmp", &["/tmp", "/var/tmp"]), "/dev/shm");
 }
