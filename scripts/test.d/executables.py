@@ -22,7 +22,7 @@ GROUPS = ("simulation", "fuzz", "scenario", "lab", "other", "tools")
 # The group `tools`: the unit tests that run git or curl, by executable.
 TOOL_TESTS = {
     "proto/lib": "planted::tests::every_bug_that_a_test_detects_has_a_patch_that_applies",
-    "ensemble/lib": "node::maven::tests::only_a_verified_jar_is_cached_and_it_is_downloaded_once",
+    "ensemble/lib": "node::maven::",
 }
 CONCURRENT_EXECUTABLES = 2
 # These start first, so that the group does not end with one long executable running alone.

@@ -1,15 +1,22 @@
 //! Downloads jars from Maven Central or its mirror, and caches them.
 //!
-//! curl does the transfer, so the host's proxy variables, certificates and `.netrc` apply.
+//! curl and an installed Maven do the transfers, each with the user's own configuration, and each
+//! is tried if the other fails. curl is faster, so it comes first unless Maven's settings go beyond
+//! a plain mirror.
+//!
 //! Invariant: a file in the cache is complete, and has matched the repository's checksum.
+
+mod curl;
+mod settings;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs};
+use std::{env, fs, io};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use sha1::{Digest, Sha1};
 
+use self::settings::MavenSettings;
 use crate::error::{ErrorContext, LabError};
 
 const CENTRAL_URL: &str = "https://repo.maven.apache.org/maven2";
@@ -31,7 +38,16 @@ impl Artifact<'_> {
 /// A Maven repository and its local cache.
 pub(super) struct Repository {
     url: String,
+    /// `None` if the user has named the mirror, in which case Maven is not used.
+    settings: Option<MavenSettings>,
     cache: PathBuf,
+}
+
+/// Program that transfers the jars.
+#[derive(Clone, Copy)]
+enum Downloader<'a> {
+    Curl,
+    Maven(&'a MavenSettings),
 }
 
 impl Repository {
@@ -39,13 +55,14 @@ impl Repository {
     pub(super) fn of_user() -> Result<Self, LabError> {
         let variable = |name| env::var(name).ok().filter(|it| !it.is_empty());
         let home = env::home_dir().unwrap_or_default();
-        let url = match variable(MIRROR_VAR) {
-            Some(url) => Some(url),
-            None => read_mirror(&home.join(".m2/settings.xml"))?,
-        };
+        let named = variable(MIRROR_VAR);
+        let read_settings = || MavenSettings::read(&home.join(".m2/settings.xml"));
+        let settings = named.is_none().then(read_settings);
+        let url = named.or_else(|| settings.as_ref()?.mirror.clone());
         let cache = variable("XDG_CACHE_HOME").map_or_else(|| home.join(".cache"), PathBuf::from);
         Ok(Self {
             url: url.unwrap_or_else(|| CENTRAL_URL.to_owned()),
+            settings,
             cache: std::path::absolute(cache.join("zklab/jars"))
                 .doing(|| "cannot find the cache directory".to_owned())?,
         })
@@ -58,131 +75,179 @@ impl Repository {
         jars: &[Artifact<'_>],
     ) -> Result<Vec<PathBuf>, LabError> {
         let path = |jar: &Artifact<'_>| self.cache.join(jar.file_name());
-        let missing = Vec::from_iter(jars.iter().filter(|jar| !path(jar).is_file()));
-        let style = ProgressStyle::with_template("{bar:30} {pos}/{len}  downloading {msg}");
-        let bar = ProgressBar::new(missing.len() as u64)
-            .with_style(style.expect("the template is valid"));
-        for jar in missing {
-            bar.set_message(jar.file_name());
-            let bytes = self.download(jar).map_err(|reason| {
-                let advice = match reason.contains("error: 404") {
-                    true => "check that the version is a complete one, such as 3.9.4",
-                    false => "check the connection, and a mirror's password in ~/.netrc",
-                };
-                LabError::environment(format!("cannot download {title}: {reason}")).hint(format!(
-                    "{advice}. Without access to Maven Central, set {MIRROR_VAR}, copy {} from \
-                     another host, or use apache:DIR with an unpacked release",
-                    self.cache.display()
-                ))
-            })?;
-            self.store(&path(jar), &bytes)?;
-            bar.inc(1);
+        let downloaders = match &self.settings {
+            None => vec![Downloader::Curl],
+            Some(it) if it.unsupported.is_empty() => vec![Downloader::Curl, Downloader::Maven(it)],
+            Some(it) => vec![Downloader::Maven(it), Downloader::Curl],
+        };
+        let missing = || Vec::from_iter(jars.iter().filter(|jar| !path(jar).is_file()));
+        let mut reasons = Vec::new();
+        for downloader in downloaders {
+            let missing = missing();
+            if missing.is_empty() {
+                break;
+            }
+            let dir = WorkDir::create(&self.cache)?;
+            let result = match downloader {
+                Downloader::Curl => self.download_with_curl(&missing, &dir.0),
+                Downloader::Maven(settings) => self.download_with_maven(&missing, settings, &dir.0),
+            };
+            reasons.extend(result.err());
+        }
+        if !missing().is_empty() {
+            return Err(self.download_error(title, &reasons.join("; ")));
         }
         Ok(jars.iter().map(path).collect())
     }
 
-    fn download(&self, jar: &Artifact<'_>) -> Result<Vec<u8>, String> {
-        let (group, file) = (jar.group.replace('.', "/"), jar.file_name());
-        let base = self.url.trim_end_matches('/');
-        let url = format!("{base}/{group}/{}/{}/{file}", jar.name, jar.version);
-        // The URL of a mirror may contain a password.
-        let shown = url.rsplit('@').next().unwrap_or_default();
-        let get = |suffix: &str| {
-            curl(&format!("{url}{suffix}")).map_err(|reason| format!("{shown}{suffix}: {reason}"))
-        };
-        // SHA-1 is the strongest checksum that every jar has.
-        let (bytes, checksum) = (get("")?, get(".sha1")?);
-        let actual = String::from_iter(Sha1::digest(&bytes).iter().map(|it| format!("{it:02x}")));
-        if !checksum
-            .trim_ascii()
-            .to_ascii_lowercase()
-            .starts_with(actual.as_bytes())
+    fn download_error(&self, title: &str, reason: &str) -> LabError {
+        let advice = match self
+            .settings
+            .as_ref()
+            .filter(|it| !it.unsupported.is_empty())
         {
-            return Err(format!("{shown} does not match its checksum"));
-        }
-        Ok(bytes)
-    }
-
-    fn store(&self, path: &Path, bytes: &[u8]) -> Result<(), LabError> {
-        let stored = fs::create_dir_all(&self.cache).and_then(|()| {
-            let writer = nix::unistd::gettid();
-            let partial = path.with_extension(format!("{writer}.part"));
-            fs::write(&partial, bytes)?;
-            fs::File::open(&partial)?.sync_all()?;
-            fs::rename(partial, path)
-        });
-        stored
-            .doing(|| format!("cannot write {}", path.display()))
-            .map_err(|failure| failure.hint("set XDG_CACHE_HOME to a writable directory"))
-    }
-}
-
-fn curl(url: &str) -> Result<Vec<u8>, String> {
-    let output = Command::new("curl")
-        .args([
-            "--fail",
-            "--silent",
-            "--show-error",
-            "--location",
-            "--globoff",
-        ])
-        .args([
-            "--netrc-optional",
-            "--connect-timeout",
-            "20",
-            "--speed-time",
-            "60",
-        ])
-        .args(["--url", url])
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| format!("cannot run curl, which must be installed: {error}"))?;
-    if !output.status.success() {
-        let text = String::from_utf8_lossy(&output.stderr);
-        return Err(text.lines().next().unwrap_or("curl failed").to_owned());
-    }
-    Ok(output.stdout)
-}
-
-/// Returns the URL of the mirror of Maven Central in a settings file, by Maven's rules.
-fn read_mirror(file: &Path) -> Result<Option<String>, LabError> {
-    let Ok(bytes) = fs::read(file) else {
-        return Ok(None);
-    };
-    let text = String::from_utf8_lossy(&bytes);
-    let settings = roxmltree::Document::parse(text.trim_start()).map_err(|error| {
-        LabError::environment(format!("cannot read {}: {error}", file.display()))
-            .hint(format!("correct the file, or set {MIRROR_VAR}"))
-    })?;
-    let mirrors = settings
-        .descendants()
-        .filter(|it| it.has_tag_name("mirror"));
-    let matching = mirrors.filter_map(|mirror| {
-        let field = |name| {
-            Some(
-                mirror
-                    .children()
-                    .find(|it| it.has_tag_name(name))?
-                    .text()?
-                    .trim(),
-            )
+            Some(settings) => format!(
+                "{} has {}, which only Maven applies; make `mvn` work, or give curl a proxy in \
+                 https_proxy and a password in ~/.netrc",
+                settings.file.display(),
+                settings.unsupported.join(", ")
+            ),
+            None if reason.contains("HTTP status 404") => {
+                "check that the version is a complete one, such as 3.9.4".to_owned()
+            }
+            None => "check the connection, a proxy in https_proxy, and a mirror's password in \
+                     ~/.netrc"
+                .to_owned(),
         };
-        let patterns = field("mirrorOf")?;
-        let has = |pattern| patterns.split(',').any(|it| it.trim() == pattern);
-        let applies = ["central", "*", "external:*"].into_iter().any(has) && !has("!central");
-        applies.then_some((patterns, field("url")?))
-    });
-    let best = matching.min_by_key(|(patterns, _)| *patterns != "central");
-    Ok(best.map(|(_, url)| expand_variables(url)))
+        let reason = hide_passwords(reason);
+        LabError::environment(format!("cannot download {title}: {reason}")).hint(format!(
+            "{advice}. Without access to Maven Central, set {MIRROR_VAR}, copy {} from another \
+             host, or use apache:DIR with an unpacked release",
+            self.cache.display()
+        ))
+    }
+
+    fn download_with_curl(&self, jars: &[&Artifact<'_>], dir: &Path) -> Result<(), String> {
+        let bar = progress_bar(jars.len());
+        for jar in jars {
+            let (group, file) = (jar.group.replace('.', "/"), jar.file_name());
+            bar.set_message(file.clone());
+            let base = self.url.trim_end_matches('/');
+            let url = format!("{base}/{group}/{}/{}/{file}", jar.name, jar.version);
+            let get = |suffix: &str| {
+                let url = format!("{url}{suffix}");
+                curl::get(|| Command::new("curl"), &url, dir).map_err(|why| format!("{url}: {why}"))
+            };
+            // SHA-1 is the strongest checksum that every jar has.
+            let (bytes, checksum) = (get("")?, get(".sha1")?);
+            let digest = Sha1::digest(&bytes);
+            let actual = String::from_iter(digest.iter().map(|it| format!("{it:02x}")));
+            let checksum = checksum.trim_ascii().to_ascii_lowercase();
+            if !checksum.starts_with(actual.as_bytes()) {
+                return Err(format!("{url} does not match its checksum"));
+            }
+            fs::write(dir.join(&file), bytes)
+                .and_then(|()| self.store(dir, jar))
+                .map_err(|error| format!("cannot store {file}: {error}"))?;
+            bar.inc(1);
+        }
+        Ok(())
+    }
+
+    fn download_with_maven(
+        &self,
+        jars: &[&Artifact<'_>],
+        settings: &MavenSettings,
+        dir: &Path,
+    ) -> Result<(), String> {
+        let bar = progress_bar(jars.len());
+        bar.set_message("with Maven");
+        let mut maven = Command::new("mvn");
+        maven.args(["--batch-mode", "--quiet", "--strict-checksums"]);
+        // Otherwise Maven repeats a failure for a day, without asking the repository.
+        maven.arg("--update-snapshots");
+        if settings.file.is_file() {
+            // Java ignores `HOME`.
+            maven.arg("--settings").arg(&settings.file);
+        }
+        maven.arg("org.apache.maven.plugins:maven-dependency-plugin:copy");
+        let output = fs::write(dir.join("pom.xml"), copying_project(jars))
+            .and_then(|()| maven.current_dir(dir).stdin(Stdio::null()).output())
+            .map_err(|error| format!("cannot run mvn: {error}"))?;
+        if !output.status.success() {
+            let text = [output.stdout, output.stderr].concat();
+            let text = String::from_utf8_lossy(&text);
+            let error = text.lines().find_map(|line| line.split_once("[ERROR]"));
+            let error = error.map_or(&*text, |(_, error)| error);
+            return Err(format!("mvn: {}", error.trim()));
+        }
+        let stored = jars.iter().try_for_each(|jar| self.store(dir, jar));
+        stored.map_err(|error| format!("cannot store the jars from mvn: {error}"))
+    }
+
+    /// Moves a verified jar from `dir` to the cache.
+    fn store(&self, dir: &Path, jar: &Artifact<'_>) -> io::Result<()> {
+        let file = dir.join(jar.file_name());
+        fs::File::open(&file)?.sync_all()?;
+        fs::rename(file, self.cache.join(jar.file_name()))
+    }
 }
 
-fn expand_variables(text: &str) -> String {
-    env::vars_os().fold(text.to_owned(), |text, (name, value)| {
-        text.replace(
-            &format!("${{env.{}}}", name.display()),
-            &value.to_string_lossy(),
+/// Directory in the cache for unfinished downloads. Dropping it removes it.
+struct WorkDir(PathBuf);
+
+impl WorkDir {
+    fn create(cache: &Path) -> Result<Self, LabError> {
+        // Containers that share the cache can have the same thread ids.
+        let name = format!("{}-{}.part", nix::unistd::gettid(), crate::clock::now_us());
+        let dir = cache.join(name);
+        fs::create_dir_all(&dir)
+            .doing(|| format!("cannot write to {}", cache.display()))
+            .map_err(|failure| failure.hint("set XDG_CACHE_HOME to a writable directory"))?;
+        Ok(Self(dir))
+    }
+}
+
+impl Drop for WorkDir {
+    fn drop(&mut self) {
+        // A leftover is never read.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn progress_bar(count: usize) -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {pos}/{len}  downloading {msg}");
+    ProgressBar::new(count as u64).with_style(style.expect("the template is valid"))
+}
+
+/// Returns a POM with which `dependency:copy` puts the jars into the project's directory.
+fn copying_project(jars: &[&Artifact<'_>]) -> String {
+    let items = String::from_iter(jars.iter().map(|jar| {
+        format!(
+            "<artifactItem><groupId>{}</groupId><artifactId>{}</artifactId>\
+             <version>{}</version></artifactItem>",
+            jar.group, jar.name, jar.version
         )
-    })
+    }));
+    format!(
+        "<project><modelVersion>4.0.0</modelVersion><groupId>zklab</groupId>\
+         <artifactId>download</artifactId><version>1</version><packaging>pom</packaging>\
+         <build><plugins><plugin><artifactId>maven-dependency-plugin</artifactId><configuration>\
+         <outputDirectory>${{project.basedir}}</outputDirectory>\
+         <artifactItems>{items}</artifactItems></configuration></plugin></plugins></build></project>"
+    )
+}
+
+/// Removes the user and password from the URLs in a message.
+fn hide_passwords(text: &str) -> String {
+    let words = text.split(' ').map(|word| {
+        let url = word.split_once("://");
+        match url.and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
+            Some((scheme, rest)) => format!("{scheme}://{rest}"),
+            None => word.to_owned(),
+        }
+    });
+    Vec::from_iter(words).join(" ")
 }
 
 #[cfg(test)]
@@ -194,6 +259,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let repository = Repository {
             url: format!("file://{}/", dir.path().display()),
+            settings: None,
             cache: dir.path().join("cache"),
         };
         let fetch = || {
@@ -220,22 +286,20 @@ mod tests {
     }
 
     #[test]
-    fn mirror_is_chosen_as_maven_does() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let choose = |patterns: &[&str]| {
-            let entry =
-                |of| format!("<mirror><mirrorOf>{of}</mirrorOf><url>\r\n{of} </url></mirror>");
-            let mirrors = String::from_iter(patterns.iter().map(entry));
-            let text = format!(
-                "\u{feff}<settings xmlns='m'><!--{}--><mirrors>{mirrors}</mirrors></settings>",
-                entry(&"central")
-            );
-            fs::write(&file, text).unwrap();
-            read_mirror(file.path()).unwrap()
+    fn error_names_unsupported_settings_and_no_password() {
+        let repository = Repository {
+            url: String::new(),
+            settings: Some(MavenSettings {
+                unsupported: vec!["<proxy>".to_owned()],
+                ..MavenSettings::default()
+            }),
+            cache: PathBuf::new(),
         };
-        assert_eq!(choose(&["other", "*,!central", "external:http:*"]), None);
-        assert_eq!(choose(&["external:*", "*"]).unwrap(), "external:*");
-        assert_eq!(choose(&["*", "central"]).unwrap(), "central");
-        assert_eq!(expand_variables("${env.PATH}"), env::var("PATH").unwrap());
+        let error = repository.download_error("C", "mvn: (https://me:p@ss@host/a) failed");
+        assert_eq!(
+            error.cause,
+            "cannot download C: mvn: (https://host/a) failed"
+        );
+        assert!(error.hint.unwrap().contains("has <proxy>"));
     }
 }
