@@ -134,7 +134,7 @@ impl ChaosRounds {
                 let node = self.prng.between(1, spec.nodes.into());
                 let rate = self.prng.pick(&["64kbit", "256kbit", "1mbit"]);
                 script.sleep(self.prng.below(spec.round_us / 2 + 1));
-                script.run(&format!("link n{node} rate {rate} for 800ms"));
+                script.run(&format!("throttle n{node} {rate} for 800ms"));
             }
         }
         if spec.allows("proc") && spec.nodes > 1 {
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn rounds_use_only_the_allowed_kinds_of_faults() {
         let verbs = [
-            ("net", &["isolate", "drop", "hold", "link"][..]),
+            ("net", &["isolate", "drop", "hold", "link", "throttle"][..]),
             ("proc", &["kill"]),
             ("disk", &["disk"]),
         ];
