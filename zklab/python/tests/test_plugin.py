@@ -148,7 +148,8 @@ def test_sweep_reports_misbehavior_as_a_failure_of_its_test(pytester):
     assert "assert 2 == 1" in text
     # The writes of the fixture and of setUp are no cases.
     assert "test_buggy: 0 of 1 case passed" in text
-    assert "test_delete: 1 of 1 case passed (0 recovered, 1 gave up); no case of expire, " in text
+    unchecked = "the test's body never ran to its end under a fault"
+    assert f"test_delete: 1 of 1 case passed (0 recovered, 1 gave up); {unchecked}; no case of expire, " in text
     result.stdout.fnmatch_lines(["*own_error: *waived: outage*short deadline"])
     assert "test_without_requests: no fault was tried" in text
     assert "fails when the response to" in (pytester.path / "out.xml").read_text()

@@ -40,6 +40,7 @@ const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay
     Examples:\
     \n  zklab test -- pytest -q\
     \n  zklab test --sweep -- pytest -q tests/test_lock.py\
+    \n  zklab test --sweep --allow-errors --verify ./check -- ./app\
     \n  zklab test --scenario isolated-leader -- ./gradlew test\
     \n  zklab test --app web=./serve --ready ./ping --verify ./check -- ./workload\
     \n  zklab test --calm -- sh -c 'echo $ZK_HOSTS'"
@@ -89,7 +90,7 @@ pub struct TestArgs {
     #[arg(conflicts_with_all = ["scenario", "chaos", "calm", "inject"])]
     pub(crate) faults: Vec<String>,
     /// Fail if the traffic shows a suspicious pattern, and exit with 4 if no fault reached the
-    /// application
+    /// application, a kind of fault missed a service, or a case of a sweep passed only by a guess
     #[arg(long, conflicts_with = "no_relay")]
     pub(crate) strict: bool,
     #[command(flatten)]
@@ -111,8 +112,9 @@ pub(crate) struct ServiceArgs {
     /// Repeat this shell command until it succeeds, before and after the faults
     #[arg(long, value_name = "COMMAND", conflicts_with = "per_request")]
     pub(crate) ready: Option<String>,
-    /// Run this shell command once, after the faults have been healed
-    #[arg(long, value_name = "COMMAND", conflicts_with = "per_request")]
+    /// Run this shell command after at least one round of faults has been healed. In a sweep, it
+    /// runs after every case, and must pass even if the command gave up
+    #[arg(long, value_name = "COMMAND")]
     pub(crate) verify: Option<String>,
     /// Run the scenario's steps once, and then stop the command with SIGTERM
     #[arg(long, requires = "scenario")]
@@ -135,8 +137,9 @@ pub(crate) struct SweepArgs {
     /// combinations that make it fail
     #[arg(long, group = "per_request", conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) sweep: bool,
-    /// Count a case as passed if the command gave up: it exited with 75, or ended with a client's
-    /// connection error. With a REGEX, a matching line of output counts instead of such an error
+    /// Count a case as passed if the command gave up. With =75, it must exit with 75, and with
+    /// =REGEX, it may also print a matching line. Without a value, any error exit counts if
+    /// --verify passes; without --verify, zklab guesses from the last message
     #[arg(
         long,
         requires = "per_request",
@@ -180,6 +183,8 @@ pub(crate) struct SweepArgs {
 }
 
 fn parse_declaration(text: &str) -> Result<Regex, String> {
+    // Exit code 75 counts with every pattern, and any pattern turns the guess off.
+    let text = if text == "75" { "^exit code 75$" } else { text };
     let pattern = Regex::new(text).map_err(|error| error.to_string())?;
     if pattern.is_match("") {
         return Err("the pattern matches an empty line, so it would excuse any failure".to_owned());

@@ -126,8 +126,8 @@ fn run_once(
     Ok(record.verdict)
 }
 
-/// Changes the verdict of a passed run that has a traffic warning, or in which no fault reached the
-/// application.
+/// Changes the verdict of a passed run that has a traffic warning, or whose faults did not reach
+/// the application.
 fn apply_strict(record: &mut RunRecord, summary: &ApplicationSummary) {
     if record.verdict != Verdict::Pass {
         return;
@@ -161,12 +161,16 @@ fn run_sweep(
         jobs: (args.lab.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
         is_fail_fast: wanted.fail_fast,
         policy: FailurePolicy {
-            fails_on_traffic_warning: args.strict,
+            is_strict: args.strict,
             allows_errors: wanted.allow_errors.is_some(),
             declaration: wanted.allow_errors.clone().flatten(),
         },
         failures_dir: std::mem::take(&mut case.folder),
         repro_prefix_and_suffix: repro::around_injections(
+            std::env::args_os().collect(),
+            args.command.len(),
+        ),
+        repro_without_faults: repro::without_faults(
             std::env::args_os().collect(),
             args.command.len(),
         ),

@@ -26,6 +26,7 @@ use crate::scenario::artifacts::output::{OutputLine, OutputRecorder};
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::runner::lab::Lab;
 use crate::scenario::runner::program::{ProgramRunner, signal_group};
+use crate::scenario::runner::service::VERIFICATION;
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::runner::up_request;
 use crate::scenario::runner::user_command::{ScratchDir, UserCommand};
@@ -52,6 +53,8 @@ pub struct CaseTemplate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandEnd {
     Exited,
+    /// A signal that zklab did not send, such as SIGSEGV, ended the command.
+    Killed,
     TimedOut,
     /// The sweep stopped the command, so the run has no result.
     Cancelled,
@@ -64,6 +67,10 @@ pub(super) struct CaseRun {
     pub(super) number: usize,
     pub(super) end: CommandEnd,
     pub(super) result: ProgramResult,
+    /// Result of `--verify`, if that option was given.
+    pub(super) verification: Option<ProgramResult>,
+    /// The complete output of a failed verification.
+    pub(super) verification_log: String,
     pub(super) effects: FaultEffects,
     /// Why the run failed. It is set when the run's result is recorded.
     pub(super) cause: FailureCause,
@@ -74,6 +81,18 @@ pub(super) struct CaseRun {
     pub(super) output: Vec<OutputLine>,
     /// Name and version of the server program.
     pub(super) server: String,
+}
+
+impl CaseRun {
+    pub(super) fn failed_verification(&self) -> Option<&ProgramResult> {
+        self.verification.as_ref().filter(|result| !result.ok)
+    }
+
+    /// Returns the lines that the command printed from a time on the lab's timeline.
+    pub(super) fn lines_since(&self, t_us: u64) -> Vec<&str> {
+        let lines = self.output.iter().filter(|line| line.t_us >= t_us);
+        lines.map(|line| line.text.as_str()).collect()
+    }
 }
 
 #[cfg(test)]
@@ -95,6 +114,8 @@ impl CaseRun {
                 ms: 1.0,
                 tail: Vec::new(),
             },
+            verification: None,
+            verification_log: String::new(),
             effects: FaultEffects::default(),
             cause: FailureCause::default(),
             cause_from_framework: None,
@@ -118,7 +139,7 @@ pub(super) struct RunRequest {
     pub(super) cancel: watch::Receiver<bool>,
 }
 
-/// Starts a lab, runs the command, and stops the lab.
+/// Starts a lab, runs the command and its verification, and stops the lab.
 ///
 /// # Errors
 /// Fails if the lab or the command cannot be started, or a server exits.
@@ -146,11 +167,48 @@ async fn run_on_lab(
     let mut programs = ProgramRunner::new(&info, &request.scratch);
     scratch.pass_to_programs(&mut programs);
     let _watchdog = programs.start_watchdog()?;
+    let mut run = run_command(template, lab, &faults, &programs, &mut request).await?;
+    let had_outage = (run.effects.period).is_some_and(|one| one.fault == RequestFault::Outage);
+    let service = &template.options.service;
+    if run.end == CommandEnd::Cancelled {
+        return Ok(run);
+    }
+    if (!run.result.ok || service.verify.is_some()) && !had_outage {
+        check_no_server_exited(lab).await?;
+    }
+    if service.verify.is_none() {
+        return Ok(run);
+    }
+    let verify = async {
+        faults.heal_and_end_sessions(&run.trace).await?;
+        Ok::<_, LabError>(service.run_verification(&programs).await)
+    };
+    tokio::select! {
+        result = verify => run.verification = result?,
+        _ = request.cancel.wait_for(|is_set| *is_set) => run.end = CommandEnd::Cancelled,
+    }
+    programs.kill_leftovers();
+    if run.failed_verification().is_some() {
+        check_no_server_exited(lab).await?;
+        let log = std::fs::read(programs.log_file(VERIFICATION)).unwrap_or_default();
+        run.verification_log = String::from_utf8_lossy(&log).into_owned();
+    }
+    Ok(run)
+}
+
+/// Runs the command under its faults, and kills the processes that it leaves behind.
+async fn run_command(
+    template: &CaseTemplate,
+    lab: &Lab,
+    faults: &ArmedFaults<'_>,
+    programs: &ProgramRunner,
+    request: &mut RunRequest,
+) -> Result<CaseRun, LabError> {
     let mut recorder = OutputRecorder::new(lab.start_us);
     let start_us = now_us();
-    let mut child = spawn(&template.command, &programs, &mut recorder)?;
+    let mut child = spawn(&template.command, programs, &mut recorder)?;
     let ended = tokio::select! {
-        ended = wait_or_stop_command(&mut child, &mut request, &faults.extra_time) => Ok(ended),
+        ended = wait_or_stop_command(&mut child, request, &faults.extra_time) => Ok(ended),
         error = faults.run() => Err(error),
     };
     let elapsed_ms = ms(now_us() - start_us);
@@ -163,10 +221,6 @@ async fn run_on_lab(
             false,
             "exit code 0, but a thread's assertion failed".to_owned(),
         );
-    }
-    let had_outage = (effects.period).is_some_and(|period| period.fault == RequestFault::Outage);
-    if !is_ok && end != CommandEnd::Cancelled && !had_outage {
-        check_no_server_exited(lab).await?;
     }
     let lines = output.iter().filter(|line| !line.text.is_empty());
     let mut tail: Vec<String> = lines
@@ -186,6 +240,8 @@ async fn run_on_lab(
             ms: elapsed_ms,
             tail,
         },
+        verification: None,
+        verification_log: String::new(),
         effects,
         cause: FailureCause::default(),
         cause_from_framework: None,
@@ -229,7 +285,8 @@ async fn wait_or_stop_command(
         status = child.wait() => return match status {
             Ok(status) => {
                 let reason = ExitReason::from(status).to_string();
-                (CommandEnd::Exited, reason, status.success())
+                let end = status.code().map_or(CommandEnd::Killed, |_| CommandEnd::Exited);
+                (end, reason, status.success())
             }
             Err(error) => (CommandEnd::Exited, format!("failed to wait: {error}"), false),
         },

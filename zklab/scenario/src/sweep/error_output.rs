@@ -1,9 +1,8 @@
 //! Finds the error with which a command ended, in its output.
 //!
-//! The patterns describe only the fixed formats of runtimes and tools. Any other line is a message
-//! of the program, so an unknown format can fail a case but cannot pass one.
+//! The result is a guess, and no further pattern can make it exact. Do not add any.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -54,39 +53,32 @@ static SUMMARY_HEADER: LazyLock<Regex> =
 /// A failure as `go test` or Maven lists it.
 static TEST_FAILURE: LazyLock<Regex> =
     LazyLock::new(|| any_of(&[r"^\s+\S+_test\.go:[0-9]+: |^\[ERROR\]   \S"]));
-/// The parts of a log line that differ between any two runs: dates, times, durations, addresses
-/// and session ids. Other numbers may be results.
-static RUN_SPECIFIC: LazyLock<Regex> = LazyLock::new(|| {
-    any_of(&[
-        "[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}",
-        "[0-9]{2}:[0-9]{2}:[0-9]{2}([.,][0-9]+)?",
-        // Java's loggers begin a line with the milliseconds since the start.
-        r"[0-9][0-9.]* ?([mµn]?s|secs?|seconds?)(?-u:\b)|^[0-9]+ +\[",
-        r"127(\.[0-9]+){3}(:[0-9]+)?",
-        "0x[0-9a-f]{12,16}",
-    ])
-});
+/// A word with a digit, such as a time, an id or a counter, with its padding and unit of time.
+static NUMBER: LazyLock<Regex> =
+    LazyLock::new(|| any_of(&[r"\s*[\w.-]*[0-9][\w.-]*\s*([mµn]?s(?-u:\b))?"]));
 /// Text with which Python joins an exception to its cause.
-const CAUSE_MARKER: &str = "was the direct cause of";
+pub(super) const CAUSE_MARKER: &str = "was the direct cause of";
 /// Text with which Python joins an exception to the one in whose handler it was raised.
 const CONTEXT_MARKER: &str = "During handling of the above exception";
 
-/// The lines that the command prints when it passes without a fault.
+/// The lines that the command prints when it passes without a fault, by their text without numbers.
 #[derive(Debug, Default)]
-pub(super) struct UsualOutput(HashSet<String>);
+pub(super) struct UsualOutput(HashMap<String, String>);
 
 impl UsualOutput {
     pub(super) fn new<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
-        Self(lines.into_iter().map(Self::pattern).collect())
+        let entry = |line: &str| (without_numbers(line), line.to_owned());
+        Self(lines.into_iter().map(entry).collect())
     }
 
-    pub(super) fn contains(&self, line: &str) -> bool {
-        self.0.contains(&Self::pattern(line))
+    /// Returns the usual line that differs from this one at most in its numbers.
+    pub(super) fn like(&self, line: &str) -> Option<&String> {
+        self.0.get(&without_numbers(line))
     }
+}
 
-    fn pattern(line: &str) -> String {
-        RUN_SPECIFIC.replace_all(line, "*").into_owned()
-    }
+pub(super) fn without_numbers(line: &str) -> String {
+    NUMBER.replace_all(line, "*").into_owned()
 }
 
 /// A message, or an error with its causes.
@@ -124,7 +116,7 @@ pub(super) fn has_failed_thread(lines: &[&str]) -> bool {
 pub(super) fn final_errors<'l>(lines: &[&'l str], usual: &UsualOutput) -> Vec<ErrorChain<'l>> {
     let last = |section: Vec<&'l str>| {
         let mut all = chains(&section).into_iter();
-        all.rfind(|chain| !chain.is_background && !usual.contains(chain.last_line()))
+        all.rfind(|chain| !chain.is_background && usual.like(chain.last_line()).is_none())
     };
     sections(lines).into_iter().filter_map(last).collect()
 }
@@ -156,7 +148,7 @@ fn pytest_errors<'l>(report: &[&'l str]) -> Vec<&'l str> {
 }
 
 /// Groups the lines into messages, without stack frames and other trailers.
-fn chains<'l>(lines: &[&'l str]) -> Vec<ErrorChain<'l>> {
+pub(super) fn chains<'l>(lines: &[&'l str]) -> Vec<ErrorChain<'l>> {
     let mut chains: Vec<ErrorChain<'l>> = Vec::new();
     let (mut is_continued, mut is_python_frame) = (false, false);
     for line in lines.iter().copied() {

@@ -4,25 +4,30 @@
 //! disconnection, and continue here.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::injection::{Injection, RequestFault};
 use crate::clock::now_us;
+use crate::ensemble::status::NodeState;
 use crate::error::{ErrorContext, LabError};
 use crate::fault::client::{ClientRequest, RulesReport};
 use crate::fault::registry::StepOptions;
-use crate::relay::{self, HexSessionId, RuleStatus, TraceRecord};
+use crate::relay::{self, HexSessionId, RuleStatus, TraceKind, TraceRecord};
 use crate::scenario::runner::application_faults::{call_step, expire_absent_session};
 use crate::scenario::runner::lab::Lab;
 use crate::supervisor::protocol::{Fault, LabInfo, Request};
-use crate::traffic::sessions::longest_timeout;
+use crate::traffic;
+use crate::traffic::sessions::{completes_handshake, is_expiry, longest_timeout};
 
 /// Interval at which the rules are checked for a fault that must be continued.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Time within which the servers must serve again after an outage. It allows for a JVM's start.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How far an expiry or an outage got. Times are microseconds on the lab's timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +200,44 @@ impl<'l> ArmedFaults<'l> {
                 let _ = self.step("start all").await;
             }
         }
+    }
+
+    /// Ends the faults, waits for the servers, and expires the sessions that the exited command has
+    /// left open. A verification would otherwise see ephemeral znodes that are about to disappear.
+    pub(super) async fn heal_and_end_sessions(
+        &self,
+        trace: &[TraceRecord],
+    ) -> Result<(), LabError> {
+        let deadline = Instant::now() + RESTART_TIMEOUT;
+        loop {
+            // The supervisor may still be killing the servers for an outage, so this is repeated.
+            self.heal().await;
+            let nodes = self.lab.status().await?.nodes;
+            if nodes.iter().all(|node| node.state == NodeState::Serving) {
+                break;
+            }
+            if Instant::now() >= deadline {
+                return Err(LabError::environment(
+                    "the servers did not serve again after the faults, so --verify cannot run",
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let mut open = BTreeSet::new();
+        for record in trace {
+            let is_closed =
+                record.kind == TraceKind::Response && traffic::op(record) == "closeSession";
+            if completes_handshake(record) {
+                open.insert(record.session);
+            } else if is_closed || is_expiry(record) {
+                open.remove(&record.session);
+            }
+        }
+        for session in open.into_iter().flatten() {
+            // Ignore the error: the servers may have expired the session.
+            let _ = self.step(&format!("expire session {session}")).await;
+        }
+        Ok(())
     }
 
     /// Reads the records of the command's own clients, up to the last call of [`Self::effects`].

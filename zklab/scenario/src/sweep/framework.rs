@@ -12,7 +12,7 @@
 //! < healed                                  it tears the test down
 //! > result STATUS CAUSE                     of the whole run; STATUS may also be gave-up
 //! < finding RUN TEXT INJECTION…             RUN counts from 0
-//! < done complete|incomplete SUMMARY
+//! < done STATE SUMMARY                      complete, incomplete or no-requests
 //! ```
 //!
 //! Instead of any line, zklab may send `error MESSAGE`. It exits when its input ends.
@@ -32,7 +32,7 @@ use super::error_output::UsualOutput;
 use super::faults::ArmedFaults;
 use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
-use super::{CaseFilter, FailurePolicy, block_on, case_time_limit};
+use super::{CaseFilter, FailurePolicy, block_on, case_time_limit, plan};
 use crate::clock::ms;
 use crate::error::{ErrorContext, LabError};
 use crate::relay::TraceKind;
@@ -41,13 +41,14 @@ use crate::scenario::artifacts::output::OutputLine;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::runner::lab::Lab;
 use crate::supervisor::protocol::{LabInfo, Request};
-use crate::traffic::count_noun;
 use crate::traffic::sessions::longest_timeout;
 
 /// Hidden subcommand that runs [`serve`].
 pub const SUBCOMMAND: &str = "__sweep";
 /// Time limit of a single case, for which there is no run without faults to derive one from.
 const SINGLE_CASE_LIMIT: Duration = Duration::from_secs(180);
+/// Summary of a sweep that had nothing to aim a fault at.
+const NO_REQUESTS: &str = "no fault was tried: the test's body sent no request to the lab";
 
 /// Connection to the test framework.
 struct Framework {
@@ -143,7 +144,10 @@ impl Framework {
         policy: FailurePolicy,
     ) -> Result<(), LabError> {
         let mut run = Box::new(self.run(&injections, SINGLE_CASE_LIMIT).await?);
-        run.cause = FailureCause::of(&run, &UsualOutput::default(), None);
+        run.cause = FailureCause::of(&run, &UsualOutput::default(), &policy);
+        if run.result.ok && plan::kinds(&run.trace).is_empty() {
+            return send(&["done", "no-requests", NO_REQUESTS]);
+        }
         let mut tally = CaseResults::default();
         if run.effects.fired.contains(&false) && run.result.ok {
             tally.not_fired.push(injections);
@@ -171,13 +175,7 @@ impl Framework {
                 } else {
                     FailureKind::Misbehaved
                 };
-                Ok((
-                    Some(FailureCause {
-                        kind,
-                        cause: cause.to_owned(),
-                    }),
-                    Vec::new(),
-                ))
+                Ok((Some(FailureCause::new(kind, cause)), Vec::new()))
             }
             ["teardown-failed"] => {
                 "failed".clone_into(end);
@@ -227,6 +225,8 @@ impl Framework {
                 ms: ms(effects.end_us - begin_us),
                 tail: Vec::new(),
             },
+            verification: None,
+            verification_log: String::new(),
             effects,
             cause: FailureCause::default(),
             cause_from_framework,
@@ -241,7 +241,8 @@ impl Framework {
     }
 }
 
-/// Sends one finding for each cause, and the summary.
+/// Sends one finding for each exception, with all faults and requests that cause it, and the
+/// summary.
 fn report(tally: &CaseResults) -> Result<(), LabError> {
     if let Some(run) = &tally.failure_without_fault {
         send(&[
@@ -258,9 +259,6 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
     while let Some(first) = rest.first().copied() {
         let similar = rest.extract_if(.., |case| case.run.cause.is_like(&first.run.cause));
         let mut text = format!("fails when {}", describe(&first.injections));
-        if let others @ 1.. = similar.count() - 1 {
-            text += &format!(", and in {}", count_noun(others, "other case"));
-        }
         if tally
             .unconfirmed
             .iter()
@@ -275,18 +273,24 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
                 .deadline_hint()
                 .map(|hint| format!(" ({hint})")),
         );
+        for other in similar.skip(1) {
+            text += &format!("; also when {}", describe(&other.injections));
+        }
         let fields = ["finding".to_owned(), first.run.number.to_string(), text].into_iter();
         let fields = Vec::from_iter(fields.chain(first.injections.iter().map(ToString::to_string)));
         send(&Vec::from_iter(fields.iter().map(String::as_str)))?;
     }
     if tally.finished() == 0 {
-        let summary = match tally.coverage.requests {
-            0 => "no fault was tried: the test's body sent no request to the lab",
-            _ => "no fault was tried: the selected faults apply to none of the test's requests",
+        let (state, summary) = match tally.coverage.requests {
+            0 => ("no-requests", NO_REQUESTS),
+            _ => (
+                "incomplete",
+                "no fault was tried: the selected faults apply to none of the test's requests",
+            ),
         };
         return send(&[
             "done",
-            "incomplete",
+            state,
             &(summary.to_owned() + &tally.coverage.qualification()),
         ]);
     }
@@ -341,6 +345,9 @@ fn summarize(tally: &CaseResults) -> String {
         summary += &format!("; {result}: {}", describe(injections));
     }
     summary += &tally.coverage.qualification();
+    if tally.has_only_given_up() {
+        summary += "; the test's body never ran to its end under a fault";
+    }
     if !tally.coverage.untried_faults.is_empty() {
         summary += &format!("; no case of {}", tally.coverage.untried_faults.join(", "));
     }

@@ -5,8 +5,9 @@
 //! ```
 //!
 //! Every run has its own lab, so several run in parallel. `plan` chooses the cases, `queue`
-//! interprets their results, `case` runs one with its `faults`, `cause` classifies a failure, and
-//! `outcome` computes the verdict. With `framework`, a test framework runs the cases instead.
+//! interprets their results, `case` runs one with its `faults`, `cause` classifies a failure with
+//! `uncaught` and `error_output`, and `outcome` computes the verdict. With `framework`, a test
+//! framework runs the cases instead.
 
 mod case;
 mod cause;
@@ -18,6 +19,7 @@ mod kind;
 mod outcome;
 mod plan;
 mod queue;
+mod uncaught;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,12 +32,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 pub use self::case::CaseTemplate;
-use self::case::{CaseRun, RunRequest};
+use self::case::{CaseRun, CommandEnd, RunRequest};
+use self::cause::FailureCause;
+pub use self::cause::FailurePolicy;
+use self::error_output::UsualOutput;
 pub use self::injection::Injection;
 pub use self::outcome::{FailedRun, FailureGroup, SweepOutcome};
 use self::outcome::{Observations, OutcomeWriter};
 pub use self::plan::CaseFilter;
-pub use self::queue::FailurePolicy;
 use self::queue::{CaseQueue, CaseResults, Job};
 use crate::error::{ErrorContext, LabError};
 use crate::scenario::runner::user_command::Signals;
@@ -76,6 +80,8 @@ pub struct SweepConfig {
     pub failures_dir: PathBuf,
     /// The command line that reproduces a case, before and after its `--inject` options.
     pub repro_prefix_and_suffix: (String, String),
+    /// The command line that runs the command without faults.
+    pub repro_without_faults: String,
 }
 
 /// Progress of a sweep.
@@ -135,7 +141,7 @@ impl SweepConfig {
             let cpu_before = children_cpu_s();
             let baseline = runner.run_alone(Vec::new()).await?;
             let mut tally = CaseResults::default();
-            if baseline.result.ok && !self.policy.has_failed(&baseline) {
+            if baseline.end != CommandEnd::Cancelled && !self.policy.has_failed(&baseline) {
                 let idle_jobs = self.default_jobs(&baseline, children_cpu_s() - cpu_before);
                 let jobs =
                     (self.jobs).unwrap_or_else(|| jobs_under_load(idle_jobs, load_per_cpu()));
@@ -158,15 +164,30 @@ impl SweepConfig {
         })
     }
 
-    /// Runs the command once with the given faults.
+    /// Runs the command with the given faults. If it fails, runs it without them too, because the
+    /// sweep classifies a failure by how the output differs.
     ///
     /// # Errors
     /// Fails like [`Self::run`].
     pub fn run_one(&self, injections: &[Injection]) -> Result<SweepOutcome, LabError> {
         block_on(async {
             let mut runner = SweepRunner::new(self, UNLIMITED)?;
-            let run = runner.run_alone(injections.to_vec()).await?;
-            OutcomeWriter::new(self, runner.observations).of_one(injections, run)
+            let mut run = runner.run_alone(injections.to_vec()).await?;
+            let mut usual = UsualOutput::default();
+            let has_exited = matches!(run.end, CommandEnd::Exited | CommandEnd::Killed);
+            if has_exited
+                && !run.result.ok
+                && run.failed_verification().is_none()
+                && run.effects.fired.contains(&true)
+            {
+                let limit = (self.template.command.within).unwrap_or(case_time_limit(&run));
+                let baseline = runner.run_alone_within(Vec::new(), limit).await?;
+                if baseline.result.ok {
+                    usual = UsualOutput::new(baseline.lines_since(0));
+                }
+            }
+            run.cause = FailureCause::of(&run, &usual, &self.policy);
+            OutcomeWriter::new(self, runner.observations).of_one(injections, &run)
         })
     }
 
@@ -232,6 +253,14 @@ impl<'s> SweepRunner<'s> {
 
     async fn run_alone(&mut self, injections: Vec<Injection>) -> Result<CaseRun, LabError> {
         let limit = self.sweep.template.command.within.unwrap_or(UNLIMITED);
+        self.run_alone_within(injections, limit).await
+    }
+
+    async fn run_alone_within(
+        &mut self,
+        injections: Vec<Injection>,
+        limit: Duration,
+    ) -> Result<CaseRun, LabError> {
         self.start(Job::new(injections), limit);
         self.join_next().await.expect("one case is running").1
     }

@@ -1,13 +1,14 @@
 //! Computes the verdict of a sweep, and writes a run directory for each failure.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::SweepConfig;
 use super::case::{CaseRun, CommandEnd};
-use super::cause::{FailureCause, FailureKind};
-use super::error_output::UsualOutput;
+use super::cause::{FailureCause, FailureKind, FailurePolicy};
+use super::error_output::{UsualOutput, without_numbers};
 use super::injection::{Injection, describe};
 use super::plan::{self, Coverage};
 use super::queue::{CaseResults, FailedCase};
@@ -17,9 +18,14 @@ use crate::relay::TRACE_FILE;
 use crate::scenario::artifacts::output;
 use crate::scenario::artifacts::read::SWEEP_FILE_PLACEHOLDER;
 use crate::scenario::artifacts::record::ProgramResult;
+use crate::scenario::runner::service::VERIFICATION;
 use crate::scenario::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
 use crate::traffic::experience::{ExperiencedFaultCounts, FaultPeriods, run_limitation_notices};
 use crate::traffic::warnings::TrafficWarning;
+
+/// Notice for a sweep whose passed cases show nothing about the command's results.
+const UNCHECKED_NOTICE: &str = "the command gave up under every fault, so its checks never ran; \
+    pass --verify COMMAND to check what it leaves behind";
 
 /// What all runs of a sweep showed, whatever their results.
 #[derive(Debug, Default)]
@@ -86,6 +92,9 @@ pub struct FailedRun {
     pub ms: f64,
     /// The last lines of the command's output.
     pub(crate) tail: Vec<String>,
+    /// Result of `--verify`, if it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_verification: Option<ProgramResult>,
     /// The command that repeats the run.
     pub repro: String,
     /// The run directory.
@@ -95,10 +104,22 @@ pub struct FailedRun {
 impl FailedRun {
     /// Returns the line that shows the cause, or the last lines if the output does not show it.
     pub fn decisive_lines(&self) -> &[String] {
+        if let Some(verification) = &self.failed_verification {
+            return &verification.tail;
+        }
         if self.cause.cause == self.end {
             return &self.tail;
         }
         std::slice::from_ref(&self.cause.cause)
+    }
+
+    /// Describes how the command and its verification ended, given the formatted duration.
+    pub fn describe_end(&self, duration: &str) -> String {
+        let mut text = format!("{} after {duration}", self.end);
+        if let Some(verification) = &self.failed_verification {
+            text += &format!(", and the verification failed ({})", verification.end);
+        }
+        text
     }
 }
 
@@ -132,7 +153,7 @@ pub struct CasesByResult {
     not_run: Vec<String>,
 }
 
-/// Failures with the same cause.
+/// Failures with the same faults, kind of request and cause.
 #[derive(Debug)]
 pub struct FailureGroup<'o> {
     /// The failures, the simplest one first.
@@ -142,7 +163,7 @@ pub struct FailureGroup<'o> {
 }
 
 impl CasesByResult {
-    /// Returns the misbehavior by cause, confirmed failures first.
+    /// Returns the misbehavior by fault, request and cause, confirmed failures first.
     pub fn misbehavior(&self) -> Vec<FailureGroup<'_>> {
         let mut groups: Vec<FailureGroup<'_>> = Vec::new();
         let confirmed = self.without_fault.iter().chain(&self.findings);
@@ -151,7 +172,8 @@ impl CasesByResult {
         for (run, is_confirmed) in all.filter(|(run, _)| run.cause.kind == FailureKind::Misbehaved)
         {
             let is_like = |other: &FailedRun| {
-                other.cause.is_like(&run.cause) && other.fault.is_empty() == run.fault.is_empty()
+                (&other.fault, &other.request) == (&run.fault, &run.request)
+                    && other.cause.is_like(&run.cause)
             };
             match groups.iter_mut().find(|group| is_like(group.runs[0])) {
                 Some(group) => group.runs.push(run),
@@ -162,6 +184,18 @@ impl CasesByResult {
             }
         }
         groups
+    }
+
+    /// Returns the cases that passed only by a guess. Each comes with the messages that neither the
+    /// run without faults nor an earlier one of these cases printed.
+    pub fn guesses(&self) -> Vec<(&FailedRun, Vec<&str>)> {
+        let (mut guesses, mut seen) = (Vec::new(), HashSet::new());
+        for run in self.gave_up.iter().filter(|run| run.cause.is_guess) {
+            let lines = run.cause.unusual_output.iter().map(String::as_str);
+            let new = lines.filter(|line| seen.insert(without_numbers(line)));
+            guesses.push((run, new.collect()));
+        }
+        guesses
     }
 
     /// Returns all saved runs.
@@ -239,21 +273,29 @@ impl<'s> OutcomeWriter<'s> {
         };
         if self.sweep.policy.has_failed(baseline) {
             cases.without_fault = Some(self.save(&[], baseline)?);
-            let message = "the command fails without any fault, so no fault was tried";
-            return Ok(self.finish(Verdict::Failed, message.to_owned(), cases, baseline));
+            let subject = match baseline.failed_verification() {
+                Some(_) if baseline.result.ok => "verification",
+                _ => "command",
+            };
+            let message = format!("the {subject} fails without any fault, so no fault was tried");
+            return Ok(self.finish(Verdict::Failed, message, cases, baseline));
         }
         if let Some(run) = &tally.failure_without_fault {
             cases.without_fault = Some(self.save(&[], run)?);
             // The faults may not be the cause of these failures.
             tally.unconfirmed.append(&mut tally.confirmed);
         }
-        let passed = tally.describe_passed();
+        let (passed, is_unchecked) = (tally.describe_passed(), tally.has_only_given_up());
         cases.findings = self.save_all(tally.confirmed)?;
         cases.unconfirmed = self.save_all(tally.unconfirmed)?;
         cases.gave_up = self.save_all(tally.gave_up)?;
         let (verdict, message) = self.verdict(&cases, baseline, passed);
         let mut outcome = self.finish(verdict, message, cases, baseline);
         outcome.notices.extend(tally.early_expiry_notices);
+        if is_unchecked {
+            outcome.message += "; no check ran under a fault";
+            outcome.notices.push(UNCHECKED_NOTICE.to_owned());
+        }
         Ok(outcome)
     }
 
@@ -261,14 +303,9 @@ impl<'s> OutcomeWriter<'s> {
     pub(super) fn of_one(
         mut self,
         injections: &[Injection],
-        mut run: CaseRun,
+        run: &CaseRun,
     ) -> Result<SweepOutcome, LabError> {
-        run.cause = FailureCause::of(
-            &run,
-            &UsualOutput::default(),
-            self.sweep.policy.declaration.as_ref(),
-        );
-        let (run, policy) = (&run, &self.sweep.policy);
+        let policy = &self.sweep.policy;
         let (mut fired, mut cases) = (Vec::new(), CasesByResult::default());
         for (injection, has_fired) in injections.iter().zip(&run.effects.fired) {
             if *has_fired {
@@ -286,10 +323,11 @@ impl<'s> OutcomeWriter<'s> {
         {
             cases.passed = 1;
             cases.gave_up.push(self.describe(&fired, run));
-            (
-                Verdict::Pass,
-                format!("the command gives up when {}", describe(&fired)),
-            )
+            let mut message = format!("the command gives up when {}", describe(&fired));
+            if run.cause.is_guess {
+                message += ", by a guess";
+            }
+            (Verdict::Pass, message)
         } else if policy.has_failed(run) {
             let finding = self.save(&fired, run)?;
             if fired.is_empty() {
@@ -297,7 +335,10 @@ impl<'s> OutcomeWriter<'s> {
             } else {
                 cases.findings.push(finding);
             }
-            (Verdict::Failed, "the command failed".to_owned())
+            let subject = run
+                .failed_verification()
+                .map_or("command", |_| "verification");
+            (Verdict::Failed, format!("the {subject} failed"))
         } else if let Some(lifetime) = run.effects.unfinished_expiry() {
             let half_ms = lifetime.as_millis() / 2;
             let message = format!(
@@ -382,6 +423,14 @@ impl<'s> OutcomeWriter<'s> {
         mut cases: CasesByResult,
         first: &CaseRun,
     ) -> SweepOutcome {
+        let has_guess = self.sweep.policy.is_strict && !cases.guesses().is_empty();
+        let (verdict, message) = match verdict {
+            Verdict::Pass if has_guess => (
+                Verdict::Inconclusive,
+                format!("{message}; --strict accepts no guess"),
+            ),
+            _ => (verdict, message),
+        };
         let (verdict, message) = match (self.seen.is_interrupted, cases.planned > 1) {
             (false, _) => (verdict, message),
             (true, true) => (Verdict::Interrupted, format!("interrupted; {message}")),
@@ -417,12 +466,12 @@ impl<'s> OutcomeWriter<'s> {
 
     /// Returns the command line that runs the command once with these faults.
     fn repro(&self, injections: &[Injection], has_timed_out: bool) -> String {
+        if injections.is_empty() {
+            return self.sweep.repro_without_faults.clone();
+        }
         let mut options = Vec::new();
         for injection in injections {
             options.extend(["--inject".into(), injection.to_string().into()]);
-        }
-        if injections.is_empty() {
-            options.push("--calm".into());
         }
         if has_timed_out && self.sweep.template.command.within.is_none() {
             let limit = format!("{}s", self.seen.case_time_limit.as_secs() + 1);
@@ -454,12 +503,14 @@ impl<'s> OutcomeWriter<'s> {
         let kind = injections.last().map(|one| &one.kind);
         let mut cause = run.cause.clone();
         let message = if injections.is_empty() {
-            cause = FailureCause::of(run, &UsualOutput::default(), None);
-            cause.kind = FailureKind::Misbehaved;
+            let found = FailureCause::of(run, &UsualOutput::default(), &FailurePolicy::default());
+            cause = FailureCause::new(FailureKind::Misbehaved, &found.cause);
             "fails without any fault".to_owned()
         } else {
             format!("fails when {}", describe(injections))
         };
+        let failed_verification = run.failed_verification().cloned();
+        let has_only_warning = run.result.ok && failed_verification.is_none();
         FailedRun {
             fault: faults.join("+"),
             request: kind.map(ToString::to_string).unwrap_or_default(),
@@ -471,13 +522,14 @@ impl<'s> OutcomeWriter<'s> {
                 .filter(|_| cause.kind == FailureKind::Misbehaved))
             .and_then(Injection::usual_fix),
             cause,
-            hint: run.effects.deadline_hint(),
-            end: match run.warnings.first().filter(|_| run.result.ok) {
+            hint: (run.effects.deadline_hint()).filter(|_| failed_verification.is_none()),
+            end: match run.warnings.first().filter(|_| has_only_warning) {
                 Some(_) => "a traffic warning".to_owned(),
                 None => run.result.end.clone(),
             },
             ms: run.result.ms,
             tail: run.result.tail.clone(),
+            failed_verification,
             repro: self.repro(injections, run.end == CommandEnd::TimedOut),
             folder: String::new(),
         }
@@ -497,12 +549,24 @@ impl<'s> OutcomeWriter<'s> {
         run_dir.write_json("run.json", &self.record(&finding, injections, run))?;
         run_dir.write_ndjson(TRACE_FILE, &run.trace)?;
         output::save(&run_dir, &run.output)?;
+        if run.failed_verification().is_some() {
+            run_dir.write(&format!("{VERIFICATION}.log"), &run.verification_log)?;
+        }
         Ok(finding)
     }
 
     /// Returns the contents of a failure's `run.json`.
     fn record(&self, finding: &FailedRun, injections: &[Injection], run: &CaseRun) -> RunRecord {
         let message = format!("the command {}", finding.message);
+        let is_ok = run.result.ok && run.failed_verification().is_some();
+        let mut expects = vec![ExpectationResult::for_program(
+            None,
+            finding.end.clone(),
+            is_ok,
+        )];
+        expects.extend(run.verification.iter().map(|one| {
+            ExpectationResult::for_program(Some(VERIFICATION.to_owned()), one.end.clone(), one.ok)
+        }));
         RunRecord {
             name: format!("The command {}", finding.message.replace('`', "")),
             file: SWEEP_FILE_PLACEHOLDER.to_owned(),
@@ -510,12 +574,12 @@ impl<'s> OutcomeWriter<'s> {
             server: run.server.clone(),
             verdict: Verdict::Failed,
             exit: Verdict::Failed.exit().code(),
-            expects: vec![ExpectationResult::for_program(
-                None,
-                finding.end.clone(),
-                false,
-            )],
-            programs: vec![run.result.clone()],
+            expects,
+            programs: [&run.result]
+                .into_iter()
+                .chain(&run.verification)
+                .cloned()
+                .collect(),
             faults: injections.len(),
             story: injections.iter().map(ToString::to_string).collect(),
             repro: finding.repro.clone(),

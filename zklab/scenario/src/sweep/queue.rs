@@ -6,10 +6,8 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use regex::Regex;
-
 use super::case::{CaseRun, CommandEnd};
-use super::cause::{FailureCause, FailureKind};
+use super::cause::{FailureCause, FailureKind, FailurePolicy};
 use super::error_output::UsualOutput;
 use super::injection::{Injection, RequestFault, SHORT_ABSENCE, describe};
 use super::kind::RequestKind;
@@ -26,32 +24,6 @@ const FAILURE_REPEATS_MAX: u32 = 3;
 const CONTROL_RUNS: usize = 2;
 /// Typical time that a case takes to start its lab and for a client to reconnect.
 const CASE_OVERHEAD: Duration = Duration::from_millis(500);
-
-/// Which results of a run count as failures.
-#[derive(Clone, Debug, Default)]
-pub struct FailurePolicy {
-    /// True if a warning about the traffic fails the run.
-    pub fails_on_traffic_warning: bool,
-    /// Whether a case passes if the command only gave up.
-    pub allows_errors: bool,
-    /// Pattern of the line with which the command declares that it gave up.
-    pub declaration: Option<Regex>,
-}
-
-impl FailurePolicy {
-    /// Returns true if the run did not succeed, even if the command only gave up.
-    pub(super) fn has_failed(&self, run: &CaseRun) -> bool {
-        let has_warning = self.fails_on_traffic_warning && !run.warnings.is_empty();
-        run.end != CommandEnd::Cancelled && (!run.result.ok || has_warning)
-    }
-
-    /// Returns true if a failed run counts as passed.
-    pub(super) fn is_allowed(&self, run: &CaseRun) -> bool {
-        self.allows_errors
-            && run.cause.kind == FailureKind::GaveUp
-            && (!self.fails_on_traffic_warning || run.warnings.is_empty())
-    }
-}
 
 /// One pending run.
 #[derive(Debug, Default)]
@@ -100,6 +72,13 @@ impl CaseResults {
         self.recovered.len() + self.gave_up.len()
     }
 
+    /// Returns true if no check at the end of the command can have run under a fault.
+    pub(super) fn has_only_given_up(&self) -> bool {
+        let is_unchecked = |case: &FailedCase| case.run.verification.is_none();
+        self.gave_up.iter().any(is_unchecked)
+            && self.recovered.len() + self.confirmed.len() + self.unconfirmed.len() == 0
+    }
+
     /// Describes the passed cases, as in `3 of 4 cases passed (2 recovered, 1 gave up)`.
     pub(super) fn describe_passed(&self) -> String {
         let mut text = format!(
@@ -112,6 +91,10 @@ impl CaseResults {
                 (recovered, _) if recovered == self.finished() => " (all recovered)".to_owned(),
                 (recovered, gave_up) => format!(" ({recovered} recovered, {gave_up} gave up)"),
             };
+        }
+        let guesses = self.gave_up.iter().filter(|case| case.run.cause.is_guess);
+        if let count @ 1.. = guesses.count() {
+            text += &format!(", {count} of them by a guess");
         }
         text
     }
@@ -152,7 +135,7 @@ impl CaseQueue {
             filter,
             baseline_request_kinds: plan::kinds(&baseline.trace),
             planned_recovery_faults: HashSet::new(),
-            usual_output: UsualOutput::new(baseline.output.iter().map(|line| line.text.as_str())),
+            usual_output: UsualOutput::new(baseline.lines_since(0)),
             policy,
             has_queued_control_runs: false,
             tally: CaseResults {
@@ -164,7 +147,9 @@ impl CaseQueue {
 
     /// Estimates the time that the queued cases take if none fails.
     pub(super) fn estimate(&self, baseline: &CaseRun, jobs: usize) -> Duration {
-        let each = Duration::from_secs_f64(baseline.result.ms / 1e3) + CASE_OVERHEAD;
+        let verification_ms = baseline.verification.as_ref().map_or(0.0, |one| one.ms);
+        let each =
+            Duration::from_secs_f64((baseline.result.ms + verification_ms) / 1e3) + CASE_OVERHEAD;
         let timeout = longest_timeout(&baseline.trace);
         let times = self
             .jobs
@@ -195,8 +180,7 @@ impl CaseQueue {
         }
         let has_failed = self.policy.has_failed(&run);
         if has_failed {
-            run.cause =
-                FailureCause::of(&run, &self.usual_output, self.policy.declaration.as_ref());
+            run.cause = FailureCause::of(&run, &self.usual_output, &self.policy);
         }
         if has_failed && !run.effects.fired.contains(&true) {
             self.tally.failure_without_fault.get_or_insert(run);

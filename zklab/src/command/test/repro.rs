@@ -33,6 +33,13 @@ pub(super) fn around_injections(args: Vec<OsString>, command_len: usize) -> (Str
     split(args, command_len, &SWEEP_OPTIONS)
 }
 
+/// Returns the command line that runs the command of a sweep once, without faults.
+pub(super) fn without_faults(args: Vec<OsString>, command_len: usize) -> String {
+    let removed = [&SWEEP_OPTIONS[..], &[("--allow-errors", false)]].concat();
+    let (options, command) = split(args, command_len, &removed);
+    format!("{options} --calm {command}")
+}
+
 /// Returns zklab's own arguments without the `removed` options, and `--` with the user's command.
 fn split(
     mut args: Vec<OsString>,
@@ -76,5 +83,10 @@ mod tests {
         let line = args("zklab test --sweep -j4 --only /a --budget=1m --set a=b -- make -j 2");
         let (before, after) = around_injections(line, 3);
         assert_eq!([before, after], ["zklab test --set a=b", "-- make -j 2"]);
+        let line = args("zklab test --sweep --allow-errors=75 --verify ./check -- ./app");
+        assert_eq!(
+            without_faults(line, 1),
+            "zklab test --verify ./check --calm -- ./app"
+        );
     }
 }

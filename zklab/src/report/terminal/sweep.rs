@@ -9,10 +9,14 @@ use crate::scenario::Verdict;
 use crate::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
 use crate::traffic::count_noun;
 
-/// Number of further cases that are listed for one cause.
+/// Number of further cases that are listed for one group of failures.
 const SIMILAR_CASES_MAX: usize = 3;
 /// Maximum number of characters shown of an output line.
 const LINE_MAX: usize = 200;
+
+/// The ways to decide without a guess whether a command gave up.
+pub(crate) const EXACT_WAYS: &str = "for an exact verdict, add --verify COMMAND, exit with 75 and \
+    pass --allow-errors=75, pass --allow-errors=REGEX, or use the pytest or JUnit plugin";
 
 /// Progress indicator of a sweep.
 #[derive(Debug)]
@@ -85,7 +89,7 @@ impl<'p> SweepDisplay<'p> {
     }
 }
 
-/// Prints the failures by cause, the warnings and the verdict. `index` is the sweep's HTML report.
+/// Prints the failures, the warnings and the verdict. `index` is the sweep's HTML report.
 pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option<&Path>) {
     out.json(outcome);
     let (paint, cases) = (out.stderr_colorizer(), &outcome.sweep);
@@ -109,6 +113,7 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
             out.stderr_line(&format!("     report: {}/report.html", first.folder));
         }
     }
+    print_guesses(out, &cases.guesses());
     for case in &cases.not_fired {
         let mark = paint.yellow("SKIP");
         out.stderr_line(&format!(
@@ -155,7 +160,10 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
     } else {
         format!("{} {} (not confirmed)", paint.yellow("FAIL"), first.message)
     });
-    out.stderr_line(&format!("     {} after {}", first.end, format_ms(first.ms)));
+    out.stderr_line(&format!(
+        "     {}",
+        first.describe_end(&format_ms(first.ms))
+    ));
     for line in first.decisive_lines() {
         out.stderr_line(&format!("     | {}", printable(line)));
     }
@@ -173,6 +181,26 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
     }
     out.stderr_line(&format!("     report: {}/report.html", first.folder));
     out.stderr_line(&format!("     reproduce: {}", first.repro));
+}
+
+/// Prints the cases that passed only by a guess, and the output that may show a failed check.
+fn print_guesses(out: &Printer, guesses: &[(&FailedRun, Vec<&str>)]) {
+    if guesses.is_empty() {
+        return;
+    }
+    out.stderr_line(&format!(
+        "{} in {}, zklab guessed from the last message that the command gave up; look for a failed \
+         check in what it printed only under faults",
+        out.stderr_colorizer().yellow("WARN"),
+        count_noun(guesses.len(), "case"),
+    ));
+    for (run, lines) in guesses.iter().filter(|(_, lines)| !lines.is_empty()) {
+        out.stderr_line(&format!("     {}:", run.message));
+        for line in lines {
+            out.stderr_line(&format!("     | {}", printable(line)));
+        }
+    }
+    out.stderr_line(&format!("     {EXACT_WAYS}"));
 }
 
 /// Lists the first few causes of these failures that differ.

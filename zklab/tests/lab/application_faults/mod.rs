@@ -2,6 +2,7 @@
 //! applications are shell scripts that call `zkd cli`.
 
 mod services;
+mod verdicts;
 
 use std::path::Path;
 
@@ -114,8 +115,10 @@ fn giving_up_is_separate_from_misbehavior() {
     let retries =
         "for p in /c /d; do zk create $p || zk create $p || { echo taken; exit 1; }; done";
     let text = test_script(&lab, 7, &allowed, &format!("{setup} && {retries}"));
-    assert_eq!(text.matches("FAIL fails when").count(), 1, "{text}");
-    assert!(text.contains("| taken\n     also fails when"), "{text}");
+    // The two requests fail with the same message, and each has its own report.
+    for part in ["FAIL fails when", "| taken\n", "reproduce: "] {
+        assert_eq!(text.matches(part).count(), 2, "{text}");
+    }
     let html = std::fs::read_to_string(lab.dir.path().join("runs/last/report.html")).unwrap();
     for part in [
         "href=\"2-drop-response-create/report.html",

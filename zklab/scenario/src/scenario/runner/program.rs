@@ -107,7 +107,7 @@ impl ProgramRunner {
     /// directory.
     pub(crate) async fn run_step(&self, id: &str, text: &str, within: Duration) -> ProgramResult {
         let start_us = now_us();
-        let log = self.run_dir.join(format!("{}.log", id.replace('/', "_")));
+        let log = self.log_file(id);
         // Without a watchdog, the step still runs correctly.
         let _watchdog = self.start_watchdog();
         let (end, succeeded) = match self
@@ -128,6 +128,11 @@ impl ProgramRunner {
             ms: ms(now_us() - start_us),
             tail: tail(&log),
         }
+    }
+
+    /// Returns the file that receives the output of a step.
+    pub(crate) fn log_file(&self, id: &str) -> PathBuf {
+        self.run_dir.join(format!("{}.log", id.replace('/', "_")))
     }
 
     fn spawn_shell(&self, text: &str, log: &Path) -> std::io::Result<Child> {

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::application_faults::call_step;
 use super::apps::first_crash;
 use super::executor::Executor;
+use super::program::ProgramRunner;
 use crate::fault::registry::StepOptions;
 use crate::scenario::artifacts::record::ProgramResult;
 
@@ -70,15 +71,17 @@ impl ServiceChecks {
             let action = format!("resume {}", app.name);
             let _ = call_step(&executor.lab, &action, &StepOptions::default()).await;
         }
-        let result = match (self.await_ready(executor, "recovery").await, &self.verify) {
-            (Err(attempt), _) => attempt,
-            (Ok(()), Some(command)) => {
-                let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
-                (executor.programs.run_step(VERIFICATION, command, limit)).await
-            }
-            (Ok(()), None) => return,
+        let result = match self.await_ready(executor, "recovery").await {
+            Err(attempt) => Some(attempt),
+            Ok(()) => self.run_verification(&executor.programs).await,
         };
-        executor.records().programs.push((result, true));
+        (executor.records().programs).extend(result.map(|result| (result, true)));
+    }
+
+    /// Runs the verification command once, if there is one.
+    pub(crate) async fn run_verification(&self, programs: &ProgramRunner) -> Option<ProgramResult> {
+        let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        Some((programs.run_step(VERIFICATION, self.verify.as_ref()?, limit)).await)
     }
 }
 

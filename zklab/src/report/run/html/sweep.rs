@@ -1,8 +1,9 @@
-//! The report of a sweep: its failures by cause, with links to the reports of the cases.
+//! The report of a sweep: its failures, with links to the reports of the cases.
 
 use std::path::{Path, PathBuf};
 
 use crate::report::markup::Markup;
+use crate::report::terminal::sweep::EXACT_WAYS;
 use crate::report::{format_ms, page};
 use crate::sweep::{FailedRun, SweepOutcome};
 use crate::traffic::count_noun;
@@ -33,8 +34,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
             &[],
             format!("The command {}{doubt}", first.message.replace('`', "")),
         );
-        let end = format!("{} after {}", first.end, format_ms(first.ms));
-        page.element("p", &[], end);
+        page.element("p", &[], first.describe_end(&format_ms(first.ms)));
         page.element("pre", &[], first.decisive_lines().join("\n"));
         if let Some(fix) = first.usual_fix {
             describe_fix(&mut page, fix, manual.as_deref());
@@ -53,6 +53,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
         );
         page.element("h2", &[], title);
         list_cases(&mut page, &gave_up);
+        list_guesses(&mut page, &outcome.sweep.guesses());
         page.close("section");
     }
     list_recovered(&mut page, &outcome.sweep.recovered);
@@ -79,6 +80,20 @@ fn describe_fix(page: &mut Markup, fix: &str, manual: Option<&Path>) {
         None => page.text(MANUAL_PAGE),
     };
     page.text(".").close("p");
+}
+
+fn list_guesses(page: &mut Markup, guesses: &[(&FailedRun, Vec<&str>)]) {
+    if guesses.is_empty() {
+        return;
+    }
+    let text = format!(
+        "In {}, that is a guess from the last message; {EXACT_WAYS}. The command printed these \
+         lines only under faults:",
+        count_noun(guesses.len(), "case")
+    );
+    page.element("p", &[], text);
+    let lines = guesses.iter().flat_map(|(_, lines)| lines).copied();
+    page.element("pre", &[], Vec::from_iter(lines).join("\n"));
 }
 
 fn list_recovered(page: &mut Markup, cases: &[String]) {
