@@ -10,7 +10,7 @@ use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
 use crate::report::{Printer, format_ms};
 use crate::scenario::runner::application_faults::count_lost_responses;
-use crate::scenario::runner::service::VERIFICATION;
+use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::{Case, RunRecord, Verdict};
 use crate::traffic::count_noun;
@@ -36,6 +36,7 @@ pub(crate) struct ApplicationSummary {
     notices: Vec<String>,
     /// Description of the last fault that hit the application, with its time.
     last_fault: Option<String>,
+    unreached: UnreachedFaults,
     /// Whether the run was meant to have faults.
     expects_faults: bool,
     /// Whether the command is only the workload of a service.
@@ -54,13 +55,19 @@ impl ApplicationSummary {
             warnings: traffic.warnings,
             notices: traffic.notices,
             last_fault: traffic.last_fault,
+            unreached: UnreachedFaults::read(dir),
             is_service: false,
             expects_faults,
         }
     }
 
-    /// Returns why the run says nothing about the application's fault handling, if it does not.
+    /// Returns why the run has not tested the application under its faults, if it has not.
     pub(crate) fn untested_reason(&self) -> Option<String> {
+        let reasons = [self.no_fault_reason(), self.unreached.describe()];
+        (reasons.into_iter().flatten()).reduce(|first, second| format!("{first}; {second}"))
+    }
+
+    fn no_fault_reason(&self) -> Option<String> {
         if !self.expects_faults {
             return None;
         }
@@ -83,7 +90,7 @@ impl ApplicationSummary {
         };
         let advice = match sessions {
             0 => "it opened no session on the servers in ZK_HOSTS",
-            _ if self.is_service => "let the workload run longer",
+            _ if self.is_service => "choose faults that its traffic can trigger",
             _ => "let it run longer, or use --sweep",
         };
         Some(format!(
@@ -121,7 +128,9 @@ pub(crate) fn print_start_with(out: &Printer, case: &Case, options: &TestOptions
     };
     out.stderr_line(&format!("{lab}, seed {}; {faults}", plan.seed));
     if let Some(ready) = &options.service.ready {
-        out.stderr_line(&format!("the faults start when `{ready}` succeeds"));
+        out.stderr_line(&format!(
+            "the faults start when `{ready}` succeeds, and last for at least one round"
+        ));
     }
 }
 

@@ -46,6 +46,65 @@ fn session_from_before_the_faults_expires_and_the_command_needs_none() {
 }
 
 #[test]
+fn faults_outlast_a_short_workload_and_the_unreached_ones_are_listed() {
+    let [app, ready] = service_options();
+    // The service writes only when it starts, so no response to a write can be lost.
+    let verify = format!("--verify={ZKLAB} status --json | grep -v '\"epoch\":1,'");
+    let options = [
+        &app,
+        &ready,
+        &verify,
+        "--faults=election,drop-response",
+        "--every=1h",
+        "--strict",
+    ];
+    let options = [&options[..], &["--app=helper=sleep 1000"]].concat();
+    let text = test_script(&LabFixture::new(), 4, &options, "true");
+    for part in [
+        "PASS verification",
+        "WARN drop-response did not reach the application web;",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn session_expires_after_a_short_workload() {
+    let [app, ready] = service_options();
+    let verify = format!("--verify={ZKLAB} trace --no-follow | grep -qi expire");
+    let timeout = [
+        "--set=minSessionTimeout=2000",
+        "--set=maxSessionTimeout=2000",
+    ];
+    let options = [
+        &app,
+        &ready,
+        &verify,
+        "--nodes=1",
+        "--faults=expire,outage",
+        "--strict",
+    ];
+    test_script(
+        &LabFixture::new(),
+        0,
+        &[&options[..], &timeout].concat(),
+        "true",
+    );
+}
+
+#[test]
+fn steps_of_a_scenario_outlast_a_short_workload() {
+    let scenario = "name = \"late\"\nlab = { nodes = 1 }\nload = { rate = 50 }\n\
+        step = [{ at = \"1s\", exec = \"touch late\" }]";
+    for once in [&[][..], &["--once"]] {
+        let lab = LabFixture::new();
+        std::fs::write(lab.dir.path().join("s.toml"), scenario).unwrap();
+        let options = ["--scenario=s.toml", "--ready=true", "--verify=[ -e late ]"];
+        test_script(&lab, 0, &[&options, once].concat(), "true");
+    }
+}
+
+#[test]
 fn leader_faults_reach_a_client_that_has_settled_on_a_follower() {
     let lab = LabFixture::new();
     let wait = format!("until {ZKLAB} sessions | grep 'n1 .*/web'; do sleep 0.1; done");

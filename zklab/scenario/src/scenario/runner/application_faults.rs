@@ -4,19 +4,23 @@
 //! responses are armed before the command starts, and the rotation of the other faults starts with
 //! the first session, so that a short test meets them too.
 
-use std::collections::HashMap;
+mod completion;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use zkd_proto::prng::Prng;
 
 use super::executor::Executor;
 use super::lab::Lab;
 use super::placement;
+use super::service::UnreachedFaults;
 use crate::error::LabError;
 use crate::event::{LabEvent, LabEventKind};
 use crate::fault::client::ClientRequest;
@@ -70,7 +74,7 @@ const LOST_RESPONSE_WRITE_GROUPS: [(&[&str], Option<&str>); 5] = [
 ];
 
 /// A fault of the default rotation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ApplicationFault {
     /// Writes are applied, and their responses are lost.
     DropResponse,
@@ -173,6 +177,9 @@ pub struct FaultRotation {
 /// A live session of an application.
 #[derive(Debug)]
 struct LiveSession {
+    app: String,
+    /// Number of the session's open connection, or 0 for one from before this run.
+    connection: Option<u64>,
     /// When the session first connected, in microseconds on the lab's timeline.
     since_us: u64,
     timeout: Duration,
@@ -193,7 +200,15 @@ struct OrphanedZnode {
 }
 
 impl LiveSession {
+    fn is_connection_of(&self, app: &str) -> bool {
+        self.app == app && self.connection.is_some()
+    }
+
     fn observe(&mut self, record: &TraceRecord) {
+        if record.kind == TraceKind::Close {
+            // An older connection may close after the session has moved to a new one.
+            self.connection.take_if(|number| *number <= record.conn);
+        }
         let (op, path, mode) = (
             traffic::op(record),
             traffic::path(record),
@@ -232,6 +247,7 @@ impl LiveSession {
 #[derive(Debug)]
 struct PendingExpiry {
     session: HexSessionId,
+    app: String,
     rule: String,
     due: Instant,
 }
@@ -245,8 +261,12 @@ pub(super) struct FaultInjector {
     apps: Vec<String>,
     prng: Prng,
     trace: Option<TraceFollower>,
-    /// Whether an application has opened a session.
-    has_connected: bool,
+    /// The applications that have had a session in this run.
+    connected_apps: BTreeSet<String>,
+    /// The faults that each application has met.
+    reached: HashSet<(String, ApplicationFault)>,
+    /// Becomes true when the workload of a service has ended and the round must be completed.
+    is_completing: watch::Receiver<bool>,
     is_first_expiry_due: bool,
     pending_expiries: Vec<PendingExpiry>,
     /// The last expiry or outage, and the earliest time for the next one.
@@ -264,6 +284,7 @@ impl FaultInjector {
         rotation: &FaultRotation,
         mut apps: Vec<String>,
         trace: &Path,
+        is_completing: watch::Receiver<bool>,
     ) -> Self {
         apps.push(OTHER_CLIENTS_APP_NAME.to_owned());
         let mut injector = Self {
@@ -272,7 +293,9 @@ impl FaultInjector {
             rotation: rotation.clone(),
             apps,
             trace: TraceFollower::open(trace).ok(),
-            has_connected: false,
+            connected_apps: BTreeSet::new(),
+            reached: HashSet::new(),
+            is_completing,
             is_first_expiry_due: rotation.faults.contains(&ApplicationFault::Expire),
             pending_expiries: Vec::new(),
             last_long_fault: (ApplicationFault::Outage, Instant::now()),
@@ -295,6 +318,8 @@ impl FaultInjector {
             for session in listed.iter().filter(|one| one.server.is_some()) {
                 let has_state = !session.ephemerals.is_empty();
                 self.sessions.entry(session.id).or_insert(LiveSession {
+                    app: session.app.clone().unwrap_or_default(),
+                    connection: Some(0),
                     since_us: 0,
                     timeout: Duration::from_millis(session.timeout_ms.unwrap_or(0)),
                     has_watched: has_state,
@@ -303,11 +328,12 @@ impl FaultInjector {
                 });
             }
         }
-        self.has_connected = !self.sessions.is_empty();
+        self.connected_apps = self.sessions.values().map(|one| one.app.clone()).collect();
     }
 
-    /// Injects faults until the executor is stopped, and then removes the rules that did not fire.
-    pub(super) async fn run(mut self) {
+    /// Injects faults until the executor is stopped or the round is completed, and then removes the
+    /// rules that did not fire.
+    pub(super) async fn run(mut self) -> UnreachedFaults {
         let mut faults = self.rotation.faults.clone();
         // The rules are already armed, so their turn is at the end of a round.
         faults.sort_by_key(|fault| *fault == ApplicationFault::DropResponse);
@@ -315,10 +341,14 @@ impl FaultInjector {
             u64::try_from(self.rotation.max_time_between_faults.as_micros()).unwrap_or(u64::MAX);
         let mut turn = 0;
         while !faults.is_empty() {
-            if !self.has_connected {
+            if self.connected_apps.is_empty() {
                 self.follow_trace_for(self.rotation.max_time_between_faults, true)
                     .await;
-                turn = if self.has_connected { 0 } else { turn };
+                turn = if self.connected_apps.is_empty() {
+                    turn
+                } else {
+                    0
+                };
             }
             // The first round is faster, so that a short test meets every fault.
             let longest_us = if turn < faults.len() {
@@ -330,7 +360,11 @@ impl FaultInjector {
             if !self.follow_trace_for(gap, false).await {
                 break;
             }
-            self.inject(faults[turn % faults.len()]).await;
+            if *self.is_completing.borrow() {
+                self.complete_round().await;
+                break;
+            }
+            self.inject_if_due(faults[turn % faults.len()]).await;
             turn += 1;
         }
         let absences = self.pending_expiries.iter().map(|expiry| &expiry.rule);
@@ -343,6 +377,7 @@ impl FaultInjector {
         let rules = Request::Fault(Fault::Client(ClientRequest::Rules));
         let _ = self.executor.lab.call::<Value>(rules).await;
         self.read_trace();
+        self.unreached_faults()
     }
 
     /// Sleeps. Returns false, early, if the executor is stopped.
@@ -356,7 +391,7 @@ impl FaultInjector {
 
     /// Follows the trace for `duration`, or only until the first session if `is_until_session`. The
     /// first expiry starts here, as soon as a session has an ephemeral znode or a watch to lose.
-    /// Returns false, early, if the executor is stopped.
+    /// Returns early if the workload of a service has ended, and false if the executor is stopped.
     async fn follow_trace_for(&mut self, duration: Duration, is_until_session: bool) -> bool {
         let begin = Instant::now();
         loop {
@@ -366,11 +401,14 @@ impl FaultInjector {
             }
             let is_due = |expiry: &PendingExpiry| expiry.due <= Instant::now();
             while let Some(at) = self.pending_expiries.iter().position(is_due) {
-                let PendingExpiry { session, rule, .. } = self.pending_expiries.remove(at);
-                expire_absent_session(&self.executor.lab, session, &rule).await;
+                let expiry = self.pending_expiries.remove(at);
+                expire_absent_session(&self.executor.lab, expiry.session, &expiry.rule).await;
+                self.reached.insert((expiry.app, ApplicationFault::Expire));
             }
             let left = duration.saturating_sub(begin.elapsed());
-            let is_over = left.is_zero() || (is_until_session && self.has_connected);
+            let is_over = left.is_zero()
+                || (is_until_session && !self.connected_apps.is_empty())
+                || *self.is_completing.borrow();
             let is_running = self.sleep_unless_stopped(left.min(POLL_INTERVAL)).await;
             if is_over || !is_running {
                 return is_running;
@@ -405,6 +443,7 @@ impl FaultInjector {
                 traffic::path(record)
             );
             let name = ApplicationFault::DropResponse;
+            self.reached.insert((record.app.clone(), name));
             self.record(
                 lab.to_timeline_us(origin_us + record.t_us),
                 name,
@@ -417,14 +456,17 @@ impl FaultInjector {
         };
         self.ephemerals.observe(record);
         if completes_handshake(record) {
-            self.has_connected = true;
-            self.sessions.entry(id).or_insert(LiveSession {
+            self.connected_apps.insert(record.app.clone());
+            let session = self.sessions.entry(id).or_insert(LiveSession {
+                app: record.app.clone(),
+                connection: None,
                 since_us: record.t_us,
                 timeout: Duration::from_millis(record.timeout_ms.unwrap_or(0)),
                 has_watched: false,
                 stateful_since_us: None,
                 orphan: None,
             });
+            session.connection = Some(record.conn);
         } else if is_expiry(record)
             || traffic::op(record) == "closeSession"
             // The client's process may have exited. Otherwise the session returns at its reconnect.
@@ -436,11 +478,27 @@ impl FaultInjector {
         }
     }
 
-    async fn inject(&mut self, fault: ApplicationFault) {
+    async fn inject_if_due(&mut self, fault: ApplicationFault) {
+        let is_long = matches!(fault, ApplicationFault::Expire | ApplicationFault::Outage);
+        if !is_long || self.is_turn_of(fault) {
+            self.inject_now(fault).await;
+        }
+    }
+
+    async fn inject_now(&mut self, fault: ApplicationFault) {
         self.read_trace();
+        if !matches!(
+            fault,
+            ApplicationFault::DropResponse | ApplicationFault::Expire
+        ) {
+            let connected = self
+                .sessions
+                .values()
+                .filter(|one| one.connection.is_some());
+            (self.reached).extend(connected.map(|one| (one.app.clone(), fault)));
+        }
         match fault {
             ApplicationFault::DropResponse => self.arm_drop_response_rules().await,
-            ApplicationFault::Expire | ApplicationFault::Outage if !self.is_turn_of(fault) => {}
             ApplicationFault::Expire => {
                 self.expire_most_stateful_session(false).await;
             }
@@ -520,17 +578,22 @@ impl FaultInjector {
         }
     }
 
-    /// Starts the expiry of the session that has most to lose: the one with the oldest ephemeral
-    /// znode, which holds a lock, or else one with watches. Unless `needs_state`, it falls back to
-    /// the oldest session. Returns true if it has disconnected a client.
-    async fn expire_most_stateful_session(&mut self, needs_state: bool) -> bool {
+    /// Returns the sessions, first those that have most to lose: the one with the oldest ephemeral
+    /// znode, which holds a lock, then those with watches, and then the oldest.
+    fn sessions_by_state(&self) -> Vec<HexSessionId> {
         let mut ranked = Vec::from_iter(self.sessions.iter().map(|(id, session)| {
             let oldest_us = self.ephemerals.oldest_us(*id).unwrap_or(u64::MAX);
             (oldest_us, !session.has_watched, session.since_us, *id)
         }));
         ranked.sort_unstable();
+        ranked.into_iter().map(|(.., id)| id).collect()
+    }
+
+    /// Starts the expiry of the session that has most to lose. If `needs_state`, that session must
+    /// have an ephemeral znode or a watch. Returns true if it has disconnected a client.
+    async fn expire_most_stateful_session(&mut self, needs_state: bool) -> bool {
         let now_us = crate::clock::now_us().saturating_sub(self.trace_origin_us());
-        for (.., id) in ranked {
+        for id in self.sessions_by_state() {
             let session = &self.sessions[&id];
             let is_spared = session.orphan.as_ref().is_some_and(|orphan| {
                 let mut owned = self.ephemerals.owned_by(Some(id));
@@ -542,23 +605,7 @@ impl FaultInjector {
             if is_spared || needs_state && !has_state {
                 return false;
             }
-            let absence = session.timeout.min(ABSENCE_MAX);
-            let disconnect = ClientFault {
-                session: Some(id),
-                outage_ms: UNTIL_HEALED_MS,
-                ..ClientFault::new(ClientAction::Disconnect)
-            };
-            let name = ApplicationFault::Expire;
-            // This fails if the client has no connection, and may have exited.
-            if let Some(rule) = self.inject_client_fault(name, disconnect).await {
-                self.sessions.remove(&id);
-                let due = Instant::now() + absence;
-                (self.pending_expiries).push(PendingExpiry {
-                    session: id,
-                    rule,
-                    due,
-                });
-                self.start_long_fault(name, absence);
+            if self.start_expiry(id).await {
                 return true;
             }
             if needs_state {
@@ -566,6 +613,29 @@ impl FaultInjector {
             }
         }
         false
+    }
+
+    /// Keeps a client away for its session timeout. Returns false if the client has no connection.
+    async fn start_expiry(&mut self, id: HexSessionId) -> bool {
+        let disconnect = ClientFault {
+            session: Some(id),
+            outage_ms: UNTIL_HEALED_MS,
+            ..ClientFault::new(ClientAction::Disconnect)
+        };
+        let name = ApplicationFault::Expire;
+        let Some(rule) = self.inject_client_fault(name, disconnect).await else {
+            return false;
+        };
+        let session = (self.sessions.remove(&id)).expect("the caller names a live session");
+        let absence = session.timeout.min(ABSENCE_MAX);
+        self.pending_expiries.push(PendingExpiry {
+            session: id,
+            app: session.app,
+            rule,
+            due: Instant::now() + absence,
+        });
+        self.start_long_fault(name, absence);
+        true
     }
 
     /// Injects a client fault and returns its id, or `None` if it hit no client.

@@ -1,22 +1,65 @@
 //! The checks of a long-running service, before and after the faults of `zklab test`.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::application_faults::call_step;
 use super::apps::first_crash;
 use super::executor::Executor;
 use super::program::ProgramRunner;
+use crate::error::LabError;
 use crate::fault::registry::StepOptions;
+use crate::relay::OTHER_CLIENTS_APP_NAME;
+use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::record::ProgramResult;
 
 /// Name of the verification in [`ProgramResult::step`].
 pub const VERIFICATION: &str = "verification";
+/// Name of the file with the [`UnreachedFaults`] in a run directory.
+const UNREACHED_FILE: &str = "unreached-faults.json";
 /// Default time limit of each check.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause between two attempts of the readiness command.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The names of the chosen faults that a service never met, by application.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct UnreachedFaults(BTreeMap<String, Vec<String>>);
+
+impl UnreachedFaults {
+    /// Reads the list from a run directory. It is empty unless the run tested a service.
+    pub fn read(dir: &Path) -> Self {
+        let text = std::fs::read(dir.join(UNREACHED_FILE)).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_default()
+    }
+
+    /// Describes the faults as a sentence for the user, unless there are none.
+    pub fn describe(&self) -> Option<String> {
+        let clauses = self.0.iter().map(|(app, faults)| match app.as_str() {
+            OTHER_CLIENTS_APP_NAME => format!("{} did not reach the service", faults.join(", ")),
+            _ => format!("{} did not reach the application {app}", faults.join(", ")),
+        });
+        (!self.0.is_empty()).then(|| {
+            format!(
+                "{}; a fault needs a connected client, and drop-response a write (--faults selects \
+                 the faults)",
+                Vec::from_iter(clauses).join("; ")
+            )
+        })
+    }
+
+    pub(super) fn add(&mut self, app: String, fault: &str) {
+        self.0.entry(app).or_default().push(fault.to_owned());
+    }
+
+    pub(super) fn save(&self, run_dir: &RunDir) -> Result<(), LabError> {
+        run_dir.write_json(UNREACHED_FILE, self)
+    }
+}
 
 /// The shell commands that check a service.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +73,14 @@ pub struct ServiceChecks {
 }
 
 impl ServiceChecks {
+    /// Returns true if a checked service outlives the command. With only `--verify`, and neither an
+    /// application nor an existing lab, the command itself is under test.
+    pub(super) fn has_service(&self, executor: &Executor) -> bool {
+        let has_other_clients =
+            !executor.plan.own.apps.is_empty() || executor.lab.existing.is_some();
+        self.ready.is_some() || self.verify.is_some() && has_other_clients
+    }
+
     /// Repeats the readiness command until it succeeds. `name` names its result and its log.
     ///
     /// # Errors

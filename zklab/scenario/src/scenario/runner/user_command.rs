@@ -16,11 +16,14 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::application_faults::FaultInjector;
 use super::executor::Executor;
 use super::program::{ProgramRunner, signal_group};
+use super::service::UnreachedFaults;
 use super::test_options::TestOptions;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, Exit, LabError};
@@ -99,8 +102,9 @@ impl Drop for ScratchDir {
 }
 
 /// Waits until the service is ready, runs the command, and injects faults until it exits: those of
-/// the rotation if there is one, and otherwise rounds of the plan's steps. If the service does not
-/// become ready, the outcome is that of the readiness command.
+/// the rotation if there is one, and otherwise rounds of the plan's steps. For a service, the first
+/// round is completed even if the command exits earlier. If the service does not become ready, the
+/// outcome is that of the readiness command.
 ///
 /// # Errors
 /// Fails if the command cannot be started.
@@ -131,33 +135,97 @@ pub(crate) async fn run_with_faults(
     let mut process = command.build_command(&executor.programs);
     let is_recorded = (command.record_output(&mut process, &mut recorder))
         .doing(|| "cannot record the command's output".to_owned())?;
-    let faults = match options.rotation.as_ref().zip(info.relay.as_ref()) {
-        Some((rotation, relay)) => {
-            let apps = info.apps.iter().map(|app| app.name.clone()).collect();
-            let injector = FaultInjector::start(executor, rotation, apps, &relay.trace);
-            tokio::spawn(injector.await.run())
-        }
-        None if options.is_single_round => {
-            let executor = Arc::clone(executor);
-            tokio::spawn(async move {
-                executor.run_plan().await;
-                executor.request_stop();
-            })
-        }
-        None => tokio::spawn(
-            Arc::clone(executor).run_rounds(command.round_step_generator(&executor.plan)),
-        ),
-    };
-    let outcome = command
-        .run(process, executor, signals, options.is_single_round)
+    let mut faults = FaultTask::start(executor, command, options, info).await;
+    let mut outcome = command
+        .run(process, executor, &mut signals, options.is_single_round)
         .await;
+    let mut is_completed = false;
+    if let Ok(outcome) = &mut outcome
+        && outcome.result.ok
+        && options.service.has_service(executor)
+    {
+        tokio::select! {
+            () = faults.complete_round() => is_completed = true,
+            _ = signals.next() => outcome.is_interrupted = true,
+        }
+    }
+    signals.exit_at_next();
     executor.request_stop();
-    let _ = faults.await;
+    if let Ok(Some(unreached)) = faults.task.await
+        && is_completed
+    {
+        unreached.save(run_dir)?;
+    }
     let lines = recorder.finish();
     if is_recorded {
         output::save(run_dir, &lines)?;
     }
     outcome
+}
+
+/// Task that injects faults until the executor is stopped.
+struct FaultTask {
+    /// Returns the faults that the service never met, if the task is a rotation.
+    task: JoinHandle<Option<UnreachedFaults>>,
+    is_completing: watch::Sender<bool>,
+    /// Becomes true after the first round of steps. It is closed when the task ends.
+    has_run_a_round: watch::Receiver<bool>,
+}
+
+impl FaultTask {
+    async fn start(
+        executor: &Arc<Executor>,
+        command: &UserCommand,
+        options: &TestOptions,
+        info: &LabInfo,
+    ) -> Self {
+        let is_completing = watch::Sender::default();
+        let (round_end, has_run_a_round) = watch::channel(false);
+        let executor = Arc::clone(executor);
+        let task = match options.rotation.as_ref().zip(info.relay.as_ref()) {
+            Some((rotation, relay)) => {
+                let apps = info.apps.iter().map(|app| app.name.clone()).collect();
+                let request = is_completing.subscribe();
+                let injector =
+                    FaultInjector::start(&executor, rotation, apps, &relay.trace, request).await;
+                tokio::spawn(async move {
+                    let unreached = injector.run().await;
+                    drop(round_end);
+                    Some(unreached)
+                })
+            }
+            None if options.is_single_round => tokio::spawn(async move {
+                executor.run_plan().await;
+                executor.request_stop();
+                drop(round_end);
+                None
+            }),
+            None => {
+                let steps_of_round = command.round_step_generator(&executor.plan);
+                let next = move |number| {
+                    let steps = steps_of_round(number);
+                    round_end.send_replace(number > 0 || steps.is_empty());
+                    steps
+                };
+                tokio::spawn(async move {
+                    executor.run_rounds(next).await;
+                    None
+                })
+            }
+        };
+        Self {
+            task,
+            is_completing,
+            has_run_a_round,
+        }
+    }
+
+    /// Waits until every fault has had its turn.
+    async fn complete_round(&mut self) {
+        self.is_completing.send_replace(true);
+        // An error means that the task has ended.
+        let _ = self.has_run_a_round.wait_for(|has_run| *has_run).await;
+    }
 }
 
 impl UserCommand {
@@ -181,7 +249,7 @@ impl UserCommand {
         &self,
         mut process: Command,
         executor: &Executor,
-        mut signals: Signals,
+        signals: &mut Signals,
         is_endless: bool,
     ) -> Result<CommandOutcome, LabError> {
         let programs = &executor.programs;
@@ -204,10 +272,10 @@ impl UserCommand {
                 status = child.wait() => break status.ok(),
                 () = executor.stopped(), if is_endless => {
                     is_stopped = true;
-                    break stop_workload(&mut child, &mut signals).await;
+                    break stop_workload(&mut child, signals).await;
                 }
                 () = &mut deadline => {
-                    terminate(&mut child, Signal::SIGTERM, !has_terminal, &mut signals).await;
+                    terminate(&mut child, Signal::SIGTERM, !has_terminal, signals).await;
                     programs.kill_leftovers();
                     break None;
                 }
@@ -218,7 +286,7 @@ impl UserCommand {
                     if has_terminal && signal == Signal::SIGINT {
                         continue;
                     }
-                    terminate(&mut child, signal, !has_terminal, &mut signals).await;
+                    terminate(&mut child, signal, !has_terminal, signals).await;
                     programs.kill_leftovers();
                     break None;
                 }
@@ -234,7 +302,6 @@ impl UserCommand {
             (None, false, Some(within)) => format!("timed out after {within:?}"),
             _ => "interrupted".to_owned(),
         };
-        signals.exit_at_next();
         Ok(CommandOutcome {
             result: ProgramResult {
                 step: String::new(),
