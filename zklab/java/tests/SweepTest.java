@@ -29,11 +29,13 @@ class SweepTest {
         List<String> failures =
                 listener.getSummary().getFailures().stream()
                         .map(failure -> failure.getException().toString())
-                        .map(text -> text.replaceAll(".*Error: (.*) ==>.*", "$1"))
+                        .map(text -> text.replaceAll(".*Error: (.*)( ==>|: the test's body sent no).*", "$1"))
                         .sorted()
                         .collect(Collectors.toList());
-        assertEquals(List.of("dead worker", "in the teardown", "in the thread"), failures);
-        assertEquals(2, listener.getSummary().getTestsAbortedCount());
+        assertEquals(
+                List.of("dead worker", "in the teardown", "in the thread", "no fault was tried"),
+                failures);
+        assertEquals(1, listener.getSummary().getTestsAbortedCount());
     }
 
     @ZkLab("--nodes=1")

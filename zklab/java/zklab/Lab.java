@@ -6,7 +6,10 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.regex.Matcher;
@@ -25,6 +28,7 @@ import java.util.stream.Stream;
 public final class Lab implements AutoCloseable {
     private static final long PID = ProcessHandle.current().pid();
     private static final AtomicInteger NEXT_NUMBER = new AtomicInteger(1);
+    private static final Set<Lab> RUNNING = ConcurrentHashMap.newKeySet();
 
     private final String name = "java-" + PID + "-" + NEXT_NUMBER.getAndIncrement();
     private final List<Fault> expected = new CopyOnWriteArrayList<>();
@@ -40,6 +44,7 @@ public final class Lab implements AutoCloseable {
         }
         run(up, options);
         hosts = find("\"ZK_HOSTS\":\"([^\"]+)\"", run("env"));
+        RUNNING.add(this);
     }
 
     /** Returns the connect string for the code under test. */
@@ -128,7 +133,29 @@ public final class Lab implements AutoCloseable {
     /** Tears the lab down. */
     @Override
     public void close() {
+        RUNNING.remove(this);
         run("down", "--if-up");
+    }
+
+    /** Returns the labs of this JVM that are neither closed nor stopped by {@link #stopServers}. */
+    static Set<Lab> running() {
+        return new HashSet<>(RUNNING);
+    }
+
+    void stopServers() {
+        RUNNING.remove(this);
+        run("stop", "all");
+    }
+
+    void startServers() {
+        run("start", "all");
+        RUNNING.add(this);
+    }
+
+    /** Removes the faults of one test from a lab that further tests use. */
+    void resetFaults() {
+        expected.clear();
+        heal();
     }
 
     private Fault inject(List<String> command, String[] selection) {

@@ -5,6 +5,7 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.io.UncheckedIOException;
+import java.lang.annotation.Annotation;
 import java.lang.reflect.Method;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
@@ -12,7 +13,9 @@ import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.TestTemplate;
 import org.junit.jupiter.api.extension.Extension;
+import org.junit.jupiter.api.extension.ExtensionConfigurationException;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.InvocationInterceptor;
 import org.junit.jupiter.api.extension.ReflectiveInvocationContext;
@@ -31,6 +34,9 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
     static final String CASE_PREFIX = "trying: ";
     /** Display name of a run without faults. */
     private static final String BASELINE_NAME = "without faults";
+    private static final String SHARED_LAB_ADVICE =
+            "; the runs share a lab, so the test must be repeatable: delete its znodes in @AfterEach,"
+                    + " and replace a shared client whose session has expired";
 
     @Override
     public boolean supportsTestTemplate(ExtensionContext context) {
@@ -40,6 +46,14 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
     @Override
     public Stream<TestTemplateInvocationContext> provideTestTemplateInvocationContexts(
             ExtensionContext context) {
+        for (Annotation other : context.getRequiredTestMethod().getAnnotations()) {
+            Class<?> type = other.annotationType();
+            if (type != ZkLabSweep.class && type.isAnnotationPresent(TestTemplate.class)) {
+                throw new ExtensionConfigurationException(
+                        "@ZkLabSweep cannot be combined with @" + type.getSimpleName()
+                                + "; call this method from a @ZkLabSweep method for each set of arguments");
+            }
+        }
         Sweep sweep = new Sweep(context);
         // JUnit runs each invocation before it requests the next one.
         return Stream.iterate(sweep.next(), Objects::nonNull, previous -> sweep.next())
@@ -77,8 +91,8 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
         }
 
         /**
-         * Returns the next run, then an invocation that fails for each finding, then an aborted one
-         * if the sweep is incomplete, and then null.
+         * Returns the next run, then an invocation that fails for each finding, then one more if
+         * the sweep is incomplete, and then null. That one fails if the test sent no request.
          */
         TestTemplateInvocationContext next() {
             // If a run has no result, JUnit has reported why.
@@ -106,19 +120,28 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                     if (message.get(1).equals("complete")) {
                         return null;
                     }
-                    return invocation("incomplete", new Outcome(new TestAbortedException(summary)));
+                    // Builds ignore an aborted test, and the sweep may have aimed at an unused lab.
+                    Throwable result =
+                            message.get(1).equals("no-requests")
+                                    ? new AssertionError(summary + "; connect to the lab, or use @Test")
+                                    : new TestAbortedException(summary);
+                    return invocation("incomplete", new Outcome(result));
             }
         }
 
         private AssertionError describeFinding(List<String> message) {
-            Throwable error = runs.get(Integer.parseInt(message.get(1))).error();
+            SweepRun run = runs.get(Integer.parseInt(message.get(1)));
+            Throwable error = run.error();
             String injections =
                     message.stream()
                             .skip(3)
                             .map(one -> '"' + one + '"')
                             .collect(Collectors.joining(", "));
-            String rerun = "; reproduce with @ZkLabSweep(inject = {" + injections + "})";
-            return new AssertionError("the test " + message.get(2) + ": " + error + rerun, error);
+            String advice = "; reproduce with @ZkLabSweep(inject = {" + injections + "})";
+            if (injections.isEmpty()) {
+                advice = run.hasSharedLab() ? SHARED_LAB_ADVICE : "";
+            }
+            return new AssertionError("the test " + message.get(2) + ": " + error + advice, error);
         }
 
         void send(List<String> last, String... first) {

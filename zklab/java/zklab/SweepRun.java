@@ -53,6 +53,7 @@ final class SweepRun implements BeforeEachCallback, InvocationInterceptor {
     private final Set<Class<?>> usualThreadErrors;
     private ExecutorService executor = newExecutor();
     private volatile Thread thread;
+    private Lab lab;
     private long bodyLimitMs;
     private long elapsedMs;
     private boolean hasResult;
@@ -69,6 +70,11 @@ final class SweepRun implements BeforeEachCallback, InvocationInterceptor {
     /** Returns the error that decided the result, or null if the run passed. */
     Throwable error() {
         return error;
+    }
+
+    /** Returns true if this run has the lab of the first one, with that run's data. */
+    boolean hasSharedLab() {
+        return baseline != null && baseline.lab == lab;
     }
 
     /** Ends the run. Returns false if it has no result, so that the sweep cannot continue. */
@@ -102,7 +108,8 @@ final class SweepRun implements BeforeEachCallback, InvocationInterceptor {
     public void interceptTestTemplateMethod(
             Invocation<Void> call, ReflectiveInvocationContext<Method> method, ExtensionContext test)
             throws Throwable {
-        sweep.send(List.of(), "begin", ZkLabExtension.lab(test).name());
+        lab = SweptLab.of(test);
+        sweep.send(List.of(), "begin", lab.name());
         bodyLimitMs = Long.parseLong(sweep.receive().get(1));
         Throwable thrown = runWithin(call, bodyLimitMs);
         sweep.send(List.of(), "end", status);
@@ -122,7 +129,8 @@ final class SweepRun implements BeforeEachCallback, InvocationInterceptor {
         if (thrown == null) {
             return;
         }
-        if (!hasFaults) {
+        // The sweep itself reports the failure of a later run without faults.
+        if (!hasFaults && baseline == null) {
             hasResult = false;
             throw thrown;
         }

@@ -10,6 +10,10 @@ import org.junit.jupiter.api.extension.ExtendWith;
 /**
  * Gives each test a new ensemble, which the test and its {@code @BeforeEach} and {@code @AfterEach}
  * methods receive as a {@link Lab} parameter. A test fails if one of its faults never fired.
+ *
+ * <p>If a {@code @BeforeAll} method declares the parameter, the tests of the class share that lab.
+ * It keeps its data, and its faults are healed after each test. A test that has this annotation
+ * itself still gets a new lab.
  */
 @Target({ElementType.TYPE, ElementType.METHOD})
 @Retention(RetentionPolicy.RUNTIME)

@@ -2,17 +2,18 @@ package zklab;
 
 import java.util.List;
 import java.util.Optional;
+import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.AfterTestExecutionCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
 import org.junit.jupiter.api.extension.ExtensionContext.Store.CloseableResource;
 import org.junit.jupiter.api.extension.ParameterContext;
-import org.junit.jupiter.api.extension.ParameterResolutionException;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
 /** The JUnit 5 extension that {@link ZkLab} registers. */
-public final class ZkLabExtension implements ParameterResolver, AfterTestExecutionCallback {
+public final class ZkLabExtension
+        implements ParameterResolver, AfterTestExecutionCallback, AfterEachCallback {
     private static final Namespace NAMESPACE = Namespace.create(ZkLabExtension.class);
 
     @Override
@@ -22,24 +23,30 @@ public final class ZkLabExtension implements ParameterResolver, AfterTestExecuti
 
     @Override
     public Lab resolveParameter(ParameterContext parameter, ExtensionContext context) {
-        if (context.getTestMethod().isEmpty()) {
-            throw new ParameterResolutionException(
-                    "a Lab belongs to one test; declare it in a test or a @BeforeEach method");
-        }
-        return lab(context);
-    }
-
-    /** Returns the test's lab, which starts at the first call. */
-    static Lab lab(ExtensionContext context) {
+        boolean isShared = context.getTestMethod().isEmpty();
         return context.getStore(NAMESPACE)
                 .getOrComputeIfAbsent(
-                        Lab.class, key -> new StoredLab(new Lab(options(context))), StoredLab.class)
+                        key(context), key -> new StoredLab(new Lab(options(context)), isShared), StoredLab.class)
                 .lab;
+    }
+
+    /** Returns the lab that the test or its fixtures have received, or null. */
+    static Lab startedLab(ExtensionContext context) {
+        StoredLab stored = stored(context);
+        return stored == null ? null : stored.lab;
+    }
+
+    @Override
+    public void afterEach(ExtensionContext context) {
+        StoredLab stored = stored(context);
+        if (stored != null && stored.isShared) {
+            stored.lab.resetFaults();
+        }
     }
 
     @Override
     public void afterTestExecution(ExtensionContext context) {
-        StoredLab stored = context.getStore(NAMESPACE).get(Lab.class, StoredLab.class);
+        StoredLab stored = stored(context);
         // A fault of a sweep may keep the test's own faults from firing.
         boolean isSwept = context.getDisplayName().startsWith(SweepExtension.CASE_PREFIX);
         if (stored == null || isSwept || context.getExecutionException().isPresent()) {
@@ -51,6 +58,20 @@ public final class ZkLabExtension implements ParameterResolver, AfterTestExecuti
         }
     }
 
+    private static StoredLab stored(ExtensionContext context) {
+        return context.getStore(NAMESPACE).get(key(context), StoredLab.class);
+    }
+
+    /**
+     * A test's store includes that of its class, so a test with its own options needs its own key.
+     */
+    private static Object key(ExtensionContext context) {
+        return context.getTestMethod()
+                .filter(method -> AnnotationSupport.isAnnotated(method, ZkLab.class))
+                .<Object>map(method -> method)
+                .orElse(Lab.class);
+    }
+
     /** Returns the options of the closest annotation. */
     private static String[] options(ExtensionContext context) {
         Optional<ZkLab> found = AnnotationSupport.findAnnotation(context.getElement(), ZkLab.class);
@@ -59,12 +80,14 @@ public final class ZkLabExtension implements ParameterResolver, AfterTestExecuti
                 .orElse(new String[0]);
     }
 
-    /** A lab that JUnit closes after the test's {@code @AfterEach} methods. */
+    /** A lab that JUnit closes after the {@code @AfterEach} or {@code @AfterAll} methods. */
     private static final class StoredLab implements CloseableResource, AutoCloseable {
         final Lab lab;
+        final boolean isShared;
 
-        StoredLab(Lab lab) {
+        StoredLab(Lab lab, boolean isShared) {
             this.lab = lab;
+            this.isShared = isShared;
         }
 
         @Override

@@ -11,8 +11,13 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 
 /**
  * Replaces {@code @Test}: runs the test without faults, and then once for each combination of a
- * kind of request and a fault. Each run gets a new {@link Lab}, and the faults hit only the test
- * method. Each cause of misbehavior is reported as a failed invocation.
+ * kind of request and a fault. The faults hit only the test method. Each cause of misbehavior is
+ * reported as a failed invocation, and so is a test method that sends no request.
+ *
+ * <p>The sweep aims at the {@link Lab} that the test or its fixtures receive as a parameter.
+ * Without one, it aims at the {@code Lab}, {@link TestingServer} or {@link TestingCluster} in a
+ * field of the test, or else at the only one that runs. A lab that the class shares keeps its data
+ * between runs.
  */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
