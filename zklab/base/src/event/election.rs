@@ -142,8 +142,24 @@ impl CatchUp {
     }
 }
 
+/// Epoch, last zxid and id, which an election compares in this order.
+type Ballot = (i64, HexZxid, NodeId);
+
+/// Says in which value a candidate was behind the winner.
+fn describe_defeat((epoch, zxid, id): Ballot, (best_epoch, best_zxid, _): Ballot) -> String {
+    match count_between(zxid, best_zxid) {
+        _ if epoch < best_epoch && zxid > best_zxid => {
+            format!("{id} had a newer zxid, but epoch {epoch}")
+        }
+        _ if epoch < best_epoch => format!("{id} had epoch {epoch}"),
+        None => format!("{id} had {zxid}"),
+        Some(0) => format!("{id} had the same epoch and zxid"),
+        count => format!("{id} lacked {}", format_txns(count)),
+    }
+}
+
 impl Candidate {
-    fn ballot(&self) -> Option<(i64, HexZxid, NodeId)> {
+    fn ballot(&self) -> Option<Ballot> {
         Some((self.epoch?, self.zxid?, self.id))
     }
 
@@ -197,41 +213,25 @@ impl ElectionRecord {
     pub fn explain(&self) -> String {
         let leader = self.leader;
         let best = self.candidates.first().and_then(Candidate::ballot);
-        let second = self
-            .candidates
-            .iter()
-            .skip(1)
-            .filter_map(Candidate::ballot)
-            .max();
-        let (Some(criterion), Some((epoch, zxid, _)), Some(second)) =
-            (self.decided_by, best, second)
+        let others = || self.candidates.iter().skip(1).filter_map(Candidate::ballot);
+        let (Some(criterion), Some(best), Some(second)) = (self.decided_by, best, others().max())
         else {
             return format!(
                 "{leader} won; the reason is unknown, because not all votes were observed"
             );
         };
-        let (other_epoch, other_zxid, other) = second;
-        let why = match (criterion, count_between(other_zxid, zxid)) {
-            (Criterion::Epoch, _) if other_zxid > zxid => format!(
-                "its epoch {epoch} was the newest ({other} had a newer zxid, but epoch {other_epoch})"
-            ),
-            (Criterion::Epoch, _) => {
-                format!("its epoch {epoch} was the newest ({other} had epoch {other_epoch})")
-            }
-            (Criterion::Zxid, None) => {
-                format!("its zxid {zxid} was the newest ({other} had {other_zxid})")
-            }
-            (Criterion::Zxid, count) => {
-                format!(
-                    "its zxid {zxid} was the newest ({other} lacked {})",
-                    format_txns(count)
-                )
-            }
-            (Criterion::Id, _) => {
-                format!("its id was the highest ({other} had the same epoch and zxid)")
-            }
+        let (epoch, zxid, _) = best;
+        let why = match criterion {
+            Criterion::Epoch => format!("its epoch {epoch} was the newest"),
+            Criterion::Zxid => format!("its zxid {zxid} was the newest"),
+            Criterion::Id => "its id broke the tie".to_owned(),
         };
-        format!("{leader} won: {why}")
+        let mut losers = vec![describe_defeat(second, best)];
+        // Readers expect the highest id to win, so say why it did not.
+        let favorite = others().max_by_key(|(.., id)| *id);
+        let favorite = favorite.filter(|one| one.2 > leader && *one != second);
+        losers.extend(favorite.map(|one| describe_defeat(one, best)));
+        format!("{leader} won: {why} ({})", losers.join("; "))
     }
 
     /// Returns every server of the record with its values, or with why it took no part.

@@ -299,7 +299,7 @@ mod tests {
             ),
             (
                 winner,
-                "its id was the highest (n1 had the same epoch and zxid)",
+                "its id broke the tie (n1 had the same epoch and zxid)",
             ),
         ] {
             // The best vote, that of n3, reaches no other server.
@@ -318,6 +318,17 @@ mod tests {
                 [(NodeId(3), "no vote of it was seen in time".to_owned())]
             );
         }
+    }
+
+    #[test]
+    fn says_why_a_higher_id_lost() {
+        let (newest, behind) = ((1, "0x100000009"), (1, "0x100000004"));
+        let own = [vote(1, 1, newest), vote(2, 2, newest), vote(3, 3, behind)];
+        let last = [vote(1, 2, newest), vote(3, 2, newest), elected(2)];
+        assert_eq!(
+            record(EventSource::Zkd, [own, last].concat()).explain(),
+            "n2 won: its id broke the tie (n1 had the same epoch and zxid; n3 lacked 5 transactions)"
+        );
     }
 
     #[test]

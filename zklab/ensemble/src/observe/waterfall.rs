@@ -361,9 +361,18 @@ fn describe_sync(mode: SyncMode, is_up_to_date: bool, size: Option<(u64, Option<
         None if is_up_to_date => format!("empty {name}"),
         None => name,
         Some((_, Some(bytes))) => format!("{name} {} kB", bytes.div_ceil(1000)),
-        Some((txns, None)) if mode == SyncMode::Trunc => format!("{name} and {txns} new txns"),
-        Some((1, None)) => format!("{name} 1 txn"),
-        Some((txns, None)) => format!("{name} {txns} txns"),
+        Some((txns, None)) => {
+            // The count is of the transactions that follow a TRUNC, not of those that it discards.
+            let then = if mode == SyncMode::Trunc {
+                ", then"
+            } else {
+                ""
+            };
+            format!(
+                "{name}{then} {txns} txn{}",
+                if txns == 1 { "" } else { "s" }
+            )
+        }
     }
 }
 
@@ -578,7 +587,7 @@ mod tests {
         );
         assert_eq!(
             describe_sync(SyncMode::Trunc, false, Some((1, None))),
-            "TRUNC 1 txn"
+            "TRUNC, then 1 txn"
         );
     }
 
