@@ -126,13 +126,18 @@ pub(crate) fn records(events: &[RecordedEvent]) -> Vec<ElectionRecord> {
 }
 
 /// Returns the synchronization with which each LOOKING node joined an existing leader.
-pub(crate) fn rejoins(events: &[RecordedEvent], election: &Election) -> Vec<CatchUp> {
+pub(crate) fn rejoins(
+    events: &[RecordedEvent],
+    records: &[ElectionRecord],
+    election: &Election,
+) -> Vec<CatchUp> {
     let first = events.partition_point(|event| event.t_us < election.from_us);
     let during = events[first..]
         .iter()
         .take_while(|event| event.t_us <= election.to_us);
-    let syncs = during
-        .filter_map(|event| CatchUp::of_event(&LabEventKind::deserialize(&event.rest).ok()?, None));
+    let syncs = during.filter_map(|event| {
+        CatchUp::of_event(&LabEventKind::deserialize(&event.rest).ok()?, records)
+    });
     // The packets come last, and show the most.
     let latest = BTreeMap::from_iter(syncs.map(|sync| (sync.id, sync)));
     latest

@@ -233,7 +233,7 @@ fn describe_process(kind: &LabEventKind) -> String {
 /// Describes a learner synchronization, such as `n1 from 0x100000004, DIFF: received 5 transactions`.
 fn describe_sync(kind: &LabEventKind, bytes: Option<u64>) -> String {
     let bytes = bytes.map_or_else(String::new, |bytes| format!(" ({bytes} bytes)"));
-    CatchUp::of_event(kind, None).map_or_else(String::new, |sync| {
+    CatchUp::of_event(kind, &[]).map_or_else(String::new, |sync| {
         format!(
             "{} from {}, {}{bytes}",
             sync.id,

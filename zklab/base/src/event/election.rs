@@ -83,6 +83,17 @@ fn count_between(older: HexZxid, newer: HexZxid) -> Option<u64> {
     is_same_epoch.then(|| u64::try_from(newer.0 - older.0).unwrap_or(0))
 }
 
+/// Returns the last zxid up to `epoch` in the history that ends with `zxid`. Each epoch continues
+/// the history that its leader had when it was elected.
+fn end_of_epoch(epoch: i64, mut zxid: HexZxid, elections: &[ElectionRecord]) -> Option<HexZxid> {
+    for election in elections.iter().rev() {
+        if election.epoch > epoch && election.epoch == Zxid(zxid.0).epoch().0 {
+            zxid = election.candidates.first()?.zxid?;
+        }
+    }
+    Some(zxid)
+}
+
 fn format_txns(count: Option<u64>) -> String {
     match count {
         None => "an unknown number of transactions".to_owned(),
@@ -92,8 +103,8 @@ fn format_txns(count: Option<u64>) -> String {
 }
 
 impl CatchUp {
-    /// Converts a `sync` event. `leader_zxid` is the leader's last zxid at its election.
-    pub fn of_event(kind: &LabEventKind, leader_zxid: Option<HexZxid>) -> Option<Self> {
+    /// Converts a `sync` event. `elections` show where the epochs of the leader's history ended.
+    pub fn of_event(kind: &LabEventKind, elections: &[ElectionRecord]) -> Option<Self> {
         let &LabEventKind::Sync {
             ref to,
             mode,
@@ -108,10 +119,11 @@ impl CatchUp {
         let (received, discarded) = match mode {
             SyncMode::Diff => (txns.or(count_between(from_zxid, to_zxid)), Some(0)),
             SyncMode::Trunc => (txns, count_between(to_zxid, from_zxid)),
-            SyncMode::Snap => (
-                txns,
-                count_between(leader_zxid.unwrap_or(to_zxid), from_zxid),
-            ),
+            SyncMode::Snap => {
+                let end = end_of_epoch(Zxid(from_zxid.0).epoch().0, to_zxid, elections);
+                let discarded = end.and_then(|end| count_between(end, from_zxid));
+                (txns, discarded.or((from_zxid.0 == 0).then_some(0)))
+            }
         };
         Some(Self {
             id: to.parse().ok()?,
@@ -134,10 +146,10 @@ impl CatchUp {
             (SyncMode::Trunc, ..) => {
                 format!("TRUNC: discarded {discarded} after {to}, received {received}")
             }
-            (SyncMode::Snap, _, Some(1..)) => {
+            (SyncMode::Snap, _, Some(0)) => format!("SNAP: received the whole tree at {to}"),
+            (SyncMode::Snap, ..) => {
                 format!("SNAP: discarded {discarded}, received the whole tree at {to}")
             }
-            (SyncMode::Snap, ..) => format!("SNAP: replaced its data with the whole tree at {to}"),
         }
     }
 }

@@ -129,9 +129,9 @@ impl ElectionRecorder {
 
     fn on_sync(&mut self, leader: NodeId, kind: &LabEventKind) {
         let server = self.servers.entry(leader).or_default();
-        match self.records.last_mut() {
+        match self.records.last() {
             Some(record) if record.leader == leader && server.looking_since.is_none() => {
-                add_catch_up(record, kind);
+                add_catch_up(&mut self.records, kind);
             }
             _ => server.syncs.push(kind.clone()),
         }
@@ -187,12 +187,12 @@ impl ElectionRecorder {
         (record.previous_epoch, record.absent) = (previous_epoch, absent);
         record.caught_up_us = self.pending.is_empty().then_some(t_us);
         let winner = self.servers.entry(leader).or_default();
+        self.records.push(record);
         for kind in std::mem::take(&mut winner.syncs) {
-            add_catch_up(&mut record, &kind);
+            add_catch_up(&mut self.records, &kind);
         }
         winner.looking_since = None;
         winner.voters.clear();
-        self.records.push(record);
     }
 
     fn candidate(&self, id: NodeId) -> Candidate {
@@ -228,12 +228,11 @@ impl ElectionRecorder {
     }
 }
 
-/// Adds a learner's first synchronization. A later report of the same one replaces it if it has
+/// Adds a learner's first synchronization to the last record. A later report of the same one replaces it if it has
 /// counted the transactions.
-fn add_catch_up(record: &mut ElectionRecord, kind: &LabEventKind) {
-    let leader_zxid = record.candidates.first().and_then(|winner| winner.zxid);
-    let Some(new) = CatchUp::of_event(kind, leader_zxid).filter(|new| new.id != record.leader)
-    else {
+fn add_catch_up(records: &mut [ElectionRecord], kind: &LabEventKind) {
+    let pair = CatchUp::of_event(kind, records).zip(records.last_mut());
+    let Some((new, record)) = pair.filter(|(new, record)| new.id != record.leader) else {
         return;
     };
     let is_counted = matches!(kind, LabEventKind::Sync { txns: Some(_), .. });
@@ -347,6 +346,19 @@ mod tests {
         );
         let events = [events, vec![sync(288.into())]].concat();
         assert_eq!(describe(events), format!("{start} 288 transactions"));
+    }
+
+    #[test]
+    fn counts_what_a_snapshot_discards_from_an_earlier_epoch() {
+        let describe = |from: &str| {
+            let sync = json!({"kind": "sync", "to": "n3", "mode": "SNAP", "from_zxid": from,
+                "to_zxid": "0x300000007"});
+            let events = vec![vote(2, 2, (2, "0x200000004")), elected(2), (2, sync)];
+            record(EventSource::Zkd, events).catch_ups[0].describe()
+        };
+        assert!(describe("0x200000009").starts_with("SNAP: discarded 5 transactions,"));
+        assert!(describe("0x200000004").starts_with("SNAP: received"));
+        assert!(describe("0x100000009").starts_with("SNAP: discarded an unknown number"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use super::{election_summary, format_duration, format_time_since_start};
 use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::timeline::RunTimeline;
+use crate::event::election::ElectionRecord;
 use crate::report::markup::{Markup, format_coordinate};
 use crate::scenario::artifacts::read::RecordedEvent;
 
@@ -57,7 +58,7 @@ pub(super) fn elections_section(
         });
         match record {
             Some(record) => election_summary::write(page, record),
-            None => write_reason_and_rejoins(page, events, election),
+            None => write_reason_and_rejoins(page, events, &records, election),
         }
         write_messages(page, election, &nodes, fits);
         page.close("details");
@@ -118,7 +119,12 @@ fn open_election(page: &mut Markup, number: usize, election: &Election, is_expan
     page.text(" ").text(summary(election)).close("summary");
 }
 
-fn write_reason_and_rejoins(page: &mut Markup, events: &[RecordedEvent], election: &Election) {
+fn write_reason_and_rejoins(
+    page: &mut Markup,
+    events: &[RecordedEvent],
+    records: &[ElectionRecord],
+    election: &Election,
+) {
     if !election.reason.is_empty() {
         page.element(
             "p",
@@ -126,7 +132,7 @@ fn write_reason_and_rejoins(page: &mut Markup, events: &[RecordedEvent], electio
             format!("Started by {}", election.reason),
         );
     }
-    for sync in elections::rejoins(events, election) {
+    for sync in elections::rejoins(events, records, election) {
         let text = format!(
             "{} had zxid {}. {}.",
             sync.id,

@@ -73,7 +73,6 @@ fn log_parts(catch_up: &CatchUp, largest: u64) -> [Vec<LogPart>; 2] {
             LEADER_WIDTH - PART_WIDTHS.0,
             "replaced".to_owned(),
         );
-        let discarded = discarded.filter(|_| catch_up.discarded.is_some());
         let new = ("received", LEADER_WIDTH, "snapshot".to_owned());
         return [[old].into_iter().chain(discarded).collect(), vec![new]];
     }
