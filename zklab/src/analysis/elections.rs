@@ -161,9 +161,15 @@ pub(crate) fn group_into_elections(events: &[RecordedEvent]) -> Vec<Election> {
         let is_derived = event.src == "wire" && event.kind != "wire.message";
         is_election_event(event) && !(is_derived && with_feed.contains(event.node.as_str()))
     };
+    let records = records(events);
     for event in events.iter().filter(is_relevant) {
+        let started = records
+            .iter()
+            .find(|one| event.kind == "election.started" && one.started_us == Some(event.t_us));
         if let Some(now) = &open
-            && (now.is_over(event.t_us) || now.is_superseded_by(event))
+            && (now.is_over(event.t_us)
+                || now.is_superseded_by(event)
+                || started.is_some_and(|record| now.has_early_candidate_of(record)))
         {
             elections.extend(
                 open.take()
@@ -211,6 +217,15 @@ impl PendingElection<'_> {
             }
             _ => false,
         }
+    }
+
+    /// Returns true if a candidate has been LOOKING since before that election started.
+    fn has_early_candidate_of(&self, record: &ElectionRecord) -> bool {
+        let is_early = |id: String| self.nodes_not_yet_serving.contains(id.as_str());
+        record
+            .candidates
+            .iter()
+            .any(|one| is_early(one.id.to_string()))
     }
 
     fn is_over(&self, now_us: u64) -> bool {

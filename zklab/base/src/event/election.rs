@@ -19,7 +19,7 @@ pub struct ElectionRecord {
     pub epoch: i64,
     /// The epoch that was established before it.
     pub previous_epoch: Option<i64>,
-    /// The first candidate that entered the election.
+    /// The first candidate that entered the election after the previous leader failed.
     pub started_by: Option<NodeId>,
     /// That candidate's reason.
     pub reason: Option<String>,
@@ -42,9 +42,9 @@ pub struct ElectionRecord {
 pub struct Candidate {
     /// The voter.
     pub id: NodeId,
-    /// The epoch in its vote for itself.
+    /// The epoch of the last leader that it followed or was.
     pub epoch: Option<i64>,
-    /// The last zxid in its vote for itself.
+    /// Its last zxid.
     pub zxid: Option<HexZxid>,
 }
 
@@ -216,6 +216,14 @@ impl ElectionRecord {
         })
     }
 
+    /// Records the last zxid of a candidate whose vote for itself was not observed.
+    pub fn add_last_zxid(&mut self, id: NodeId, zxid: HexZxid) {
+        for candidate in self.candidates.iter_mut().filter(|one| one.id == id) {
+            candidate.zxid.get_or_insert(zxid);
+        }
+        self.decided_by = self.compare_best_two();
+    }
+
     /// Returns a learner's synchronization, if it was observed.
     pub fn catch_up_of(&self, id: NodeId) -> Option<&CatchUp> {
         self.catch_ups.iter().find(|one| one.id == id)
@@ -228,15 +236,20 @@ impl ElectionRecord {
         let others = || self.candidates.iter().skip(1).filter_map(Candidate::ballot);
         let (Some(criterion), Some(best), Some(second)) = (self.decided_by, best, others().max())
         else {
-            return format!(
-                "{leader} won; the reason is unknown, because not all votes were observed"
-            );
+            let is_known = self.candidates.iter().all(|one| one.ballot().is_some());
+            return match others().max() {
+                _ if !is_known => format!(
+                    "{leader} won; the reason is unknown, because not all votes were observed"
+                ),
+                Some((.., other)) => format!("{leader} won: {other} did not vote for itself"),
+                None => format!("{leader} won: it was the only candidate"),
+            };
         };
         let (epoch, zxid, _) = best;
         let why = match criterion {
             Criterion::Epoch => format!("its epoch {epoch} was the newest"),
             Criterion::Zxid => format!("its zxid {zxid} was the newest"),
-            Criterion::Id => "its id broke the tie".to_owned(),
+            Criterion::Id => "its id was the highest in a tie".to_owned(),
         };
         let mut losers = vec![describe_defeat(second, best)];
         // Readers expect the highest id to win, so say why it did not.

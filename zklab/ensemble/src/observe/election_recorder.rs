@@ -1,7 +1,8 @@
 //! Builds the record of each election from the lab's events, without I/O.
 //!
 //! The candidates are the voters whose vote the winner received, or that voted for it. The values of
-//! a candidate are those of its vote for itself.
+//! a candidate are those of its vote for itself. A zkd server that doubts its own health casts no
+//! such vote. Its values are the epoch in which it served, and the zxid from which it synchronizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,9 @@ struct ServerView {
     /// Epoch and zxid of its last vote for itself.
     own_vote: Option<(i64, HexZxid)>,
     votes_for: Option<NodeId>,
+    /// The epoch in which it serves, and the one in which it served until its current election.
+    serving_epoch: Option<i64>,
+    left_epoch: Option<i64>,
     /// The LOOKING servers whose votes it has received in its current election.
     voters: BTreeSet<NodeId>,
     /// Its synchronizations as a prospective leader.
@@ -34,6 +38,8 @@ pub struct ElectionRecorder {
     servers: BTreeMap<NodeId, ServerView>,
     faults: BTreeMap<String, FaultDetails>,
     has_wire_events: bool,
+    /// Time of the last fault that hit a leader.
+    leader_fault_us: u64,
     /// The records so far. The last one still grows as learners join its leader.
     records: Vec<ElectionRecord>,
     /// The reachable servers that do not serve under the last leader yet.
@@ -56,7 +62,11 @@ impl ElectionRecorder {
     ) {
         match kind {
             LabEventKind::FaultOn(fault) => {
-                drop(self.faults.insert(fault.id.clone(), fault.clone()))
+                let last = self.records.last();
+                if last.is_some_and(|record| fault.nodes.contains(&record.leader)) {
+                    self.leader_fault_us = t_us;
+                }
+                self.faults.insert(fault.id.clone(), fault.clone());
             }
             LabEventKind::FaultOff(fault) => drop(self.faults.remove(&fault.id)),
             LabEventKind::WireMessage(message) => {
@@ -97,6 +107,7 @@ impl ElectionRecorder {
             LabEventKind::ElectionStarted { reason } if !is_repeated => {
                 server.looking_since.get_or_insert((t_us, reason.clone()));
                 (server.own_vote, server.votes_for) = (None, None);
+                server.left_epoch = server.serving_epoch.take();
                 server.syncs.clear();
             }
             LabEventKind::ElectionVote {
@@ -114,7 +125,10 @@ impl ElectionRecorder {
             }
             LabEventKind::LeaderElected { epoch } => self.on_elected(t_us, node, *epoch),
             LabEventKind::UpToDate { .. } if !is_repeated => self.on_serving(t_us, node),
-            LabEventKind::NodeServing { role, .. } => {
+            LabEventKind::NodeServing { role, epoch, .. } => {
+                server.serving_epoch = Some(*epoch)
+                    .filter(|_| src == EventSource::Zkd)
+                    .or(server.serving_epoch);
                 server.is_observer = *role == Role::Observer;
                 if let Some(record) = self.records.last_mut().filter(|_| server.is_observer) {
                     record.absent.retain(|(id, _)| *id != node);
@@ -178,7 +192,8 @@ impl ElectionRecorder {
             let (t_us, reason) = self.servers.get(&one.id)?.looking_since.clone()?;
             Some((t_us, one.id, reason))
         });
-        let start = starts.min();
+        // A server that was LOOKING before the leader failed did not start this election.
+        let start = starts.min_by_key(|(t_us, ..)| (*t_us < self.leader_fault_us, *t_us));
         let mut record = ElectionRecord::new(leader, epoch, candidates);
         if let Some((t_us, id, reason)) = start {
             (record.started_us, record.started_by, record.reason) =
@@ -196,8 +211,9 @@ impl ElectionRecorder {
     }
 
     fn candidate(&self, id: NodeId) -> Candidate {
-        let vote = self.servers.get(&id).and_then(|server| server.own_vote);
-        let (epoch, zxid) = vote.unzip();
+        let server = self.servers.get(&id);
+        let (epoch, zxid) = server.and_then(|server| server.own_vote).unzip();
+        let epoch = epoch.or(server.and_then(|server| server.left_epoch));
         Candidate { id, epoch, zxid }
     }
 
@@ -241,7 +257,10 @@ fn add_catch_up(records: &mut [ElectionRecord], kind: &LabEventKind) {
             *known = new
         }
         Some(_) => {}
-        None => record.catch_ups.push(new),
+        None => {
+            record.add_last_zxid(new.id, new.from_zxid);
+            record.catch_ups.push(new);
+        }
     }
 }
 
@@ -298,7 +317,7 @@ mod tests {
             ),
             (
                 winner,
-                "its id broke the tie (n1 had the same epoch and zxid)",
+                "its id was the highest in a tie (n1 had the same epoch and zxid)",
             ),
         ] {
             // The best vote, that of n3, reaches no other server.
@@ -326,7 +345,7 @@ mod tests {
         let last = [vote(1, 2, newest), vote(3, 2, newest), elected(2)];
         assert_eq!(
             record(EventSource::Zkd, [own, last].concat()).explain(),
-            "n2 won: its id broke the tie (n1 had the same epoch and zxid; n3 lacked 5 transactions)"
+            "n2 won: its id was the highest in a tie (n1 had the same epoch and zxid; n3 lacked 5 transactions)"
         );
     }
 
@@ -359,6 +378,47 @@ mod tests {
         assert!(describe("0x200000009").starts_with("SNAP: discarded 5 transactions,"));
         assert!(describe("0x200000004").starts_with("SNAP: received"));
         assert!(describe("0x100000009").starts_with("SNAP: discarded an unknown number"));
+    }
+
+    #[test]
+    fn election_starts_with_the_first_server_that_notices_the_leaders_fault() {
+        let started = |id, reason| (id, json!({"kind": "election.started", "reason": reason}));
+        let serving =
+            json!({"kind": "node.serving", "role": "follower", "epoch": 2, "zxid": "0x0"});
+        let kill = json!({"kind": "fault.on", "id": "k1", "fault": "", "what": "kill",
+            "nodes": ["n3"], "effective_us": 0});
+        let values = (2, "0x200000001");
+        let events = vec![
+            (3, json!({"kind": "leader.elected", "epoch": 2})),
+            (2, serving),
+            (3, kill),
+            started(2, "the leader is gone"),
+            vote(2, 2, values),
+            vote(1, 2, values),
+            elected(2),
+        ];
+        let record = record(EventSource::Zkd, events);
+        assert_eq!(
+            (record.candidates.len(), record.started_by),
+            (2, Some(NodeId(2)))
+        );
+    }
+
+    #[test]
+    fn explains_a_server_that_did_not_vote_for_itself() {
+        let explain = |last_zxid: &str| {
+            let values = (2, "0x200000009");
+            let serving =
+                json!({"kind": "node.serving", "role": "follower", "epoch": 2, "zxid": "0x0"});
+            let sync = json!({"kind": "sync", "to": "n3", "mode": "DIFF", "from_zxid": last_zxid,
+                "to_zxid": values.1});
+            let started = json!({"kind": "election.started", "reason": ""});
+            let votes = [vote(2, 2, values), vote(3, 2, values)];
+            let events = [[(3, serving), (3, started)], votes, [(2, sync), elected(2)]];
+            record(EventSource::Zkd, events.concat()).explain()
+        };
+        assert!(explain("0x200000004").ends_with("(n3 lacked 5 transactions)"));
+        assert_eq!(explain("0x200000009"), "n2 won: n3 did not vote for itself");
     }
 
     #[test]

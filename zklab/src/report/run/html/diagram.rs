@@ -39,6 +39,7 @@ pub(super) fn elections_section(
         .collect();
     page.open("section", &[("id", &"elections")]);
     page.element("h2", &[], "Elections and their messages");
+    page.element("p", &[("class", &"reason")], election_summary::LEGEND);
     let (records, mut drawn) = (elections::records(events), 0);
     let (won, others): (Vec<_>, Vec<_>) = timeline.elections.iter().partition(|one| one.is_won());
     for (index, election) in won.iter().chain(&others).enumerate() {

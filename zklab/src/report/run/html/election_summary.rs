@@ -12,6 +12,12 @@ use crate::report::page::Table;
 const LEADER_WIDTH: f64 = 70.0;
 const PART_WIDTHS: (f64, f64) = (16.0, 30.0);
 
+/// Explains the terms and the bars.
+pub(super) const LEGEND: &str = "Each leader has its own epoch, and each transaction a zxid. The \
+    newest epoch wins, then the newest zxid, then the highest id. In the logs, which are not to \
+    scale, blue is shared with the leader, green was received, and red was discarded. Correct \
+    servers discard only transactions that no client was told had succeeded.";
+
 /// A part of a log: its CSS class, width and label.
 type LogPart = (&'static str, f64, String);
 
@@ -39,12 +45,13 @@ pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
                 ([whole(), whole()], format!("leads epoch {}", record.epoch))
             }
             Some(catch_up) => (log_parts(catch_up, largest), catch_up.describe()),
+            None if record.absent.iter().any(|(absent, _)| *absent == id) => Default::default(),
             None => (
                 Default::default(),
-                "not seen to join this leader".to_owned(),
+                "synchronization not observed".to_owned(),
             ),
         };
-        table.row("").cell("mark", id).cell("", values);
+        table.row("").cell("mark", id).cell("values", values);
         for parts in logs {
             table.markup_cell("log", |page| {
                 for (class, width, label) in &parts {
