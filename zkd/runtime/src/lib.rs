@@ -10,5 +10,5 @@ mod compat;
 
 use zkd_config::config;
 use zkd_proto::{client, error, event, ids, jute, prng, record, time};
-use zkd_replication::{election, peer, storage, zab};
+use zkd_replication::{database, election, identity, peer, storage, zab};
 use zkd_state::{auth, data_state, metrics, pipeline, quorum, session, tree};

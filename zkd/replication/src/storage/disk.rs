@@ -21,7 +21,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::thread;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::libc::{EBADF, EINVAL, ENOSYS, EOPNOTSUPP};
 use nix::unistd::{AccessFlags, access};
@@ -98,6 +98,14 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
         self.sync_dir(dir)
     }
 
+    /// Returns true if the file is known not to exist.
+    fn is_missing(&self, dir: Dir, name: &str) -> bool {
+        matches!(self.open(dir, name), Err(e) if e.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Gives a file the current time if that is possible, for scripts that purge by age.
+    fn touch(&self, _dir: Dir, _name: &str) {}
+
     /// Returns the path of a file, for messages.
     fn path(&self, dir: Dir, name: &str) -> PathBuf;
 }
@@ -146,7 +154,7 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
 ///
 /// # Errors
 /// The same as for [`DiskFile::read_at`].
-pub(super) fn read_full(
+pub(crate) fn read_full(
     file: &impl DiskFile,
     mut offset: u64,
     into: &mut [u8],
@@ -162,6 +170,28 @@ pub(super) fn read_full(
         }
     }
     Ok(done)
+}
+
+/// Durably creates or replaces a file with what `write` writes. A crash leaves no part of it under
+/// its name.
+pub(crate) fn write_atomically<D: Disk>(
+    disk: &D,
+    dir: Dir,
+    name: &str,
+    write: impl FnOnce(&D::File) -> io::Result<()>,
+) -> Result<(), StorageError> {
+    let tmp = format!("{name}.tmp");
+    let written = disk.create(dir, &tmp).and_then(|file| {
+        write(&file)?;
+        file.sync()?;
+        disk.rename(dir, &tmp, name)
+    });
+    if written.is_err() {
+        // The first error is the one to report.
+        let _ = disk.remove(dir, &tmp);
+    }
+    let synced = written.and_then(|()| disk.sync_dir(dir));
+    synced.map_err(|e| StorageError::io("write", &disk.path(dir, name), e))
 }
 
 /// [`Disk`] backed by the host's file system.
@@ -183,8 +213,8 @@ struct RealDirs {
 #[derive(Debug)]
 struct OpenDir {
     path: PathBuf,
-    /// The locked directory handle, which `sync_dir` fsyncs.
-    handle: File,
+    /// The directory's handle, if it is locked.
+    handle: Option<File>,
 }
 
 /// The subdirectory of `dataDir` and `dataLogDir` that holds the data.
@@ -224,6 +254,21 @@ impl RealDisk {
                 separate_log_dir: log,
             }),
         })
+    }
+
+    /// Returns a disk whose two directories are `dataDir` and `dataLogDir` themselves.
+    #[must_use]
+    pub fn parents(&self) -> Self {
+        let [snap, log] = [Dir::Snap, Dir::Log].map(|dir| OpenDir {
+            path: self.dir(dir).path.with_file_name(""),
+            handle: None,
+        });
+        Self {
+            dirs: Arc::new(RealDirs {
+                snap,
+                separate_log_dir: Some(log),
+            }),
+        }
     }
 
     /// Checks that [`Self::open`] would find usable directories, without creating or locking them.
@@ -374,7 +419,7 @@ impl OpenDir {
         }
         Ok(Self {
             path: path.to_owned(),
-            handle,
+            handle: Some(handle),
         })
     }
 }
@@ -387,9 +432,10 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, dir: Dir, name: &str) -> io::Result<File> {
+        use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
         let path = self.path(dir, name);
         match OpenOptions::new().read(true).write(true).open(&path) {
-            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => File::open(path),
+            Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem) => File::open(path),
             opened => opened,
         }
     }
@@ -432,7 +478,19 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: Dir) -> io::Result<()> {
-        fsync_directory(&self.dir(dir).handle)
+        match &self.dir(dir).handle {
+            Some(handle) => fsync_directory(handle),
+            None => fsync_directory(&File::open(&self.dir(dir).path)?),
+        }
+    }
+
+    fn is_missing(&self, dir: Dir, name: &str) -> bool {
+        matches!(self.path(dir, name).try_exists(), Ok(false))
+    }
+
+    fn touch(&self, dir: Dir, name: &str) {
+        let file = File::open(self.path(dir, name));
+        let _ = file.and_then(|file| file.set_modified(SystemTime::now()));
     }
 
     /// Runs the fsyncs concurrently, so that a slow disk delays the caller only once.
@@ -673,7 +731,7 @@ mod tests {
     fn a_directory_that_cannot_be_fsynced_causes_one_warning() {
         let snap = OpenDir {
             path: "/proc".into(),
-            handle: File::open("/proc").unwrap(),
+            handle: None,
         };
         let dirs = Arc::new(RealDirs {
             snap,

@@ -98,24 +98,37 @@ pub(super) fn is_tmp(name: &str) -> bool {
     matches!(name.strip_suffix(TMP_SUFFIX), Some(ACCEPTED | CURRENT))
 }
 
-/// Returns the accepted and the current epoch of a server whose history ends at `last`, and creates
-/// missing files. The result satisfies `accepted >= current`.
-///
-/// A missing file defaults to the epoch of `last`. The history may be from a later epoch than
-/// `currentEpoch` in two cases: a crash preceded the rename of `currentEpoch.tmp`, or it
-/// interrupted a learner synchronization, which `acceptedEpoch` then shows. In any other case the
-/// history is not this server's, and recovery fails so that the server does not vote with it.
+/// Returns the epochs like [`read_epochs`], and makes both files hold them durably.
 pub(super) fn recover_epochs<D: Disk>(
     disk: &D,
     last: Zxid,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<(Epoch, Epoch), StorageError> {
+    let (accepted, current) = read_epochs(disk, last, notes)?;
+    for (name, epoch) in [(CURRENT, current), (ACCEPTED, accepted)] {
+        if load(disk, name)? != Some(epoch) {
+            store(disk, name, epoch)?;
+        }
+    }
+    fsync_recovered_epochs(disk)
+        .map_err(|e| StorageError::io("fsync the epoch files in", &disk.path(Dir::Snap, ""), e))?;
+    Ok((accepted, current))
+}
+
+/// Returns the accepted and the current epoch of a server whose history ends at `last`, and writes
+/// nothing. The result satisfies `accepted >= current`.
+///
+/// A missing file defaults to the epoch of `last`. The history may be from a later epoch than
+/// `currentEpoch` in two cases: a crash preceded the rename of `currentEpoch.tmp`, or it
+/// interrupted a learner synchronization, which `acceptedEpoch` then shows. In any other case the
+/// history is not this server's, and recovery fails so that the server does not vote with it.
+pub(super) fn read_epochs<D: Disk>(
+    disk: &D,
+    last: Zxid,
+    notes: &mut Vec<RecoveryNote>,
+) -> Result<(Epoch, Epoch), StorageError> {
     let history_epoch = Epoch(last.epoch().0.max(0));
-    let put = |name: &str, epoch| store(disk, name, epoch).map(|()| epoch);
-    let mut current = match load(disk, CURRENT)? {
-        Some(epoch) => epoch,
-        None => put(CURRENT, history_epoch)?,
-    };
+    let mut current = load(disk, CURRENT)?.unwrap_or(history_epoch);
     let stored_accepted = load(disk, ACCEPTED)?;
     if history_epoch > current {
         match load(disk, &format!("{CURRENT}{TMP_SUFFIX}")) {
@@ -124,7 +137,7 @@ pub(super) fn recover_epochs<D: Disk>(
                     old: current,
                     epoch,
                 });
-                current = put(CURRENT, epoch)?;
+                current = epoch;
             }
             // The last learner synchronization was interrupted between writing the history and the
             // epoch. The logged transactions were committed, and keeping the older epoch is safe:
@@ -146,10 +159,7 @@ pub(super) fn recover_epochs<D: Disk>(
             }
         }
     }
-    let accepted = match stored_accepted {
-        Some(epoch) => epoch,
-        None => put(ACCEPTED, history_epoch.max(current))?,
-    };
+    let accepted = stored_accepted.unwrap_or(history_epoch.max(current));
     if accepted < current {
         return Err(StorageError::Epoch {
             path: disk.path(Dir::Snap, ACCEPTED),
@@ -159,7 +169,5 @@ pub(super) fn recover_epochs<D: Disk>(
             ),
         });
     }
-    fsync_recovered_epochs(disk)
-        .map_err(|e| StorageError::io("fsync the epoch files in", &disk.path(Dir::Snap, ""), e))?;
     Ok((accepted, current))
 }

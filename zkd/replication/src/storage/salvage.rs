@@ -3,8 +3,8 @@
 
 pub use super::recover::ReadMode;
 use super::{
-    Disk, IntegrityError, LogFileScanner, LogItem, ReadOnlyDisk, RecoveredData, RecoveryNote,
-    Storage, StorageError, StorageOptions, backup, epoch, recover, snapshot, sync_marker, txn_log,
+    Disk, IntegrityError, LogFileScanner, LogItem, RecoveredData, RecoveryNote, Storage,
+    StorageError, StorageOptions, backup, epoch, recover, snapshot, sync_marker, txn_log,
 };
 use crate::data_state::DataReason;
 use crate::ids::{Epoch, Zxid};
@@ -41,9 +41,9 @@ impl StorageError {
 }
 
 /// Reads a database up to its first corruption or gap. Later transactions may depend on the missing
-/// ones, so they are not applied.
-pub fn read(
-    disk: &ReadOnlyDisk,
+/// ones, so they are not applied. Writes nothing.
+pub fn read<D: Disk>(
+    disk: &D,
     options: &StorageOptions,
     mode: ReadMode,
 ) -> Result<ReadableData, StorageError> {
@@ -66,8 +66,7 @@ pub fn read(
         let before = recover::load_in_mode(disk, options, gap_after, mode, &mut notes)?;
         (history.tree, history.last, may_lack_earlier_txns) = (before.tree, before.last, false);
     }
-    // On a read-only disk, this ends with an I/O error where a server would write.
-    let epochs = epoch::recover_epochs(disk, history.last, &mut Vec::new()).err();
+    let epochs = epoch::read_epochs(disk, history.last, &mut Vec::new()).err();
     let has_corrupt_record = matches!(history.damage, Some(StorageError::Corrupt { .. }));
     let errors = [
         backup::reject_incomplete(disk).err(),

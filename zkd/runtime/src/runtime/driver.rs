@@ -6,7 +6,7 @@
 //! `io_uring` made a single write slower.
 
 pub(crate) mod dynamic_config;
-pub(super) mod identity;
+pub(super) mod identity_writer;
 pub(crate) mod metrics;
 pub(crate) mod oracle;
 mod reconfig;
@@ -24,6 +24,7 @@ use zkd_proto::log;
 use crate::config::{Config, ServerAddress};
 use crate::error::ExitStatus;
 use crate::event::{PeerEvent, ServerState};
+use crate::identity::{IdentityAction, IdentityExchange};
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use crate::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
 use crate::pipeline::{Delivery, ZkServer};
@@ -34,7 +35,7 @@ use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{BatchId, Outgoing, Write};
 
-use self::identity::IdentityState;
+use self::identity_writer::IdentityWriter;
 use self::metrics::DriverMetrics;
 use self::slow_log::SlowLog;
 use self::turn::InputQueue;
@@ -92,7 +93,8 @@ pub(super) struct RuntimeDriver {
     /// The learner port that is currently listening, if any.
     pub(super) listening_learner_port: Option<LearnerPort>,
     pub(super) election: Option<ElectionPort>,
-    pub(super) identity: IdentityState,
+    pub(super) identity: IdentityExchange,
+    pub(super) identity_writer: IdentityWriter,
     pub(super) event_log: EventLog,
     pub(super) metrics: DriverMetrics,
     pub(super) slow_log: SlowLog,
@@ -318,11 +320,34 @@ impl RuntimeDriver {
         let opened = self.open_or_close_quorum_port();
         self.event_log.emit_listening("quorum", &opened);
         let exit = dispatch::execute(self, ready);
-        self.choose_ensemble_id_if_safe();
+        self.identity
+            .choose_id_if_safe(&self.peer, &self.server, || getrandom::u64().ok());
+        self.execute_identity_actions();
         exit.map(|(code, reason)| ShutdownCause {
             status: ExitStatus::from_code(code),
             reason,
         })
+    }
+
+    /// Processes the identity in `input`. Returns false if the peer must not receive the input.
+    #[inline]
+    fn screen_identity(&mut self, input: &Input) -> bool {
+        let is_admitted = self.identity.screen(input);
+        self.execute_identity_actions();
+        is_admitted
+    }
+
+    #[inline]
+    fn execute_identity_actions(&mut self) {
+        for action in self.identity.take_actions() {
+            match action {
+                IdentityAction::Send(link, packet) => {
+                    self.links.send([(link, Outgoing::Packet(packet))])
+                }
+                IdentityAction::Close(link) => self.links.close(link),
+                IdentityAction::Record => self.identity_writer.wake(),
+            }
+        }
     }
 
     fn apply(&self, deliveries: &[Delivery]) {
@@ -499,7 +524,9 @@ impl Driver for RuntimeDriver {
     fn serve(&mut self, serving: StartServing) {
         serving.execute(&self.server, self.leader_serves);
         self.serving_since = clock::now().instant;
-        self.record_identity_on_serving();
+        self.identity.on_serving(&self.server);
+        self.storage
+            .push(Job::Serving(self.peer.state(), self.peer.epoch()));
         if let Some(election) = &self.election {
             election.stop_redialing();
         }

@@ -6,6 +6,7 @@
 mod admin;
 mod bootstrap;
 mod client_port;
+mod data_layout;
 mod driver;
 pub mod election_port;
 mod error;

@@ -13,7 +13,6 @@ pub(crate) mod inline_sync;
 mod queue;
 pub(super) mod set_aside;
 mod snapshot_task;
-mod upkeep;
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -23,6 +22,9 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 use zkd_proto::log;
 
+use crate::database::{
+    FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS, SnapshotActivity, SnapshotPlan, Upkeep,
+};
 use crate::event::ServerState;
 use crate::ids::{Epoch, LinkId, Zxid};
 use crate::metrics::Metrics;
@@ -36,7 +38,8 @@ use crate::zab::{BatchId, Write};
 
 use self::backlog::DiskBacklog;
 use self::queue::JobQueue;
-use self::upkeep::Upkeep;
+use self::set_aside::DiscardedDirs;
+use self::snapshot_task::SnapshotTask;
 use super::error::SnapshotError;
 use super::inbox::DriverSender;
 use super::os::malloc_trim;
@@ -76,8 +79,6 @@ pub(super) enum Job {
     Serving(ServerState, Epoch),
     /// Replaces the files that a restart would need, if they are missing.
     CheckFiles,
-    /// Makes a SNAP before the server first serves move the old files aside.
-    PreserveFiles,
     /// Flushes the pending writes and stops the thread.
     Stop,
 }
@@ -177,16 +178,20 @@ pub(super) struct StorageThread {
 impl StorageThread {
     pub(super) fn start(
         storage: Storage<RealDisk>,
+        upkeep: Upkeep,
         server: Arc<ZkServer>,
         metrics: Arc<Metrics>,
         driver: DriverSender,
         slow_sync: Duration,
         backlog: Arc<DiskBacklog>,
     ) -> std::io::Result<Self> {
-        let worker = Worker::new(storage, server, metrics, driver, slow_sync, backlog);
+        let worker = Worker {
+            upkeep,
+            ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
+        };
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
         let (queue, thread) = JobQueue::spawn(worker)?;
-        tokio::spawn(upkeep::request_checks(queue.clone()));
+        tokio::spawn(request_file_checks(queue.clone()));
         Ok(Self {
             queue,
             thread,
@@ -233,16 +238,54 @@ impl StorageThread {
     }
 }
 
+async fn request_file_checks(queue: JobQueue) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(FILE_CHECK_INTERVAL_MS)).await;
+        queue.push(Job::CheckFiles);
+    }
+}
+
 /// The batch executor with the runtime state that it needs.
 struct Worker {
     batch_executor: worker::Worker<RealDisk>,
     host: BatchExecutorContext,
     backlog: Arc<DiskBacklog>,
-    /// Held while a snapshot is written. Each snapshot thread owns a clone until it has finished.
-    snapshot_lock: Arc<Mutex<()>>,
-    /// When the last snapshot failed, if it did.
-    snapshot_failed: Arc<Mutex<Option<Instant>>>,
+    snapshots: SnapshotThreads,
     upkeep: Upkeep,
+}
+
+/// The state that the threads that write snapshots share.
+#[derive(Default)]
+struct SnapshotThreads {
+    /// Held while a snapshot is written. Each snapshot thread owns a clone until it has finished.
+    lock: Arc<Mutex<()>>,
+    /// When the last snapshot failed, if it did.
+    failed_at: Arc<Mutex<Option<Instant>>>,
+}
+
+impl SnapshotThreads {
+    /// Returns true if a snapshot is being written, waits for its turn, or is prepared for download.
+    fn is_busy(&self) -> bool {
+        Arc::strong_count(&self.lock) > 1
+    }
+
+    fn activity(&self) -> SnapshotActivity {
+        let retry = Duration::from_millis(SNAPSHOT_RETRY_MS);
+        match *self.failed_at.lock() {
+            Some(at) if at.elapsed() < retry => SnapshotActivity::Failed,
+            _ if self.is_busy() => SnapshotActivity::Busy,
+            _ => SnapshotActivity::Idle,
+        }
+    }
+
+    fn task(&self, server: &Arc<ZkServer>, plan: SnapshotPlan<RealDisk>) -> SnapshotTask {
+        SnapshotTask {
+            server: Arc::clone(server),
+            plan,
+            lock: Arc::clone(&self.lock),
+            failed_at: Arc::clone(&self.failed_at),
+        }
+    }
 }
 
 /// The batch executor's access to the running server.
@@ -336,8 +379,7 @@ impl Worker {
                 fsync_warning_threshold: slow_sync,
                 last_fsync_duration: Duration::ZERO,
             },
-            snapshot_lock: Arc::default(),
-            snapshot_failed: Arc::default(),
+            snapshots: SnapshotThreads::default(),
             upkeep: Upkeep::default(),
         }
     }
@@ -353,8 +395,7 @@ impl Worker {
         while let Some(job) = next {
             if matches!(job, Job::Stop) {
                 self.flush_and_snapshot_if_due()?;
-                self.batch_executor.storage_mut().close()?;
-                self.write_final_snapshot();
+                self.close()?;
                 return Ok(false);
             }
             self.execute(job)?;
@@ -365,12 +406,32 @@ impl Worker {
 
     /// Returns true if the next fsync is likely to be fast enough to run inline.
     fn is_fsync_fast(&self) -> bool {
-        self.host.last_fsync_duration < INLINE_FSYNC_LATENCY_MAX && !self.is_snapshotting()
+        self.host.last_fsync_duration < INLINE_FSYNC_LATENCY_MAX && !self.snapshots.is_busy()
     }
 
-    /// Returns true if a snapshot is being written, waits for its turn, or is prepared for download.
-    fn is_snapshotting(&self) -> bool {
-        Arc::strong_count(&self.snapshot_lock) > 1
+    fn close(&mut self) -> Result<(), StorageError> {
+        let (storage, server) = (self.batch_executor.storage_mut(), &self.host.server);
+        storage.close()?;
+        // A background snapshot either completes or notices the stop.
+        drop(self.snapshots.lock.lock());
+        self.upkeep.on_stop(storage, server, |plan| {
+            let _logged = self.snapshots.task(server, plan).run();
+        });
+        Ok(())
+    }
+
+    /// Returns the task of a snapshot that starts now.
+    fn snapshot_task(&self) -> SnapshotTask {
+        let plan = self.upkeep.plan(self.batch_executor.storage());
+        self.snapshots.task(&self.host.server, plan)
+    }
+
+    fn take_snapshot(&self, plan: Option<SnapshotPlan<RealDisk>>) {
+        match plan.map(|plan| self.snapshots.task(&self.host.server, plan)) {
+            Some(task) if task.plan.blocks_writes => _ = task.run(),
+            Some(task) => task.spawn(None),
+            None => {}
+        }
     }
 
     fn execute(&mut self, job: Job) -> Result<(), StorageError> {
@@ -398,9 +459,17 @@ impl Worker {
                 self.batch_executor.storage_mut().on_snapshot_started();
                 self.snapshot_task().spawn(Some(reply));
             }
-            Job::Serving(state, epoch) => self.on_serving(state, epoch),
-            Job::PreserveFiles => self.upkeep.preserves_files = true,
-            Job::CheckFiles => self.check_files(),
+            Job::Serving(state, epoch) => {
+                let storage = self.batch_executor.storage_mut();
+                let plan = self.upkeep.on_serving(storage, state, epoch);
+                self.take_snapshot(plan);
+            }
+            Job::CheckFiles => {
+                let (storage, server) = (self.batch_executor.storage_mut(), &self.host.server);
+                let activity = self.snapshots.activity();
+                let plan = self.upkeep.check_files(storage, server, activity);
+                self.take_snapshot(plan);
+            }
             Job::DurableSideWrite(work) => work()?,
             Job::Stop => {}
         }
@@ -418,8 +487,11 @@ impl Worker {
         let txns = writes.iter().filter(is_txn).count() as u64;
         let queued = &self.host.metrics.sync_processor_queue_time_ms;
         queued.record_us_repeated(micros(begin - queued_at), txns);
-        if self.upkeep.preserves_files && writes.iter().any(|it| matches!(it, Write::Snapshot(_))) {
-            self.set_files_aside()?;
+        if self.upkeep.must_preserve_files_from(&writes) {
+            let _old_files = self.host.old_files_lock.lock();
+            let disk = self.batch_executor.storage().disk();
+            self.upkeep
+                .set_files_aside(disk, &mut DiscardedDirs::default())?;
         }
         let weight = self.backlog.accounted_bytes(&writes);
         self.batch_executor
@@ -438,7 +510,10 @@ impl Worker {
     /// Flushes the submitted batches, then starts a snapshot if one is due.
     fn flush_and_snapshot_if_due(&mut self) -> Result<(), StorageError> {
         if self.batch_executor.flush(&mut self.host)? {
-            self.follow_schedule();
+            let (storage, server) = (self.batch_executor.storage_mut(), &self.host.server);
+            let activity = || self.snapshots.activity();
+            let plan = self.upkeep.follow_schedule(storage, server, activity);
+            self.take_snapshot(plan);
         }
         Ok(())
     }
@@ -532,7 +607,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut worker = worker(&dir);
         worker.host.server.start_serving(ServerState::Following);
-        let previous = Arc::clone(&worker.snapshot_lock);
+        let previous = Arc::clone(&worker.snapshots.lock);
         let guard = previous.lock();
         let (reply, mut result) = oneshot::channel();
         worker.execute(Job::Snapshot(reply)).unwrap();
@@ -544,9 +619,9 @@ mod tests {
         drop(previous);
         let (written, pause) = result.blocking_recv().unwrap().unwrap();
         assert_eq!(written.name, "snapshot.0");
-        assert!(worker.is_snapshotting());
+        assert!(worker.snapshots.is_busy());
         drop(pause);
-        assert!(!worker.is_snapshotting());
+        assert!(!worker.snapshots.is_busy());
     }
 
     #[test]

@@ -68,6 +68,8 @@ pub struct DataReport {
     pub details: String,
     /// True if the server does not start.
     pub is_fatal: bool,
+    /// True if the server's user may not read one of the files.
+    pub is_access_denied: bool,
 }
 
 impl DataReport {
@@ -89,6 +91,15 @@ impl fmt::Display for DataReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = match self.reason {
             DataReason::Intact => return f.write_str(&self.finding()),
+            _ if self.is_access_denied => {
+                "This user may not read all of the files. Stop the server, and give dataDir and \
+                 dataLogDir to its user with `chown -R`"
+            }
+            DataReason::MixedIds => {
+                "If the snapshots are a copy of another ensemble that stays in use, run `zkd data \
+                 keep --new-ensemble`. If that ensemble has moved here, run `zkd data keep`. \
+                 Otherwise put the right files back, or run `zkd data discard`"
+            }
             _ if self.is_fatal => {
                 "If other servers have the wanted data, run `zkd data discard`. Otherwise put the \
                  right files back, restore a backup, or run `zkd data keep` to use what is readable"
@@ -120,8 +131,8 @@ pub struct DataFacts {
     pub has_met_other_ensemble: bool,
     /// The last zxid of a history that is in conflict with a leader's.
     pub conflict_zxid: Option<Zxid>,
-    /// The last zxid of a stopped server, if a snapshot reaches it.
-    pub final_snapshot_zxid: Option<Zxid>,
+    /// The last zxid of a stopped server, if `dataDir` alone has the history up to it.
+    pub stopped_at: Option<Zxid>,
 }
 
 /// Shared [`DataFacts`], behind a leaf lock.

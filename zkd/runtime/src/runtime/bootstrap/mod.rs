@@ -16,8 +16,10 @@ use zkd_proto::log;
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
 use crate::config::{Config, FeatureConfig, ServerAddress};
+use crate::database::{DataDirs, Database, IdentityFiles};
 use crate::error::ExitStatus;
 use crate::event::{FeedTarget, PeerEvent};
+use crate::identity::{IdentityExchange, SharedIdentity};
 use crate::ids::ServerId;
 use crate::metrics::Metrics;
 use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
@@ -27,13 +29,11 @@ use crate::quorum::{ReconfigRules, View};
 use crate::storage::{RealDisk, RecoveredData, RecoveryNote};
 use crate::time::Instant;
 
-use self::database::Database;
 use self::listeners::{open_client_port, open_ensemble_ports};
 use self::validate::ValidatedConfig;
 use super::admin;
 use super::driver::RuntimeDriver;
-use super::driver::identity::IdentityState;
-use super::driver::identity::files::IdentityFiles;
+use super::driver::identity_writer::IdentityWriter;
 use super::driver::metrics::DriverMetrics;
 use super::driver::oracle;
 use super::driver::slow_log::SlowLog;
@@ -41,8 +41,8 @@ use super::error::ServeError;
 use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender};
 use super::kubernetes::{KubernetesOptions, Pod};
+use super::net::PeerHandshake;
 use super::net::endpoints::reserve_master_port;
-use super::net::{PeerHandshake, SharedIdentity};
 use super::os::clock;
 use super::os::fd_budget::FdBudget;
 use super::os::memory_budget::MemoryBudget;
@@ -52,7 +52,7 @@ use super::quorum_port::{LinkLimits, QuorumLinks};
 use super::status_source::StatusSource;
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::inline_sync::watchdog;
-use super::storage::{Job, PurgeHandle, StorageThread};
+use super::storage::{PurgeHandle, StorageThread};
 
 /// Command-line options of `zkd serve` that are not part of the configuration.
 #[derive(Clone, Debug, Default)]
@@ -132,13 +132,14 @@ fn serve_on(
         &config.data_log_dir,
         config.datadir_autocreate,
     )?;
-    let database = Database::open(config, &disk, pod.as_ref().map(Pod::stateful_set))?;
+    let dirs = database::data_dirs(config, &disk);
+    let database = database::open(config, &dirs, pod.as_ref().map(Pod::stateful_set))?;
     members.log_and_persist()?;
     disk.remove_initialize_marker()?;
     database.publish_state(&metrics.data);
     emit_recovered(&mut event_log, &metrics, &database.recovered, begin);
     let started = runtime.block_on(start_services(
-        config, peer, disk, database, event_log, metrics, pod,
+        config, peer, dirs, database, event_log, metrics, pod,
     ));
     run_driver(runtime, started)
 }
@@ -192,8 +193,8 @@ fn emit_recovered(
 async fn start_services(
     config: &Config,
     peer_config: PeerConfig,
-    disk: RealDisk,
-    database: Database,
+    dirs: DataDirs<RealDisk>,
+    database: Database<RealDisk>,
     mut event_log: EventLog,
     metrics: Arc<Metrics>,
     pod: Option<Pod>,
@@ -204,7 +205,9 @@ async fn start_services(
     let server = new_zk_server(config, my_id, &metrics)?;
     let state = install_tree(&server, database.recovered, my_id.map(|_| &peer_config));
     let limits = link_limits(config, fd_budget);
-    let (tls, identity) = peer_handshake(config, pod.as_ref(), database.files, &metrics)?;
+    let (tls, identity_writer) =
+        peer_handshake(config, pod.as_ref(), database.files, &dirs, &metrics)?;
+    let identity = IdentityExchange::new(tls.identity.clone());
     let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone());
     let links = Arc::new(links);
     let (election, quorum_port) = open_ensemble_ports(
@@ -219,6 +222,7 @@ async fn start_services(
     .await?;
     let storage = StorageThread::start(
         database.storage,
+        database.upkeep,
         Arc::clone(&server),
         Arc::clone(&metrics),
         sender.clone(),
@@ -227,12 +231,11 @@ async fn start_services(
     )
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
-    if database.preserves_files {
-        storage.push(Job::PreserveFiles);
-    }
     let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
     let peer = peer.with_data_state(database.report.reason, database.protected);
-    let status = Arc::new(StatusSource::new(&server, config, &metrics, &sender, &disk));
+    let status = Arc::new(StatusSource::new(
+        &server, config, &metrics, &sender, &dirs.disk,
+    ));
     let limiter = Arc::default();
     let slots = fd_budget.client_connections_max;
     open_client_port(&status, &mut event_log, slots, Arc::clone(&limiter)).await?;
@@ -255,6 +258,7 @@ async fn start_services(
         listening_learner_port: None,
         election,
         identity,
+        identity_writer,
         event_log,
         metrics: DriverMetrics::new(metrics),
         slow_log: SlowLog::default(),
@@ -292,8 +296,9 @@ fn peer_handshake(
     config: &Config,
     pod: Option<&Pod>,
     files: IdentityFiles,
+    dirs: &DataDirs<RealDisk>,
     metrics: &Metrics,
-) -> Result<(PeerHandshake, IdentityState), ServeError> {
+) -> Result<(PeerHandshake, IdentityWriter), ServeError> {
     let mut handshake = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
     handshake.recent = pod.map(Pod::addresses).unwrap_or_default();
     handshake.identity = SharedIdentity {
@@ -301,9 +306,9 @@ fn peer_handshake(
         stateful_set: pod.map(Pod::stateful_set),
         left: files.record.left_ensemble.clone(),
     };
-    let identity = IdentityState::new(handshake.identity.clone(), files)
+    let writer = IdentityWriter::start(files, dirs.clone(), Arc::clone(&metrics.data))
         .map_err(|error| ServeError::unexpected("failed to start the identity thread", &error))?;
-    Ok((handshake, identity))
+    Ok((handshake, writer))
 }
 
 fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {

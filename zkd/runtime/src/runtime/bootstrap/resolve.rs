@@ -4,13 +4,14 @@
 
 use std::path::PathBuf;
 
-use super::database::{assess, read_only_disk, replace_database, storage_options};
+use super::database::{data_dirs, read_only_dirs, start_settings};
 use crate::config::Config;
 use crate::data_state::{DataReason, has_no_client_changes};
+use crate::database::{self, IdentityFiles, SetAside, assess, replace_database};
 use crate::ids::Epoch;
+use crate::runtime::data_layout::find_database_elsewhere;
 use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
-use crate::runtime::driver::identity::files::{IdentityFiles, find_database_elsewhere};
-use crate::runtime::storage::set_aside::SetAside;
+use crate::runtime::storage::set_aside::DiscardedDirs;
 use crate::storage::salvage::{self, ReadMode, ReadableData};
 use crate::storage::{ReadOnlyDisk, RealDisk, StorageError};
 
@@ -35,17 +36,17 @@ impl StoppedData {
         let mut config = config.clone();
         config.history_trust_damaged = false;
         config.my_id = config.my_id.filter(|_| config.is_distributed());
+        let (dirs, settings) = (read_only_dirs(&config), start_settings(&config));
         let elsewhere = find_database_elsewhere(&config);
-        let source = elsewhere.as_ref().map_or_else(
-            || read_only_disk(&config),
-            |dir| ReadOnlyDisk::new(dir, dir),
-        );
-        let mut data = salvage::read(&source, &storage_options(&config), ReadMode::Salvage)?;
+        let source = elsewhere
+            .as_ref()
+            .map_or_else(|| dirs.disk.clone(), |dir| ReadOnlyDisk::new(dir, dir));
+        let mut data = salvage::read(&source, &settings.storage, ReadMode::Salvage)?;
         let misplaced = elsewhere.map(|dir| format!("the database is in {}", dir.display()));
         data.findings
             .extend(misplaced.map(|what| (DataReason::InvalidFiles, what)));
         let (files, foreign_lists) = (
-            IdentityFiles::read(&config),
+            IdentityFiles::read(&dirs, &settings),
             files_of_other_ensemble(&config),
         );
         let mut findings = data.findings.clone();
@@ -56,7 +57,14 @@ impl StoppedData {
                 "the stored member list has other addresses".to_owned(),
             ));
         }
-        let report = assess(&config, &files, data.last_zxid, findings, is_unused);
+        let report = assess(
+            &dirs,
+            &settings,
+            &files,
+            data.last_zxid,
+            findings,
+            is_unused,
+        );
         Ok(Self {
             config,
             source,
@@ -108,17 +116,18 @@ impl StoppedData {
         disk: &RealDisk,
         as_new_ensemble: bool,
     ) -> Result<Option<String>, StorageError> {
-        let mut aside = SetAside::default();
+        let mut aside = DiscardedDirs::default();
         let is_incomplete = matches!(
             self.reason,
             DataReason::LostLogDir | DataReason::OtherServer
         );
         if is_incomplete || !self.data.findings.is_empty() || !self.data.has_database {
-            replace_database(disk, &self.data, &storage_options(&self.config), &mut aside)?;
+            let options = start_settings(&self.config).storage;
+            replace_database(disk, &self.data, &options, &mut aside)?;
         }
         self.foreign_lists
             .iter()
-            .try_for_each(|file| aside.move_file(file))?;
+            .try_for_each(|file| aside.move_path(file))?;
         // The zxids of a restored database must pass the version of the member list.
         let version = crate::ids::Zxid(latest_list_version(&self.config));
         if self.config.reconfig_enabled
@@ -131,7 +140,7 @@ impl StoppedData {
         if let Some(id) = record.ensemble.take_if(|_| as_new_ensemble) {
             record.left_ensemble = Some(id);
         }
-        self.files.store()?;
+        self.files.store(&data_dirs(&self.config, disk))?;
         Ok(aside.describe())
     }
 
@@ -140,12 +149,11 @@ impl StoppedData {
     /// # Errors
     /// If the disk fails. The call can then be repeated.
     pub fn discard(config: &Config, disk: &RealDisk) -> Result<Option<String>, StorageError> {
-        let (files, mut aside) = (IdentityFiles::read(config), SetAside::default());
+        let mut aside = DiscardedDirs::default();
         files_of_other_ensemble(config)
             .iter()
-            .try_for_each(|file| aside.move_file(file))?;
-        aside.move_database(disk, |_| false)?;
-        files.store_as_empty()?;
+            .try_for_each(|file| aside.move_path(file))?;
+        database::discard(&data_dirs(config, disk), &mut aside)?;
         Ok(aside.describe())
     }
 }

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 use zkd_proto::log;
 
 use self::api::StatefulSetApi;
+use super::data_layout::reject_database_elsewhere;
 use super::driver::dynamic_config;
-use super::driver::identity::files::reject_database_elsewhere;
 use super::error::ServeError;
 use super::inbox::DriverSender;
 use super::net::{PortListener, RecentAddresses};

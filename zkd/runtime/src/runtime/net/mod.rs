@@ -11,7 +11,6 @@ pub(super) mod congestion;
 mod dial;
 pub(super) mod endpoints;
 mod framing;
-mod identity;
 mod lab_proxy;
 mod listen;
 mod peer_handshake;
@@ -28,7 +27,6 @@ use tokio::net::TcpStream;
 
 pub(super) use self::congestion::CongestionCheck;
 pub(super) use self::dial::connect_any;
-pub(super) use self::identity::{Identity, SharedIdentity, is_ensemble_id};
 pub use self::listen::BindError;
 pub(super) use self::listen::{PortListener, ReservedPort};
 pub(super) use self::peer_handshake::{DialedConnection, PeerHandshake, log_rejected};

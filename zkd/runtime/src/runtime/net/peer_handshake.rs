@@ -16,8 +16,9 @@ use zkd_proto::log;
 
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsMode};
 use super::quorum_auth::QuorumSasl;
-use super::{RecentAddresses, SharedIdentity, Stream};
+use super::{RecentAddresses, Stream};
 use crate::config::Config;
+use crate::identity::SharedIdentity;
 
 /// Outgoing TCP connection to another server, before any handshake.
 #[derive(Debug)]

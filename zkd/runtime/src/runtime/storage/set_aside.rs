@@ -1,7 +1,6 @@
 //! Moves files that a server must no longer use into a new directory `discarded.N`.
 //!
-//! Invariant: nothing is deleted or overwritten, and an interrupted move leaves no shorter history
-//! that looks complete.
+//! Invariant: nothing is deleted or overwritten.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -9,53 +8,17 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use crate::database::SetAside;
 use crate::storage::disk::fsync_directory;
-use crate::storage::{
-    Dir, Disk, RealDisk, SET_ASIDE_PREFIX, StorageError, log_names, snapshot_names,
-};
+use crate::storage::{Dir, Disk, RealDisk, SET_ASIDE_PREFIX, StorageError};
 
 /// The directories of one operation, by their parents.
 #[derive(Default)]
-pub(in crate::runtime) struct SetAside(BTreeMap<PathBuf, PathBuf>);
+pub(in crate::runtime) struct DiscardedDirs(BTreeMap<PathBuf, PathBuf>);
 
-impl SetAside {
-    /// Moves the files of both `version-2` directories, except those that `stays` selects.
-    pub(in crate::runtime) fn move_database(
-        &mut self,
-        disk: &RealDisk,
-        stays: impl Fn(&str) -> bool,
-    ) -> Result<(), StorageError> {
-        let mut move_all = |dir, names: Vec<String>| {
-            let names = names.iter().rev();
-            let mut names =
-                names.filter(|name| !stays(name) && !name.starts_with(SET_ASIDE_PREFIX));
-            names.try_for_each(|name| self.move_file(&disk.path(dir, name)))
-        };
-        // The oldest snapshot and the newest log go first, and the sync markers last.
-        move_all(Dir::Snap, snapshot_names(disk)?)?;
-        move_all(Dir::Log, log_names(disk)?)?;
-        for dir in [Dir::Log, Dir::Snap] {
-            let path = disk.path(dir, "");
-            let mut names = disk.list(dir).map_err(|source| StorageError::Io {
-                action: "list",
-                path,
-                source,
-            })?;
-            names.retain(|name| !disk.path(dir, name).is_dir());
-            move_all(dir, names)?;
-        }
-        Ok(())
-    }
-
-    pub(in crate::runtime) fn move_file(&mut self, file: &Path) -> Result<(), StorageError> {
+impl DiscardedDirs {
+    pub(in crate::runtime) fn move_path(&mut self, file: &Path) -> Result<(), StorageError> {
         self.transfer(file, |to| fs::rename(file, to))
-    }
-
-    /// Preserves a file that is about to be replaced.
-    pub(in crate::runtime) fn copy_file(&mut self, file: &Path) -> Result<(), StorageError> {
-        self.transfer(file, |to| {
-            fs::copy(file, to).and_then(|_| File::open(to)?.sync_all())
-        })
     }
 
     /// Uses a directory beside `version-2`, or inside it if that is a volume of its own.
@@ -98,9 +61,24 @@ impl SetAside {
         self.0.insert(parent.to_owned(), dir.clone());
         Ok(dir)
     }
+}
 
-    /// Returns a sentence that names the directories, if any file was set aside.
-    pub(in crate::runtime) fn describe(&self) -> Option<String> {
+impl SetAside<RealDisk> for DiscardedDirs {
+    fn move_file(&mut self, disk: &RealDisk, dir: Dir, name: &str) -> Result<(), StorageError> {
+        match disk.path(dir, name) {
+            path if path.is_dir() => Ok(()),
+            path => self.move_path(&path),
+        }
+    }
+
+    fn copy_file(&mut self, disk: &RealDisk, dir: Dir, name: &str) -> Result<(), StorageError> {
+        let file = disk.path(dir, name);
+        self.transfer(&file, |to| {
+            fs::copy(&file, to).and_then(|_| File::open(to)?.sync_all())
+        })
+    }
+
+    fn describe(&self) -> Option<String> {
         let dirs: Vec<_> = self
             .0
             .values()
@@ -113,17 +91,6 @@ impl SetAside {
             )
         })
     }
-}
-
-/// Returns true for the files that stay valid when a server's snapshots and logs are replaced.
-pub(in crate::runtime) fn outlasts_database(name: &str) -> bool {
-    [
-        "acceptedEpoch",
-        "currentEpoch",
-        crate::storage::IDENTITY_FILE,
-    ]
-    .iter()
-    .any(|it| name.starts_with(it))
 }
 
 fn fsync(dir: &Path) -> io::Result<()> {

@@ -12,13 +12,12 @@ use parking_lot::{Mutex, RwLock};
 use zkd_proto::log;
 
 use super::{SNAPSHOT_CHUNK_NODES, SnapshotPause, SnapshotReply, micros};
-use crate::ids::Zxid;
+use crate::database::{COMMIT_WAIT_MAX_MS, SNAPSHOT_RETRY_MS, SnapshotPlan};
 use crate::pipeline::ZkServer;
 use crate::runtime::error::SnapshotError;
 use crate::storage::worker::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 use crate::storage::{
-    Compression, Dir, Disk, RealDisk, StorageError, StorageOptions, UNSYNCED_MAX_WHILE_SERVING,
-    snapshot_bytes,
+    Compression, Dir, Disk, RealDisk, StorageError, UNSYNCED_MAX_WHILE_SERVING, snapshot_bytes,
 };
 use crate::tree::{DataTree, SnapshotCursor};
 
@@ -27,47 +26,14 @@ use crate::tree::{DataTree, SnapshotCursor};
 /// smaller snapshot finishes too soon to matter.
 const LARGE_SNAPSHOT_NODES_AND_DELAY: (usize, Duration) = (10_000, Duration::from_millis(20));
 
-/// Minimum delay before a failed snapshot is retried.
-pub(super) const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
-
-/// Maximum time that a snapshot waits for the commits of the previous transaction log.
-const COMMIT_WAIT_MAX: Duration = Duration::from_millis(200);
-
-/// The zxid with which an epoch starts, and the last transaction before it.
-///
-/// A snapshot between the two is named after the transaction. A name between two epochs looks like
-/// that of a SNAP, across which no DIFF can be read from the logs.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct EpochStart {
-    pub(super) zxid: Zxid,
-    pub(super) previous_txn: Zxid,
-}
-
-impl EpochStart {
-    /// Returns the last transaction in a tree whose zxid is `zxid`.
-    pub(super) fn last_txn_at(self, zxid: Zxid) -> Zxid {
-        if zxid == self.zxid {
-            self.previous_txn
-        } else {
-            zxid
-        }
-    }
-}
-
 /// Everything that is needed to write one snapshot on any thread.
 pub(super) struct SnapshotTask {
     pub(super) server: Arc<ZkServer>,
-    pub(super) disk: RealDisk,
-    pub(super) options: StorageOptions,
+    pub(super) plan: SnapshotPlan<RealDisk>,
     /// Held while the snapshot is written, so that a requested one waits as in Apache ZooKeeper
     /// (`FileSnap.serialize` is synchronized).
     pub(super) lock: Arc<Mutex<()>>,
     pub(super) failed_at: Arc<Mutex<Option<Instant>>>,
-    /// The zxid that the snapshot has to reach to replace all logs but the newest.
-    pub(super) base: Zxid,
-    pub(super) epoch_start: EpochStart,
-    /// True if the server has stopped serving, and its tree is known to match its log.
-    pub(super) is_final: bool,
 }
 
 impl SnapshotTask {
@@ -75,8 +41,7 @@ impl SnapshotTask {
     /// may be downloaded without the transaction log, so it is not fuzzy.
     pub(super) fn spawn(mut self, reply: Option<SnapshotReply>) {
         if reply.is_some() {
-            // The response has the zxid that clients see.
-            self.epoch_start = EpochStart::default();
+            self.plan.use_zxid_of_clients();
         }
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
         let spawned = thread.spawn(move || {
@@ -108,8 +73,8 @@ impl SnapshotTask {
         if tree.read().node_count() > LARGE_SNAPSHOT_NODES_AND_DELAY.0 {
             std::thread::sleep(LARGE_SNAPSHOT_NODES_AND_DELAY.1);
         }
-        let deadline = Instant::now() + COMMIT_WAIT_MAX;
-        while tree.read().last_processed_zxid() < self.base && Instant::now() < deadline {
+        let deadline = Instant::now() + Duration::from_millis(COMMIT_WAIT_MAX_MS);
+        while !self.plan.is_base_applied(&self.server) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -138,7 +103,7 @@ impl SnapshotTask {
                     %error,
                     "failed to take a snapshot; still serving, and a restart needs the older \
                      files. Retrying after {} s",
-                    SNAPSHOT_RETRY.as_secs()
+                    SNAPSHOT_RETRY_MS / 1000
                 );
                 *self.failed_at.lock() = Some(Instant::now());
             }
@@ -148,17 +113,13 @@ impl SnapshotTask {
 
     fn write(&self, cursor: SnapshotCursor) -> Result<Option<WrittenSnapshot>, StorageError> {
         self.check_free_space()?;
-        let zxid = self.server.tree().read().last_processed_zxid();
-        let last_txn = self.epoch_start.last_txn_at(zxid);
-        let mut snapshot =
-            FuzzySnapshot::in_background(self.disk.clone(), last_txn, &self.options)?;
-        snapshot.start_alias = zxid;
+        let mut snapshot = self.plan.begin(&self.server)?;
         snapshot.cursor = cursor;
-        let is_wanted = || self.is_final || self.server.can_snapshot();
+        let is_wanted = || self.plan.is_wanted(&self.server);
         let written = complete_snapshot(&mut snapshot, self.server.tree(), is_wanted)?;
         if snapshot.cursor.has_overflowed() {
             return Err(StorageError::Layout {
-                path: self.disk.path(Dir::Snap, ""),
+                path: self.plan.disk.path(Dir::Snap, ""),
                 what: "clients changed more data than fits into free memory during one write to \
                        this disk; retry, or run `zkd backup`"
                     .to_owned(),
@@ -169,14 +130,14 @@ impl SnapshotTask {
 
     /// Fails if the snapshot would fill the volume, which could make a write to the log fail.
     fn check_free_space(&self) -> Result<(), StorageError> {
-        let path = self.disk.path(Dir::Snap, "");
+        let path = self.plan.disk.path(Dir::Snap, "");
         let needed = snapshot_bytes(&self.server.tree().read());
         // Some FUSE file systems report no sizes.
         let is_full = statvfs(&path).is_ok_and(|volume| {
             let free = u128::from(volume.blocks_available()) * u128::from(volume.fragment_size());
             volume.blocks() > 0 && free < needed.into()
         });
-        if is_full && self.options.compression == Compression::None {
+        if is_full && self.plan.options.compression == Compression::None {
             let source = io::Error::from(nix::errno::Errno::ENOSPC);
             return Err(StorageError::Io {
                 action: "fit a snapshot into",

@@ -28,17 +28,16 @@ use std::path::{Path, PathBuf};
 use zkd_proto::log::{info, warn};
 
 use self::error::MemberListError;
-pub(super) use self::paths::write_atomically;
 use self::paths::{NEXT_SUFFIX, config_path_with_suffix, in_data_dir, read_list};
 use self::state_file::StateFile;
 pub(crate) use self::store::store;
-use super::identity::files::is_volume_of_a_pod;
 use crate::config::{Config, Membership};
 use crate::ids::Zxid;
 use crate::jute::{Reader, Record};
 use crate::quorum::View;
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnHeader;
+use crate::runtime::data_layout::is_volume_of_a_pod;
 use crate::storage::{LogReader, ReadOnlyDisk, StorageError};
 
 /// The member list that a server starts with, and where it came from.

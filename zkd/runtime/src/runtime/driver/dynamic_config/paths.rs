@@ -82,11 +82,7 @@ pub(super) fn parse_list(text: &str) -> Result<Membership, MemberListContentErro
 
 /// Replaces a file atomically and durably. The file gets the permissions of `like`, because a
 /// `zoo.cfg` can contain passwords.
-pub(in crate::runtime) fn write_atomically(
-    path: &Path,
-    text: &str,
-    like: Option<&Metadata>,
-) -> io::Result<()> {
+pub(super) fn write_atomically(path: &Path, text: &str, like: Option<&Metadata>) -> io::Result<()> {
     let temporary = with_suffix(path, ".tmp");
     let mut file = File::create(&temporary)?;
     let written = like

@@ -6,13 +6,15 @@
 //! Invariant: two servers are rejected only if both announce a value and the values differ, or
 //! if one has left the other's ensemble.
 
+mod exchange;
+
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::log;
 
+pub use self::exchange::{IdentityAction, IdentityExchange};
 use crate::data_state::{DataStatus, are_different_ids};
 use crate::ids::ServerId;
 
@@ -21,26 +23,26 @@ const MAGIC: &[u8] = b"\xffzkd-id\xff";
 
 /// The ensemble that a server belongs to, as far as the server can prove it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runtime) struct Identity {
+struct Identity {
     /// The ensemble id: random hex digits that a leader chose.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::runtime) ensemble: Option<String>,
+    ensemble: Option<String>,
     /// `NAMESPACE/NAME` of a pod's StatefulSet. A pod has it even before it has data.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::runtime) stateful_set: Option<String>,
+    stateful_set: Option<String>,
     /// The id that `zkd data keep --new-ensemble` has given up.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::runtime) left: Option<String>,
+    left: Option<String>,
 }
 
 impl Identity {
     /// Returns true if there is nothing to announce.
-    pub(in crate::runtime) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Returns true if `other` is certainly of another ensemble.
-    pub(in crate::runtime) fn conflicts_with(&self, other: &Self) -> bool {
+    fn conflicts_with(&self, other: &Self) -> bool {
         let has_left = |a: &Self, b: &Self| a.left.is_some() && a.left == b.ensemble;
         are_different_ids(self.ensemble.as_ref(), other.ensemble.as_ref())
             || are_different_ids(self.stateful_set.as_ref(), other.stateful_set.as_ref())
@@ -49,14 +51,14 @@ impl Identity {
     }
 
     /// Returns `message` followed by this identity as a trailer.
-    pub(in crate::runtime) fn append_to(&self, message: &[u8]) -> Vec<u8> {
+    fn append_to(&self, message: &[u8]) -> Vec<u8> {
         let text = serde_json::to_vec(self).expect("strings can be serialized");
         let length = u16::try_from(text.len()).expect("ids and object names are short");
         [message, &text, &length.to_be_bytes(), MAGIC].concat()
     }
 
     /// Splits `bytes` into the message and the identity, if they end with a valid trailer.
-    pub(in crate::runtime) fn split_from(bytes: &[u8]) -> Option<(&[u8], Self)> {
+    fn split_from(bytes: &[u8]) -> Option<(&[u8], Self)> {
         let (rest, length) = bytes.strip_suffix(MAGIC)?.split_last_chunk()?;
         let start = rest.len().checked_sub(u16::from_be_bytes(*length).into())?;
         let identity: Self = serde_json::from_slice(&rest[start..]).ok()?;
@@ -67,7 +69,7 @@ impl Identity {
 }
 
 /// Returns true if `text` has the form of an ensemble id.
-pub(in crate::runtime) fn is_ensemble_id(text: &str) -> bool {
+pub(crate) fn is_ensemble_id(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -83,15 +85,17 @@ impl fmt::Display for Identity {
 
 /// This server's identity, shared by the driver and the ports. The default announces nothing.
 #[derive(Clone, Debug, Default)]
-pub(in crate::runtime) struct SharedIdentity {
+pub struct SharedIdentity {
     /// Has the ensemble id.
-    pub(in crate::runtime) status: Arc<DataStatus>,
-    pub(in crate::runtime) stateful_set: Option<String>,
-    pub(in crate::runtime) left: Option<String>,
+    pub status: Arc<DataStatus>,
+    /// `NAMESPACE/NAME` of a pod's StatefulSet.
+    pub stateful_set: Option<String>,
+    /// The id that `zkd data keep --new-ensemble` has given up.
+    pub left: Option<String>,
 }
 
 impl SharedIdentity {
-    pub(in crate::runtime) fn get(&self) -> Identity {
+    fn get(&self) -> Identity {
         Identity {
             ensemble: self.status.facts().ensemble_id.clone(),
             stateful_set: self.stateful_set.clone(),
@@ -99,25 +103,21 @@ impl SharedIdentity {
         }
     }
 
-    pub(in crate::runtime) fn set_ensemble(&self, id: String) {
-        self.status.facts().ensemble_id = Some(id);
+    /// Returns the payload of an election frame with this server's identity added, if there is one.
+    pub fn sign_payload(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        let own = Some(self.get()).filter(|own| !own.is_empty())?;
+        Some(own.append_to(payload))
     }
 
     /// Returns an election frame with this server's identity added, if there is one.
-    pub(in crate::runtime) fn sign_frame(&self, frame: &[u8]) -> Option<Vec<u8>> {
-        let own = Some(self.get()).filter(|own| !own.is_empty())?;
-        let payload = own.append_to(frame.get(4..).unwrap_or_default());
+    pub fn sign_frame(&self, frame: &[u8]) -> Option<Vec<u8>> {
+        let payload = self.sign_payload(frame.get(4..).unwrap_or_default())?;
         let length = i32::try_from(payload.len()).ok()?;
         Some([&length.to_be_bytes()[..], &payload].concat())
     }
 
     /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
-    pub(in crate::runtime) fn rejects_frame(
-        &self,
-        payload: &[u8],
-        sid: ServerId,
-        peer: SocketAddr,
-    ) -> bool {
+    pub fn rejects_frame(&self, payload: &[u8], sid: ServerId, peer: impl fmt::Display) -> bool {
         let Some((message, theirs)) = Identity::split_from(payload) else {
             return false;
         };

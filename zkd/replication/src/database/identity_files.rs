@@ -8,30 +8,27 @@
 //!
 //! Invariant: a file that is unreadable or unwritable never stops a server.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::io;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::log::warn;
 
-use crate::config::Config;
-use crate::data_state::{DataReason, DataReport, are_different_ids};
+use super::{DataDirs, StartSettings};
+use crate::data_state::{DataReason, DataStatus, are_different_ids};
+use crate::identity::is_ensemble_id;
 use crate::ids::Zxid;
-use crate::runtime::driver::dynamic_config::write_atomically;
-use crate::runtime::net::is_ensemble_id;
-use crate::storage::disk::is_same_directory;
-use crate::storage::{IDENTITY_FILE, StorageError};
+use crate::storage::disk::{read_full, write_atomically};
+use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError};
 
-const VERSION_DIR: &str = "version-2";
-/// Maximum number of entries of one directory that are examined in the search for a database.
-const SEARCHED_ENTRIES_MAX: usize = 64;
+/// Size in bytes above which a file is invalid. A record has one path and a few short names.
+const RECORD_BYTES_MAX: u64 = 64 << 10;
 
 /// Contents of an `identity` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runtime) struct IdentityRecord {
+pub struct IdentityRecord {
     /// The server's id; `None` for a standalone server.
     pub server: Option<i64>,
+    /// The ensemble id.
     pub ensemble: Option<String>,
     /// The id that the operator has given up, until the new ensemble has its own.
     pub left_ensemble: Option<String>,
@@ -46,70 +43,76 @@ pub(in crate::runtime) struct IdentityRecord {
     pub standalone_since: Option<(i64, i64)>,
     /// The last zxid of a history that was in conflict with a leader's.
     pub conflict_at: Option<i64>,
-    /// The last zxid of a stopped server, if a snapshot reaches it.
+    /// The last zxid of a stopped server, if `dataDir` alone has the history up to it.
     pub stopped_at: Option<i64>,
 }
 
 impl IdentityRecord {
-    fn read(dir: &Path) -> Option<Self> {
-        let path = dir.join(IDENTITY_FILE);
-        let record = serde_json::from_slice::<Self>(&fs::read(&path).ok()?).ok();
+    /// Reads the file in `dir`. Returns `None` if it is missing, unreadable or invalid.
+    pub fn read(disk: &impl Disk, dir: Dir) -> Option<Self> {
+        let record = serde_json::from_slice::<Self>(&read_bytes(disk, dir).ok()?).ok();
         let record = record.filter(|it| it.ensemble.as_deref().is_none_or(is_ensemble_id));
         if record.is_none() {
+            let path = disk.path(dir, IDENTITY_FILE);
             warn!("ignoring {}: invalid contents", path.display());
         }
         record
     }
 
-    fn store(&self, path: PathBuf) -> Result<(), StorageError> {
+    fn store(&self, disk: &impl Disk, dir: Dir) -> Result<(), StorageError> {
         let text = serde_json::to_string(self).expect("strings can be serialized") + "\n";
-        if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
-            let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+        if read_bytes(disk, dir).is_ok_and(|stored| stored == text.as_bytes()) {
+            disk.touch(dir, IDENTITY_FILE);
             return Ok(());
         }
-        write_atomically(&path, &text, None).map_err(|source| StorageError::Io {
-            action: "write",
-            path,
-            source,
+        write_atomically(disk, dir, IDENTITY_FILE, |file| {
+            file.write_at(0, text.as_bytes())
         })
     }
 }
 
+fn read_bytes(disk: &impl Disk, dir: Dir) -> io::Result<Vec<u8>> {
+    let file = disk.open(dir, IDENTITY_FILE)?;
+    let mut bytes = vec![0; file.size()?.min(RECORD_BYTES_MAX) as usize];
+    read_full(&file, 0, &mut bytes)?;
+    Ok(bytes)
+}
+
 /// The identity files as a server found them, and what they are to record.
 #[derive(Debug)]
-pub(in crate::runtime) struct IdentityFiles {
+pub struct IdentityFiles {
+    /// What the files are to record.
     pub record: IdentityRecord,
-    data_dir: PathBuf,
-    separate_log_dir: Option<PathBuf>,
     inner: IdentityRecord,
     outer: IdentityRecord,
     log_copy: IdentityRecord,
     /// True if there are snapshots, but the log directory has never been used.
     lacks_logs: bool,
+    /// The result of the last attempt of [`Self::update`] to store the files, if there was one.
+    last_succeeded: Option<bool>,
 }
 
 impl IdentityFiles {
     /// Reads the files. Call this before recovery, which may create a database.
-    pub(in crate::runtime) fn read(config: &Config) -> Self {
-        let snap_dir = config.data_dir.join(VERSION_DIR);
-        let log_dir = config.data_log_dir.join(VERSION_DIR);
-        let is_separate = !is_same_directory(&snap_dir, &log_dir);
+    pub fn read<D: Disk>(dirs: &DataDirs<D>, settings: &StartSettings) -> Self {
+        let (disk, is_separate) = (&dirs.disk, dirs.separate_log_dir.is_some());
         // Files that have outlived their database describe nothing.
-        let has_logs = has_file(&log_dir, "log.");
-        let has_data = has_logs || has_file(&snap_dir, "snapshot.");
-        let read = |dir: &Path| has_data.then(|| IdentityRecord::read(dir)).flatten();
-        let (inner, outer) = (read(&snap_dir), read(&config.data_dir).unwrap_or_default());
+        let has_logs = has_file(disk, Dir::Log, "log.");
+        let has_data = has_logs || has_file(disk, Dir::Snap, "snapshot.");
+        let read = |disk: &D, dir| has_data.then(|| IdentityRecord::read(disk, dir)).flatten();
+        let inner = read(disk, Dir::Snap);
+        let outer = read(&dirs.parents, Dir::Snap).unwrap_or_default();
         let log_copy = is_separate
-            .then(|| read(&log_dir))
+            .then(|| read(disk, Dir::Log))
             .flatten()
             .unwrap_or_default();
         let lacks_logs =
-            has_data && !has_logs && !(is_separate && has_file(&log_dir, IDENTITY_FILE));
+            has_data && !has_logs && !(is_separate && has_file(disk, Dir::Log, IDENTITY_FILE));
         let stored = inner.clone().unwrap_or_else(|| outer.clone());
         let inner = inner.unwrap_or_default();
         let is_new_log_dir = lacks_logs && inner.log_dir.is_some()
             || find_replaced_logs(&log_copy, [&inner, &outer]).is_some();
-        let server = config.my_id.map(|id| id.0);
+        let server = settings.my_id.map(|id| id.0);
         let copies = [&inner, &outer, &log_copy];
         let mut ids = copies.iter().flat_map(|it| &it.ensemble);
         let record = IdentityRecord {
@@ -117,7 +120,7 @@ impl IdentityFiles {
             ensemble: ids
                 .find(|id| Some(*id) != stored.left_ensemble.as_ref())
                 .cloned(),
-            log_dir: is_separate.then(|| config.data_log_dir.display().to_string()),
+            log_dir: dirs.separate_log_dir.clone(),
             log_generation: inner.log_generation.max(log_copy.log_generation)
                 + u64::from(is_new_log_dir),
             // An operator who copies the data to other servers has chosen it.
@@ -127,18 +130,19 @@ impl IdentityFiles {
         };
         Self {
             record,
-            data_dir: config.data_dir.clone(),
-            separate_log_dir: is_separate.then_some(log_dir),
             inner,
             outer,
             log_copy,
             lacks_logs,
+            last_succeeded: None,
         }
     }
 
     /// Returns what the files show to be wrong with a database that ends at `last`.
-    pub(in crate::runtime) fn findings(
+    pub(super) fn findings(
         &self,
+        dirs: &DataDirs<impl Disk>,
+        settings: &StartSettings,
         last: Zxid,
         has_joined: bool,
     ) -> Vec<(DataReason, String)> {
@@ -149,19 +153,23 @@ impl IdentityFiles {
             (DataReason::MixedIds, self.find_mixed_ids()),
             (
                 DataReason::LostLogDir,
-                self.find_lost_logs(last).or(replaced_logs),
+                self.find_lost_logs(&dirs.disk, last).or(replaced_logs),
             ),
             (
                 DataReason::OtherServer,
-                self.find_other_owner().filter(|_| has_history),
+                self.find_other_owner(settings).filter(|_| has_history),
             ),
             (
                 DataReason::OtherHistory,
                 (self.record.conflict_at == Some(last.0)).then(|| conflict.to_owned()),
             ),
         ];
+        let data_dir = dirs.parents.path(Dir::Snap, "");
         let located = |(reason, what): (_, Option<String>)| {
-            Some((reason, format!("{}: {}", self.data_dir.display(), what?)))
+            Some((
+                reason,
+                format!("{}: {}", data_dir.components().as_path().display(), what?),
+            ))
         };
         findings.into_iter().filter_map(located).collect()
     }
@@ -183,17 +191,16 @@ impl IdentityFiles {
     }
 
     /// Describes the loss if the database had its transaction logs in a directory that is gone.
-    fn find_lost_logs(&self, last: Zxid) -> Option<String> {
+    fn find_lost_logs(&self, disk: &impl Disk, last: Zxid) -> Option<String> {
         if !self.lacks_logs || self.inner.stopped_at.is_some_and(|zxid| zxid <= last.0) {
             return None;
         }
-        let snap_dir = self.data_dir.join(VERSION_DIR);
-        let separate = self.separate_log_dir.as_deref();
-        let log_dir = separate.unwrap_or(&snap_dir);
+        let paths = [Dir::Snap, Dir::Log].map(|dir| disk.path(dir, ""));
+        let [snap_dir, log_dir] = paths.each_ref().map(|path| path.components().as_path());
         let Some(earlier) = &self.inner.log_dir else {
-            if !has_file(&snap_dir, "backup.")
-                && !has_file(&snap_dir, IDENTITY_FILE)
-                && separate.is_some()
+            if !has_file(disk, Dir::Snap, "backup.")
+                && !has_file(disk, Dir::Snap, IDENTITY_FILE)
+                && self.record.log_dir.is_some()
             {
                 warn!(
                     "{} has snapshots, but {} has no transaction logs. If this server has had \
@@ -212,48 +219,72 @@ impl IdentityFiles {
     }
 
     /// Describes the other server that wrote the data, unless a `myid` file assigns it to this one.
-    fn find_other_owner(&self) -> Option<String> {
+    fn find_other_owner(&self, settings: &StartSettings) -> Option<String> {
         let (owner, me) = self.outer.server.zip(self.record.server)?;
-        let myid = fs::read_to_string(self.data_dir.join("myid")).unwrap_or_default();
-        (owner != me && myid.trim().parse() != Ok(me)).then(|| {
+        (owner != me && !settings.is_id_in_data_dir).then(|| {
             format!("server {owner} wrote these data, but this is server {me}; check the volume")
         })
     }
 
     /// Returns false for a standalone server with one directory that was never part of an ensemble.
-    pub(in crate::runtime) fn has_anything_to_record(&self) -> bool {
+    pub fn has_anything_to_record(&self) -> bool {
         [&self.record, &self.inner, &self.outer]
             .iter()
             .any(|it| **it != IdentityRecord::default())
     }
 
-    /// Returns the paths of the copies, in an order that leaves no false alarm after a crash.
-    fn paths(&self) -> impl Iterator<Item = PathBuf> {
-        let others = [self.data_dir.clone(), self.data_dir.join(VERSION_DIR)];
-        self.separate_log_dir
-            .clone()
-            .into_iter()
-            .chain(others)
-            .map(|dir| dir.join(IDENTITY_FILE))
-    }
-
-    pub(super) fn is_any_missing(&self) -> bool {
-        self.paths().any(|path| !path.exists())
-    }
-
     /// Writes the copies that have changed, and renews the time of the others for purges by age.
-    pub(in crate::runtime) fn store(&self) -> Result<(), StorageError> {
-        self.paths().try_for_each(|path| self.record.store(path))
+    pub fn store(&self, dirs: &DataDirs<impl Disk>) -> Result<(), StorageError> {
+        copies(dirs).try_for_each(|(disk, dir)| self.record.store(disk, dir))
+    }
+
+    /// Records what a running server has found out since the last call, and replaces the copies
+    /// that a purge has deleted.
+    pub fn update(&mut self, dirs: &DataDirs<impl Disk>, status: &DataStatus) {
+        let facts = status.facts().clone();
+        // The files may be the only evidence that the data is incomplete.
+        if self.last_succeeded.is_none()
+            && !matches!(facts.reason, DataReason::Intact | DataReason::NoDatabase)
+        {
+            return;
+        }
+        let record = &mut self.record;
+        let before = record.clone();
+        record.ensemble = facts.ensemble_id;
+        record.left_ensemble.take_if(|_| record.ensemble.is_some());
+        record.standalone_since.take_if(|_| facts.was_synchronized);
+        record.conflict_at = facts.conflict_zxid.map(|zxid| zxid.0);
+        record.stopped_at = facts.stopped_at.map(|zxid| zxid.0);
+        let is_any_missing = || copies(dirs).any(|(disk, dir)| disk.is_missing(dir, IDENTITY_FILE));
+        if self.last_succeeded == Some(true) && *record == before && !is_any_missing() {
+            return;
+        }
+        let result = self.store(dirs);
+        if self.last_succeeded.replace(result.is_ok()) != Some(false)
+            && let Err(error) = result
+        {
+            warn!("{error}; continuing without this file");
+        }
     }
 
     /// Records that the server is empty on purpose, and belongs to no ensemble.
-    pub(in crate::runtime) fn store_as_empty(self) -> Result<(), StorageError> {
+    pub(super) fn store_as_empty(self, dirs: &DataDirs<impl Disk>) -> Result<(), StorageError> {
         let record = IdentityRecord {
             stateful_set: self.record.stateful_set,
             ..IdentityRecord::default()
         };
-        record.store(self.data_dir.join(IDENTITY_FILE))
+        record.store(&dirs.parents, Dir::Snap)
     }
+}
+
+/// Returns the directories of the copies, in an order that leaves no false alarm after a crash.
+fn copies<D: Disk>(dirs: &DataDirs<D>) -> impl Iterator<Item = (&D, Dir)> {
+    let log_copy = dirs
+        .separate_log_dir
+        .as_ref()
+        .map(|_| (&dirs.disk, Dir::Log));
+    let others = [(&dirs.parents, Dir::Snap), (&dirs.disk, Dir::Snap)];
+    log_copy.into_iter().chain(others)
 }
 
 /// Describes the loss if `dataLogDir` is one that its server has since replaced, such as a volume
@@ -271,69 +302,8 @@ fn find_replaced_logs(log_copy: &IdentityRecord, others: [&IdentityRecord; 2]) -
     })
 }
 
-/// Returns true if the last server on `data_dir` ran with `--kubernetes`.
-pub(in crate::runtime) fn is_volume_of_a_pod(data_dir: &Path) -> bool {
-    IdentityRecord::read(data_dir).is_some_and(|record| record.stateful_set.is_some())
-}
-
-/// Returns the directory of a database in the wrong place on the volume, if the server has none.
-///
-/// A server that has run here before was wiped on purpose, and only logs what it found.
-pub(in crate::runtime) fn find_database_elsewhere(config: &Config) -> Option<PathBuf> {
-    let (data, logs) = (&config.data_dir, &config.data_log_dir);
-    let expected = data.join(VERSION_DIR);
-    if has_file(&expected, "snapshot.") || has_file(&logs.join(VERSION_DIR), "log.") {
-        return None;
-    }
-    let children = subdirectories(data);
-    let grandchildren = children.iter().flat_map(|dir| subdirectories(dir));
-    let nested = children.iter().cloned().chain(grandchildren);
-    let mut candidates = std::iter::once(data.clone()).chain(nested.map(|it| it.join(VERSION_DIR)));
-    let path = candidates.find(|dir| has_file(dir, "snapshot."))?;
-    if [IDENTITY_FILE, "initialize"]
-        .iter()
-        .any(|name| data.join(name).exists())
-    {
-        warn!(
-            "{}: found a database here, but none in {}; ignoring it",
-            path.display(),
-            expected.display()
-        );
-        return None;
-    }
-    Some(path)
-}
-
-/// Fails if the server would start empty beside a database.
-pub(in crate::runtime) fn reject_database_elsewhere(config: &Config) -> Result<(), StorageError> {
-    let Some(path) = find_database_elsewhere(config) else {
-        return Ok(());
-    };
-    let expected = config.data_dir.join(VERSION_DIR);
-    let report = DataReport {
-        reason: DataReason::NoDatabase,
-        is_fatal: true,
-        ..DataReport::default()
-    };
-    let what = format!(
-        "found a database here, but none in {}; check dataDir. {report}",
-        expected.display()
-    );
-    Err(StorageError::Layout { path, what })
-}
-
-fn subdirectories(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let paths = entries.take(SEARCHED_ENTRIES_MAX).map(|entry| entry.path());
-    paths.filter(|path| path.is_dir()).collect()
-}
-
 /// Returns true if `dir` has a complete file whose name starts with `prefix`.
-fn has_file(dir: &Path, prefix: &str) -> bool {
-    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.any(|entry| {
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        name.starts_with(prefix) && !name.ends_with(".tmp")
-    })
+fn has_file(disk: &impl Disk, dir: Dir, prefix: &str) -> bool {
+    let mut names = disk.list(dir).into_iter().flatten();
+    names.any(|name| name.starts_with(prefix) && !name.ends_with(".tmp"))
 }

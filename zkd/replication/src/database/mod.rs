@@ -1,0 +1,296 @@
+//! Starts and stops a server's database, for the runtime and the simulator alike.
+//!
+//! [`Database::open`] collects the facts for [`crate::data_state`], and acts on its verdict.
+//! [`Upkeep`] decides on the snapshots of the running server, and [`IdentityFiles`] records who
+//! wrote the directories. Threads and timers belong to the driver.
+
+mod identity_files;
+mod set_aside;
+mod upkeep;
+
+use zkd_proto::log;
+
+pub use self::identity_files::{IdentityFiles, IdentityRecord};
+pub use self::set_aside::{SetAside, replace_database};
+pub use self::upkeep::{COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS};
+pub use self::upkeep::{SnapshotActivity, SnapshotPlan, Upkeep};
+use crate::data_state::{
+    ClientWrites, DataReason, DataReport, DataStatus, ProtectedData, StartFacts,
+    has_no_client_changes,
+};
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::storage::salvage::{self, ReadMode};
+use crate::storage::{Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions};
+use crate::tree::DataTree;
+
+/// The directories of one server.
+#[derive(Clone, Debug)]
+pub struct DataDirs<D> {
+    /// The two `version-2` directories.
+    pub disk: D,
+    /// `dataDir` and `dataLogDir` themselves.
+    pub parents: D,
+    /// The path of `dataLogDir`, if it is not `dataDir`.
+    pub separate_log_dir: Option<String>,
+}
+
+/// The part of a server's configuration that decides how it opens its database.
+#[derive(Clone, Debug, Default)]
+pub struct StartSettings {
+    /// The options of the storage, which also show whether the server is an ensemble member.
+    pub storage: StorageOptions,
+    /// The server's id; `None` for a standalone server.
+    pub my_id: Option<ServerId>,
+    /// True if a `myid` file in `dataDir` has that id.
+    pub is_id_in_data_dir: bool,
+    /// `NAMESPACE/NAME`, if the server runs as a pod.
+    pub stateful_set: Option<String>,
+    /// `history.trust.damaged`.
+    pub trusts_damaged: bool,
+    /// True if `dataLogDir` is the container image's second volume, which many Compose files do not
+    /// keep.
+    pub has_disposable_logs: bool,
+}
+
+/// Reason why a server does not start.
+#[derive(Debug)]
+pub enum StartError {
+    /// The operator must decide about the data.
+    Refused(DataReport),
+    /// The disk has failed.
+    Storage(StorageError),
+}
+
+impl From<StorageError> for StartError {
+    fn from(error: StorageError) -> Self {
+        Self::Storage(error)
+    }
+}
+
+/// A database with which a server may start.
+pub struct Database<D: Disk> {
+    /// The writer of the transaction log and the epoch files.
+    pub storage: Storage<D>,
+    /// The data tree and the history.
+    pub recovered: RecoveredData,
+    /// The `identity` files, which are not updated yet.
+    pub files: IdentityFiles,
+    /// The state in which the server starts.
+    pub report: DataReport,
+    /// What the server must not lose to its first leader.
+    pub protected: ProtectedData,
+    /// The state for the storage thread.
+    pub upkeep: Upkeep,
+}
+
+impl<D: Disk> Database<D> {
+    /// Recovers the database, and decides whether the server may start with it.
+    pub fn open(
+        dirs: &DataDirs<D>,
+        settings: &StartSettings,
+        aside: &mut impl SetAside<D>,
+    ) -> Result<Self, StartError> {
+        let (disk, is_member) = (&dirs.disk, settings.storage.distributed);
+        let mut files = IdentityFiles::read(dirs, settings);
+        files.record.stateful_set = settings.stateful_set.clone();
+        let stored_epoch = salvage::stored_epochs(disk).1;
+        let mut findings = Vec::new();
+        let (storage, mut recovered) = recover(disk, settings, aside).or_else(|error| {
+            findings.push(error.into_finding()?);
+            let options = settings.storage.clone();
+            Ok::<_, StorageError>(Storage::open_without_database(disk.clone(), options))
+        })?;
+        let upkeep = Upkeep::new(settings, !findings.is_empty());
+        recovered.notes.retain(|note| {
+            findings.push(match note {
+                RecoveryNote::Untrusted { why, told: false } => why.finding(),
+                RecoveryNote::NoDatabase { .. } => (DataReason::NoDatabase, note.to_string()),
+                _ => return true,
+            });
+            false
+        });
+        let is_unused = findings.is_empty() && has_no_client_changes(&recovered.tree);
+        let mut report = assess(
+            dirs,
+            settings,
+            &files,
+            recovered.last_zxid,
+            findings,
+            is_unused,
+        );
+        if report.is_fatal {
+            return Err(StartError::Refused(report));
+        }
+        if is_unused && report.reason == DataReason::Intact {
+            (files.record.ensemble, report.ensemble_id) = (None, None);
+        }
+        let mut database = Self {
+            storage,
+            recovered,
+            files,
+            report,
+            protected: ProtectedData::None,
+            upkeep,
+        };
+        database.track_standalone_operation(is_member, stored_epoch);
+        if is_member {
+            database.protect_writes()?;
+        }
+        Ok(database)
+    }
+
+    /// Records where the writes begin that no ensemble has replicated.
+    fn track_standalone_operation(&mut self, is_member: bool, stored_epoch: Epoch) {
+        let (last, since) = (
+            self.recovered.last_zxid,
+            &mut self.files.record.standalone_since,
+        );
+        // The data was replaced, or Apache ZooKeeper has used it in an ensemble.
+        since.take_if(|(zxid, _)| {
+            last.0 < *zxid || Zxid(*zxid).epoch() < last.epoch() && last.epoch() <= stored_epoch
+        });
+        if !is_member && (last.epoch() > Epoch(0) || stored_epoch > Epoch(0)) {
+            since.get_or_insert((last.0, ClientWrites::fingerprint(&self.recovered.tree)));
+        } else if is_member
+            && last > Zxid::ZERO
+            && self.recovered.current_epoch == Epoch(0)
+            && last.epoch() == Epoch(0)
+        {
+            *since = Some((0, ClientWrites::fingerprint(&DataTree::new())));
+        }
+    }
+
+    /// Determines what a member must not lose to its first leader. Standalone operation without any
+    /// write is undone, because its sessions have used zxids that could win an election.
+    fn protect_writes(&mut self) -> Result<(), StorageError> {
+        let (tree, record) = (&self.recovered.tree, &mut self.files.record);
+        let (last, reason) = (self.recovered.last_zxid, self.report.reason);
+        let standalone = record.standalone_since.filter(|(zxid, _)| *zxid < last.0);
+        let (is_unused, is_intact) = (has_no_client_changes(tree), reason == DataReason::Intact);
+        if is_intact && !is_unused && record.ensemble.is_some() {
+            self.protected = ProtectedData::AnyWrite;
+        }
+        if standalone.is_none() && reason != DataReason::OtherHistory {
+            record.standalone_since = None;
+            return Ok(());
+        }
+        let since = Zxid(standalone.map_or(0, |it| it.0));
+        let writes = ClientWrites::collect(tree, since, standalone.map(|it| it.1));
+        let is_unchanged = standalone.is_some_and(|it| it.1 == ClientWrites::fingerprint(tree));
+        if is_intact && writes.is_empty() && (is_unused || is_unchanged) {
+            let notes = std::mem::take(&mut self.recovered.notes);
+            self.recovered.tree = DataTree::new();
+            self.recovered = if is_unused {
+                self.storage.write_snapshot(&self.recovered.tree)?;
+                self.storage.reload()?
+            } else {
+                self.storage.truncate(since)?
+            };
+            self.recovered.notes = notes;
+            if self.recovered.last_zxid <= since {
+                record.standalone_since = None;
+                return Ok(());
+            }
+        }
+        self.upkeep.preserves_files = true;
+        if !is_unused {
+            self.protected = ProtectedData::Writes(writes);
+        }
+        Ok(())
+    }
+
+    /// Logs the state, and makes it known to the rest of the server.
+    pub fn publish_state(&self, status: &DataStatus) {
+        let report = &self.report;
+        match report.reason {
+            DataReason::Intact => log::info!("{report}"),
+            // A joining pod has no database, and needs no advice.
+            DataReason::NoDatabase if self.files.record.stateful_set.is_some() => {
+                log::info!("{}", report.finding())
+            }
+            _ => log::warn!("{report}"),
+        }
+        let mut facts = status.facts();
+        (facts.reason, facts.ensemble_id) = (report.reason, report.ensemble_id.clone());
+    }
+}
+
+fn recover<D: Disk>(
+    disk: &D,
+    settings: &StartSettings,
+    aside: &mut impl SetAside<D>,
+) -> Result<(Storage<D>, RecoveredData), StorageError> {
+    let options = settings.storage.clone();
+    if !settings.trusts_damaged {
+        return Storage::open(disk.clone(), options);
+    }
+    match Storage::open_trusting_damaged(disk.clone(), options.clone()) {
+        Err(error @ StorageError::Corrupt { .. }) => {
+            let data = salvage::read(disk, &options, ReadMode::Salvage)?;
+            replace_database(disk, &data, &options, aside)?;
+            log::warn!(
+                "{error}; using the data up to transaction {} because of history.trust.damaged; {}",
+                data.last_zxid,
+                aside.describe().unwrap_or_default()
+            );
+            drop(data);
+            Storage::open_trusting_damaged(disk.clone(), options)
+        }
+        opened => opened,
+    }
+}
+
+/// Returns the state of a database that ends at `last`, and in which recovery made `findings`.
+pub fn assess<D: Disk>(
+    dirs: &DataDirs<D>,
+    settings: &StartSettings,
+    files: &IdentityFiles,
+    last: Zxid,
+    mut findings: Vec<(DataReason, String)>,
+    is_unused: bool,
+) -> DataReport {
+    let record = &files.record;
+    let has_joined = salvage::stored_epochs(&dirs.disk).1 > Epoch(0) || record.ensemble.is_some();
+    findings.extend(files.findings(dirs, settings, last, has_joined));
+    let facts = StartFacts {
+        findings,
+        is_member: settings.storage.distributed,
+        is_unused,
+        may_be_only_copy: !has_joined
+            || record.standalone_since.is_some()
+            || record.conflict_at.is_some(),
+        trusts_damaged: settings.trusts_damaged,
+    };
+    let verdict = facts.assess();
+    DataReport {
+        reason: verdict.reason,
+        ensemble_id: record.ensemble.clone(),
+        details: verdict.details,
+        is_fatal: !verdict.may_start,
+        is_access_denied: false,
+    }
+}
+
+/// Returns the state in which a server would start, as far as that is known without its tree.
+/// `source` has the snapshots and logs of `dirs`. Writes nothing.
+pub fn inspect<D: Disk>(
+    dirs: &DataDirs<D>,
+    source: &D,
+    settings: &StartSettings,
+) -> Result<DataReport, StorageError> {
+    let files = IdentityFiles::read(dirs, settings);
+    let data = salvage::read(source, &settings.storage, ReadMode::LogsOnly)?;
+    let mut report = assess(dirs, settings, &files, data.last_zxid, data.findings, false);
+    report.is_fatal &= !(settings.trusts_damaged && data.has_corrupt_record);
+    Ok(report)
+}
+
+/// Empties the directories of a stopped server, which then belongs to no ensemble.
+pub fn discard<D: Disk>(
+    dirs: &DataDirs<D>,
+    aside: &mut impl SetAside<D>,
+) -> Result<(), StorageError> {
+    let files = IdentityFiles::read(dirs, &StartSettings::default());
+    set_aside::move_database(&dirs.disk, aside, |_| false)?;
+    files.store_as_empty(dirs)
+}

@@ -1,0 +1,206 @@
+//! Gives an ensemble its id, spreads it over the quorum connections, and rejects servers of other
+//! ensembles there. The peer sees none of this.
+//!
+//! A leader adds its identity to the response to a learner's lease probe, which only zkd sends.
+//! From then on both sides may send *identity packets*: a REVALIDATE with nothing but the trailer.
+//! A server without an id adopts that of the other side, because the two share a history by then.
+//!
+//! So that one history does not get two ids, a leader chooses an id only once clients have changed
+//! the data tree and all its learners have reported that they have none, and only if
+//! - every voter is connected, or
+//! - the first change was made under this leader.
+//!
+//! An ensemble with an Apache ZooKeeper server therefore gets no new id. A server that is removed
+//! before any other has stored its id may later conflict with theirs, and must then be wiped.
+
+use std::collections::BTreeSet;
+
+use zkd_proto::log;
+
+use super::{Identity, SharedIdentity};
+use crate::data_state::has_no_client_changes;
+use crate::ids::{LinkId, Zxid};
+use crate::peer::lease::LEASE_PROBE_SESSION_ID;
+use crate::peer::{Envelope, Input, QuorumPeer};
+use crate::pipeline::ZkServer;
+use crate::record::quorum::{QuorumPacket, packet};
+use crate::zab::{Outgoing, ZabPhase, wire};
+
+/// Action that the driver must perform for an [`IdentityExchange`].
+#[derive(Debug)]
+pub enum IdentityAction {
+    /// Send this packet as it is.
+    Send(LinkId, QuorumPacket),
+    /// Close a link to a server of another ensemble.
+    Close(LinkId),
+    /// Update the `identity` files soon.
+    Record,
+}
+
+/// State machine that sits between a driver's quorum connections and its peer.
+pub struct IdentityExchange {
+    own: SharedIdentity,
+    has_ensemble_id: bool,
+    /// The links of the learners that have sent an identity packet.
+    reporters: BTreeSet<LinkId>,
+    /// True from the start of a role with an unchanged data tree until a client changes the tree.
+    began_unused: bool,
+    actions: Vec<IdentityAction>,
+}
+
+impl IdentityExchange {
+    /// Creates the exchange of a server whose data state has been published.
+    pub fn new(own: SharedIdentity) -> Self {
+        Self {
+            has_ensemble_id: own.get().ensemble.is_some(),
+            own,
+            reporters: BTreeSet::new(),
+            began_unused: false,
+            actions: Vec::new(),
+        }
+    }
+
+    /// Returns this server's identity.
+    pub fn own(&self) -> &SharedIdentity {
+        &self.own
+    }
+
+    /// Returns and clears the pending actions.
+    #[inline]
+    pub fn take_actions(&mut self) -> Vec<IdentityAction> {
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Adds the trailer to a learner's first packet and to the response to a lease probe.
+    #[inline]
+    pub fn sign(&self, envelope: &mut Envelope) {
+        if let Envelope::Leader(_, packet) | Envelope::Learner(_, Outgoing::Packet(packet)) =
+            envelope
+            && may_have_trailer(packet)
+        {
+            let own = self.own.get();
+            let is_signed = match packet.kind {
+                // A negative response may go to an Apache observer master that relays the probe.
+                packet::REVALIDATE => *packet == wire::revalidated(LEASE_PROBE_SESSION_ID, true),
+                _ => !own.is_empty(),
+            };
+            if is_signed {
+                let data = packet.data.as_deref().unwrap_or_default();
+                packet.data = Some(own.append_to(data).into());
+            }
+        }
+    }
+
+    /// Processes the identity in `input`. Returns false if the peer must not receive the input.
+    #[inline]
+    pub fn screen(&mut self, input: &Input) -> bool {
+        match input {
+            Input::LeaderPacket(link, packet) if may_have_trailer(packet) => {
+                self.on_packet(*link, packet, true)
+            }
+            Input::LearnerPacket(link, packet) if may_have_trailer(packet) => {
+                self.on_packet(*link, packet, false)
+            }
+            Input::LearnerClosed(link) => {
+                self.reporters.remove(link);
+                true
+            }
+            _ => true,
+        }
+    }
+
+    fn on_packet(&mut self, link: LinkId, packet: &QuorumPacket, is_from_leader: bool) -> bool {
+        let Some((message, theirs)) = packet.data.as_deref().and_then(Identity::split_from) else {
+            return true;
+        };
+        let own = self.own.get();
+        if own.conflicts_with(&theirs) {
+            log::warn!(
+                "closed a quorum connection: the other server belongs to another ensemble \
+                 ({theirs}) than this server ({own}); check the addresses of both"
+            );
+            self.own.status.record_other_ensemble();
+            self.actions.push(IdentityAction::Close(link));
+            return false;
+        }
+        // A learner's first packet precedes its synchronization, so its id is not adopted yet.
+        if packet.kind == packet::REVALIDATE {
+            if !is_from_leader {
+                self.reporters.insert(link);
+            }
+            match (own.ensemble, theirs.ensemble) {
+                (None, Some(id)) => self.adopt_ensemble_id(id),
+                (Some(_), None) => self.send_identity(link),
+                _ => {}
+            }
+            if is_from_leader && !message.is_empty() {
+                self.send_identity(link);
+            }
+        }
+        !message.is_empty()
+    }
+
+    /// Records that the data directories hold this server's copy of its leader's history.
+    pub fn on_serving(&mut self, server: &ZkServer) {
+        self.began_unused = has_no_client_changes(&server.tree().read());
+        self.actions.push(IdentityAction::Record);
+    }
+
+    /// Chooses the ensemble id if this server leads and no other id can exist for its history. Call
+    /// this after each `Ready`.
+    #[inline]
+    pub fn choose_id_if_safe(
+        &mut self,
+        peer: &QuorumPeer,
+        server: &ZkServer,
+        random: impl FnOnce() -> Option<u64>,
+    ) {
+        let voters = peer.view().verifier().voters();
+        let may_lack_voters = self.began_unused;
+        if self.has_ensemble_id
+            || !may_lack_voters && self.reporters.len() + 1 < voters.len()
+            || peer.zab_phase() != ZabPhase::Broadcast
+        {
+            return;
+        }
+        let Some(leader) = peer.zab_leader() else {
+            return;
+        };
+        if has_no_client_changes(&server.tree().read()) {
+            return;
+        }
+        self.began_unused = false;
+        let (learners, me) = (leader.learners(), server.options().server_id);
+        let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
+        if learners.iter().all(|it| self.reporters.contains(&it.link))
+            && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
+            && let Some(id) = random()
+        {
+            self.adopt_ensemble_id(format!("{id:016x}"));
+        }
+    }
+
+    fn adopt_ensemble_id(&mut self, id: String) {
+        log::info!("this server belongs to the ensemble with the id {id}");
+        self.has_ensemble_id = true;
+        self.own.status.facts().ensemble_id = Some(id);
+        self.actions.push(IdentityAction::Record);
+        for link in self.reporters.clone() {
+            self.send_identity(link);
+        }
+    }
+
+    fn send_identity(&mut self, link: LinkId) {
+        let data = self.own.get().append_to(&[]);
+        let packet = QuorumPacket::with_payload(packet::REVALIDATE, Zxid::NONE, data);
+        self.actions.push(IdentityAction::Send(link, packet));
+    }
+}
+
+#[inline]
+fn may_have_trailer(packet: &QuorumPacket) -> bool {
+    matches!(
+        packet.kind,
+        packet::FOLLOWERINFO | packet::OBSERVERINFO | packet::REVALIDATE
+    )
+}
