@@ -21,7 +21,10 @@ const CRATES: [(&str, &str); 14] = [
         "zkd/state",
         "quorum auth session tree data_state metrics pipeline",
     ),
-    ("zkd/replication", "election zab storage peer identity database"),
+    (
+        "zkd/replication",
+        "election zab storage peer identity database",
+    ),
     ("zkd/runtime", "status config_files runtime"),
     ("zkd/sim", "sim"),
     ("zkd", "command cli main"),

@@ -107,6 +107,8 @@ bugs! {
     ReadOnlyWrites = "read-only-writes",
     /// Read-only sessions stay open after the server has found a leader again.
     ReadOnlyStays = "read-only-stays",
+    /// A leader with a silent quorum resigns for a voter in a later epoch that never followed it.
+    YieldsToAnyEpoch = "yields-to-any-epoch",
 
     // Released variants whose bugs are patches now. They cannot be planted.
     [retired]

@@ -11,5 +11,5 @@ mod compat;
 
 use zkd_config::config;
 use zkd_proto::{client, error, event, ids, jute, path, prng, record, time};
-use zkd_replication::{election, peer, storage, zab};
-use zkd_state::{auth, pipeline, quorum, tree};
+use zkd_replication::{database, election, identity, peer, storage, zab};
+use zkd_state::{auth, data_state, pipeline, quorum, tree};

@@ -20,6 +20,7 @@ use crate::data_state::{
 };
 use crate::election::{Election, Vote};
 use crate::ids::{Epoch, ServerId, Zxid};
+use crate::planted::{self, Planted};
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::DataTree;
 use crate::zab::leader::Leader;
@@ -172,13 +173,15 @@ impl PeerCore {
         let epoch = leader.epoch();
         let voters = election.voters_beyond_epoch(epoch, |sid| leader.has_later_epoch(sid));
         let Some(sid) = voters.first() else { return };
+        let is_recent_follower =
+            |sid| leader.is_recent_follower(sid) || planted::is(Planted::YieldsToAnyEpoch);
         let is_election_safe = voters
             .iter()
-            .all(|&sid| leader.is_recent_follower(sid) || self.is_not_ahead_of_quorum(sid, leader));
+            .all(|&sid| is_recent_follower(sid) || self.is_not_ahead_of_quorum(sid, leader));
         // Only a recent follower shows that the later epoch is new. Without one, the silent
         // followers may merely be paused, and count until their connections close.
         let limit_ms = match self.server.options().modes.leader_timeout_ms {
-            ms @ 1.. if voters.iter().any(|&sid| leader.is_recent_follower(sid)) => ms.into(),
+            ms @ 1.. if voters.iter().any(|&sid| is_recent_follower(sid)) => ms.into(),
             _ => u64::MAX,
         };
         if is_election_safe

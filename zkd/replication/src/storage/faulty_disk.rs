@@ -203,6 +203,21 @@ impl FaultyDisk {
         state.persist_names();
     }
 
+    /// Durably removes all files of `dir`, as the loss of its volume does.
+    pub fn lose_directory(&self, dir: Dir) {
+        let mut state = self.state.lock();
+        state.names.retain(|(of, _), _| *of != dir);
+        state.durable_names.retain(|(of, _), _| *of != dir);
+        state.unsynced_names.retain(|change| change.dir() != dir);
+    }
+
+    /// Returns true if a write or an fsync is going to fail.
+    #[must_use]
+    pub fn has_pending_fault(&self) -> bool {
+        let state = self.state.lock();
+        state.fsyncs_until_failure.is_some() || state.free_bytes.is_some()
+    }
+
     /// Durably copies the files of another disk whose names match, as an operator does.
     pub fn copy_files(&self, from: &Self, matches: impl Fn(&str) -> bool) {
         let (mut state, from) = (self.state.lock(), from.state.lock());
@@ -428,7 +443,9 @@ impl Disk for FaultyDisk {
     fn remove(&self, dir: Dir, name: &str) -> io::Result<()> {
         let mut state = self.state.lock();
         state.count_call_or_fail()?;
-        state.lookup(dir, name)?;
+        let inode = state.lookup(dir, name)?;
+        let length = state.inodes[&inode].visible.len();
+        state.free_bytes = state.free_bytes.map(|free| free + length);
         state.change_name(NameChange::Unlink(dir, name.to_owned()));
         Ok(())
     }

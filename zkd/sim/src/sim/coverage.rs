@@ -91,6 +91,20 @@ coverage! {
     online_restores,
     /// Starts of a server that had missed a restore.
     stale_starts,
+    /// Pauses of a voter while such a server started.
+    pauses_at_stale_starts,
+    /// Elections after such a server had stored its conflict and restarted.
+    stored_conflicts,
+    /// Older copies of a server's files that were put over the current ones.
+    late_copies,
+    /// Servers that stopped after a signal.
+    clean_stops,
+    /// Log volumes that a container lost after a clean stop.
+    dropped_log_volumes,
+    /// Starts on a full disk.
+    full_disk_starts,
+    /// Starts of a standalone server.
+    standalone_starts,
     /// Disks that were wiped, including the epoch files.
     wipes,
     /// Wipes that lost committed transactions.

@@ -1,6 +1,8 @@
 //! Injects faults into a server's data: purges, bit flips, lost files and a diverged tree. Also
-//! simulates the operator who removes a corrupt database.
+//! simulates the operator who repairs a corrupt database.
 
+use super::lifecycle::Expectation;
+use super::profile::LogPlace;
 use super::server::SimServer;
 use super::world::{Event, World};
 use crate::ids::{Epoch, ServerId, SessionId, Xid};
@@ -10,7 +12,7 @@ use crate::record::data::Acl;
 use crate::record::opcode::OpCode;
 use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::{self, Dir, Disk, StorageError};
+use crate::storage::{self, Dir, Disk};
 
 /// Znode that is injected to make a server's tree diverge from the leader's.
 pub(super) const DIVERGENT_ZNODE: &str = "/strange";
@@ -27,10 +29,11 @@ impl World {
         }
     }
 
-    /// Flips bits in a server's transaction log or removes a log file, and then restarts the
-    /// server.
-    pub(super) fn corrupt_log(&mut self, id: ServerId) {
+    /// Damages a server's files. The server is killed, except after a script's purge.
+    pub(super) fn damage_files(&mut self, id: ServerId) {
         let mut prng = self.prng.fork();
+        let is_standalone = self.profile.is_standalone;
+        let has_log_volume = self.profile.log_place != LogPlace::DataDir;
         let server = self.server(id);
         let Some(process) = &server.process else {
             return;
@@ -42,18 +45,47 @@ impl World {
         let served = process.zk.tree().read().last_processed_zxid();
         let served =
             Some(served).filter(|served| process.zk.is_tree_committed() && served.counter() > 0);
-        let corruption = if prng.one_in(4) {
-            remove_random_log(&server.disk, &mut prng).map(|name| format!("{name} is gone"))
-        } else {
-            let location = server.disk.flip_bits_in_txn_log(&mut prng);
-            location.map(|place| format!("bits turn in {place}"))
+        let disk = &server.disk;
+        if is_standalone {
+            let copy = server.undamaged_files.insert(FaultyDisk::default());
+            copy.copy_files(disk, |_| true);
+        }
+        let damage = match prng.below(12) {
+            0 | 1 if !is_standalone => return self.purge_by_script(id, prng.between(1, 3)),
+            2 | 3 => remove_random_log(disk, &mut prng).map(|name| format!("{name} is gone")),
+            4 => {
+                disk.remove_files(|name| name.starts_with("log."));
+                Some("all logs are gone".to_owned())
+            }
+            5 if has_log_volume => {
+                disk.lose_directory(Dir::Log);
+                Some("the log volume is gone".to_owned())
+            }
+            _ => (disk.flip_bits_in_txn_log(&mut prng)).map(|at| format!("bits flip in {at}")),
         };
-        if let Some(corruption) = corruption {
+        if let Some(damage) = damage {
             server.has_unreported_corruption = true;
-            server.zxid_before_corruption = served;
-            self.trace(format_args!("n{id}: {corruption}"));
+            server.expectation = served.map(Expectation::AtLeast);
+            self.trace(format_args!("n{id}: {damage}"));
             self.kill(id);
         }
+    }
+
+    /// Deletes all but the newest `count` logs and snapshots of a running server, as cron jobs for
+    /// Apache ZooKeeper do.
+    fn purge_by_script(&mut self, id: ServerId, count: u64) {
+        let server = self.server(id);
+        let logs = storage::log_names(&server.disk).unwrap_or_default();
+        let snapshots = storage::snapshot_names(&server.disk).unwrap_or_default();
+        let old_logs = logs.into_iter().rev().skip(count as usize);
+        let old: Vec<_> = old_logs
+            .chain(snapshots.into_iter().skip(count as usize))
+            .collect();
+        server
+            .disk
+            .remove_files(|name| old.iter().any(|it| it == name));
+        server.has_unreported_corruption = true;
+        self.trace(format_args!("n{id}: a script deletes {old:?}"));
     }
 
     /// Makes a follower's tree diverge, just before it applies a transaction with the leader's
@@ -147,12 +179,19 @@ impl World {
         server.lost_its_data = true;
     }
 
-    /// Handles a server that cannot start from its corrupt files. The operator keeps the epoch
-    /// files and removes the rest, so the server must copy a leader's database before it may vote.
-    pub(super) fn remove_corrupt_data(&mut self, id: ServerId, error: &StorageError) {
-        self.trace(format_args!("n{id} refuses its damaged files: {error}"));
+    /// Handles a server that refuses its damaged files. The operator puts those of a standalone
+    /// server back. A member keeps only its epoch files, and must copy a leader before it may vote.
+    pub(super) fn repair_refused_files(&mut self, id: ServerId, reason: &str) {
+        self.trace(format_args!("n{id} refuses its damaged files: {reason}"));
         self.checks.coverage.damage_told += 1;
-        self.remove_data(id);
+        let server = self.server(id);
+        match server.undamaged_files.take() {
+            Some(files) => {
+                server.disk.copy_files(&files, |_| true);
+                server.has_unreported_corruption = false;
+            }
+            None => self.remove_data(id),
+        }
     }
 
     /// Cuts a host's power and restarts it without its database, possibly before the others notice.
@@ -171,7 +210,7 @@ impl World {
     pub(super) fn remove_data(&mut self, id: ServerId) {
         let server = self.server(id);
         server.has_unreported_corruption = false;
-        server.zxid_before_corruption = None;
+        server.expectation = None;
         server.lost_its_data = true;
         server.disk.remove_files(is_data_file);
     }

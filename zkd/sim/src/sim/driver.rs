@@ -5,11 +5,11 @@ use super::data_faults::DIVERGENT_ZNODE;
 use super::driver_bugs::Mutation;
 use super::faults::Degradation;
 use super::network::LinkEnd;
-use super::oracle::OracleGrant;
 use super::server::Process;
-use super::storage::{Job, JobResult};
+use super::storage::{Job, JobResult, UpkeepJob};
 use super::world::{Event, World};
 use crate::event::PeerEvent;
+use crate::identity::IdentityAction;
 use crate::ids::{ServerId, Zxid};
 use crate::jute::Record;
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
@@ -18,87 +18,17 @@ use crate::pipeline::Delivery;
 use crate::quorum::CommittedAndNextViews;
 use crate::record::quorum::packet;
 use crate::record::txn::TxnRecord;
-use crate::storage::StorageError;
 use crate::storage::worker::SnapshotStep;
-use crate::time::Instant;
 use crate::zab::{BatchId, Outgoing, Write};
 
 /// Duration of the occasional long fsync of a healthy disk.
 const LONG_FSYNC_US: u64 = 400_000;
+/// Time that an update of the `identity` files takes.
+const IDENTITY_WRITE_US: u64 = 10_000;
+/// Interval between two steps of a snapshot.
+const SNAPSHOT_STEP_US: u64 = 700;
 
 impl World {
-    pub(super) fn start(&mut self, id: ServerId) {
-        if self.is_up(id) || self.server(id).kept_down_until_us > self.now_us {
-            return;
-        }
-        let (profile, mutation) = (self.profile.clone(), self.plan.mutation);
-        let seed = self.prng.next_u64();
-        // A server's session ids derive from the wall clock, so they differ between its restarts.
-        let started = Instant(self.now_at(id).wall_ms.cast_unsigned());
-        match self.server(id).start(&profile, started, seed, mutation) {
-            Ok(recovery) => {
-                let coverage = &mut self.checks.coverage;
-                coverage.snapshots_recovered += u64::from(recovery.from_snapshot);
-                coverage.torn_tails += u64::from(recovery.torn_tail);
-                let served = self.server(id).zxid_before_corruption.take();
-                if let Some(why) = &recovery.integrity_failure {
-                    // A SNAP may contain later transactions. Until they are logged, the tree
-                    // legitimately differs from what the log produces.
-                    let server = self.server(id);
-                    server.has_unreported_corruption |=
-                        recovery.last < server.last_snap_sender_zxid;
-                    self.on_corruption_detected(id, why);
-                } else if served.is_some_and(|had| recovery.last < had) && recovery.ends_at_snapshot
-                {
-                    // A TRUNC by Apache ZooKeeper leaves the same files, so the server cannot
-                    // detect this loss. The operator must act on it.
-                    self.server(id).process = None;
-                    self.trace(format_args!("n{id} is given an empty database"));
-                    self.remove_data(id);
-                    self.schedule_restart(id);
-                    return;
-                } else if served.is_some_and(|had| recovery.last < had) {
-                    let evidence = format!(
-                        "server {id} had {served:?}, and starts at {}",
-                        recovery.last
-                    );
-                    let rule = "DamageUnnoticed";
-                    self.checks
-                        .on_client_violation(super::Violation { rule, evidence });
-                }
-            }
-            // A disk failure stops a starting server too. It has not acknowledged anything yet.
-            Err(error @ StorageError::Io { .. }) => {
-                self.trace(format_args!("n{id} stops at its start: {error}"));
-                self.checks.coverage.disk_stops += 1;
-                self.server(id).disk.simulate_process_crash();
-                self.schedule_restart(id);
-                return;
-            }
-            Err(error) if self.server(id).has_unreported_corruption => {
-                self.remove_corrupt_data(id, &error);
-                self.schedule_restart(id);
-                return;
-            }
-            Err(error) => {
-                self.checks.on_client_violation(super::Violation {
-                    rule: "Recovery",
-                    evidence: format!("server {id} cannot read its disk after a crash: {error}"),
-                });
-                return;
-            }
-        }
-        self.trace(format_args!("n{id} starts"));
-        let now = self.now_at(id);
-        if let Some(process) = &mut self.server(id).process {
-            process.peer.start(now);
-        }
-        if self.oracle == OracleGrant::Granted(id) {
-            self.step(id, Input::Oracle(true));
-        }
-        self.execute_ready(id);
-    }
-
     /// Kills a server's process. Its connections break at once, and its files keep all written
     /// data.
     pub(super) fn kill(&mut self, id: ServerId) {
@@ -152,7 +82,7 @@ impl World {
     }
 
     /// Schedules the restart of a server that is down, except in a scripted run.
-    fn schedule_restart(&mut self, id: ServerId) {
+    pub(super) fn schedule_restart(&mut self, id: ServerId) {
         if self.plan.scripted {
             return;
         }
@@ -197,6 +127,9 @@ impl World {
             Event::Timer(id, incarnation) => self.on_timer(id, incarnation),
             Event::RunStorage(id, incarnation) => self.on_storage_run_due(id, incarnation),
             Event::ContinueSnapshot(id, incarnation) => self.on_snapshot_step_due(id, incarnation),
+            Event::CheckFiles(id, incarnation) => self.check_files(id, incarnation),
+            Event::RecordIdentity(id, incarnation) => self.record_identity(id, incarnation),
+            Event::Stop(id, incarnation) => self.finish_stop(id, incarnation),
             Event::ElectionMessage { to, from, bytes } => self.on_election(to, from, bytes),
             Event::ElectionDial(ring) => self.on_connect_attempt(ring),
             Event::ElectionConnected {
@@ -271,16 +204,15 @@ impl World {
             self.schedule(20_000, Event::RunStorage(id, incarnation));
             return;
         }
-        let mutation = self.plan.mutation;
+        let (mutation, now_us) = (self.plan.mutation, self.now_us);
         let process = self
             .server(id)
             .process
             .as_mut()
             .expect("the process is current");
         process.is_storage_run_scheduled = false;
-        match process.run_storage(mutation) {
+        match process.run_storage(mutation, now_us) {
             Ok(stored) => {
-                let snapshotting = process.snapshot_in_progress.is_some();
                 if process.has_storage_work() {
                     process.is_storage_run_scheduled = true;
                     let pause_us = if mutation == Mutation::EpochBeforeHistory {
@@ -295,9 +227,7 @@ impl World {
                         self.on_stored(id, one);
                     }
                 }
-                if snapshotting {
-                    self.schedule(500, Event::ContinueSnapshot(id, incarnation));
-                }
+                self.schedule_snapshot_step(id);
             }
             Err(error) => self.stop_on_disk_error(id, &error.to_string()),
         }
@@ -305,7 +235,7 @@ impl World {
 
     /// Stops a server whose disk failed. Usually only the process restarts, and then still reads
     /// everything that was written, including data that never reached the disk.
-    fn stop_on_disk_error(&mut self, id: ServerId, reason: &str) {
+    pub(super) fn stop_on_disk_error(&mut self, id: ServerId, reason: &str) {
         self.trace(format_args!("n{id} stops: {reason}"));
         self.checks.coverage.disk_stops += 1;
         if self.server(id).disk.is_power_loss_pending() || self.prng.one_in(3) {
@@ -333,22 +263,33 @@ impl World {
         }
     }
 
+    fn schedule_snapshot_step(&mut self, id: ServerId) {
+        let server = self.server(id);
+        let incarnation = server.incarnation;
+        if let Some(Process { snapshots, .. }) = &mut server.process
+            && snapshots.is_busy()
+            && !std::mem::replace(&mut snapshots.is_step_scheduled, true)
+        {
+            self.schedule(SNAPSHOT_STEP_US, Event::ContinueSnapshot(id, incarnation));
+        }
+    }
+
     fn on_snapshot_step_due(&mut self, id: ServerId, incarnation: u64) {
         if !self.is_current_incarnation(id, incarnation) {
             return;
         }
-        let process = self
-            .server(id)
-            .process
-            .as_mut()
-            .expect("the process is current");
-        match process.continue_snapshot() {
-            Ok(SnapshotStep::InProgress) => {
-                self.schedule(700, Event::ContinueSnapshot(id, incarnation))
-            }
+        let (mutation, now_us) = (self.plan.mutation, self.now_us);
+        let server = self.server(id);
+        let process = server.process.as_mut().expect("the process is current");
+        process.snapshots.is_step_scheduled = false;
+        match process.snapshots.step(&process.zk, mutation, now_us) {
+            Ok(SnapshotStep::InProgress) => self.schedule_snapshot_step(id),
             Ok(SnapshotStep::Written(_)) => self.checks.coverage.snapshots_taken += 1,
             Ok(SnapshotStep::Abandoned) => {}
-            Err(error) => self.stop_on_disk_error(id, &error.to_string()),
+            Err(error) if server.disk.is_power_loss_pending() => {
+                self.stop_on_disk_error(id, &error.to_string());
+            }
+            Err(error) => self.trace(format_args!("n{id} fails to take a snapshot: {error}")),
         }
     }
 
@@ -363,6 +304,7 @@ impl World {
             self.check_leadership(id, event);
         }
         let exit = dispatch::execute(&mut SimDriver { world: self, id }, ready);
+        self.choose_ensemble_id_if_safe(id);
         if let Some((code, reason)) = exit {
             self.trace(format_args!("n{id} exits: {reason}"));
             // A server that loses its leadership during a restore exits in order to be restarted.
@@ -378,6 +320,34 @@ impl World {
         self.check_expiries();
         self.check_restore_report(id);
         self.arm_timer(id);
+    }
+
+    fn choose_ensemble_id_if_safe(&mut self, id: ServerId) {
+        // Unique within the run, as random ids are.
+        let unique = self.now_us << 8 | id.0.cast_unsigned();
+        if let Some(process) = &mut self.server(id).process {
+            let Process {
+                identity, peer, zk, ..
+            } = process;
+            identity.choose_id_if_safe(peer, zk, || Some(unique));
+        }
+        self.execute_identity_actions(id);
+    }
+
+    pub(super) fn execute_identity_actions(&mut self, id: ServerId) {
+        let server = self.server(id);
+        let (incarnation, process) = (server.incarnation, server.process.as_mut());
+        for action in process.map_or_else(Vec::new, |it| it.identity.take_actions()) {
+            match action {
+                IdentityAction::Send(link, packet) => {
+                    self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
+                }
+                IdentityAction::Close(link) => self.close_link(LinkEnd { server: id, link }),
+                IdentityAction::Record => {
+                    self.schedule(IDENTITY_WRITE_US, Event::RecordIdentity(id, incarnation));
+                }
+            }
+        }
     }
 
     fn arm_timer(&mut self, id: ServerId) {
@@ -482,7 +452,21 @@ impl World {
         }
     }
 
-    fn send(&mut self, id: ServerId, envelope: Envelope) {
+    /// Runs a job after the queued ones. It adds no delay of its own.
+    pub(super) fn queue_upkeep(&mut self, id: ServerId, job: UpkeepJob) {
+        let now_us = self.now_us;
+        match &mut self.server(id).process {
+            Some(process) if process.has_storage_work() => process.jobs.push_back(Job::Upkeep(job)),
+            Some(process) => process.run_upkeep(&job, now_us),
+            None => {}
+        }
+        self.schedule_snapshot_step(id);
+    }
+
+    fn send(&mut self, id: ServerId, mut envelope: Envelope) {
+        if let Some(process) = &self.server(id).process {
+            process.identity.sign(&mut envelope);
+        }
         match envelope {
             Envelope::Election(to, notification) => self.queue_notification(id, to, &notification),
             Envelope::Leader(link, packet) => {
@@ -602,7 +586,11 @@ impl Driver for SimDriver<'_> {
     }
 
     fn serve(&mut self, serving: StartServing) {
-        serving.execute(&self.process().zk, true);
+        let process = self.process();
+        serving.execute(&process.zk, true);
+        process.identity.on_serving(&process.zk);
+        let job = UpkeepJob::Serving(process.peer.state(), process.peer.epoch());
+        self.world.queue_upkeep(self.id, job);
         let now_us = self.world.now_us;
         let server = self.world.server(self.id);
         server.serving_since_us = now_us;

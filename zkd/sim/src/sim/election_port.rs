@@ -88,8 +88,10 @@ impl World {
             // Drop a reply to a server of another ensemble.
             return;
         }
+        let (payload, process) = (notification.encode(), self.server(id).process.as_ref());
+        let signed = process.and_then(|it| it.identity.own().sign_payload(&payload));
         let entry = self.election_ports.entry(id, to);
-        entry.next = Some(notification.encode());
+        entry.next = Some(signed.unwrap_or(payload));
         entry.is_looking = notification.state == ServerState::Looking;
         if entry.conn.is_some() {
             self.send_pending_notification(id, to);
@@ -376,6 +378,10 @@ impl World {
             let backlog = &mut self.server(to).paused_election_events;
             backlog.push_back(Event::ElectionMessage { to, from, bytes });
             return;
+        }
+        let process = self.server(to).process.as_ref();
+        if process.is_some_and(|it| it.identity.own().rejects_frame(&bytes, from, from)) {
+            return self.trace(format_args!("n{to} rejects the ensemble id of n{from}"));
         }
         let notification = Notification::decode(&bytes).expect("our own notification decodes");
         self.election_ports.entry(to, from).failures = 0;

@@ -13,6 +13,10 @@ pub(super) enum Fault {
     Blackouts(u64),
     /// The process dies. Its host and files are unaffected, and its peers get a FIN.
     Kill(ServerId),
+    /// These servers get SIGTERM, and containers among them may lose their log volumes.
+    Stop(Vec<ServerId>),
+    /// The process dies, and its disk is full at the next start.
+    FillDiskAtStart(ServerId),
     /// The process is paused and later resumes, so its clock appears to jump.
     Pause(ServerId),
     /// The process is paused and partitioned, and resumes with stale state.
@@ -22,7 +26,7 @@ pub(super) enum Fault {
     /// The server is partitioned, and possibly paused, and only the others notice. They elect a new
     /// leader while it still considers itself the leader.
     Usurp(ServerId),
-    /// Bits flip in one of the server's transaction logs, or a log file disappears.
+    /// Bits flip in one of the server's transaction logs, or log files disappear.
     Rot(ServerId),
     /// The host loses power and returns at once without its database.
     LoseData(ServerId),
@@ -111,12 +115,15 @@ pub(super) fn draw(
         inwards,
     };
     if profile.purge && prng.one_in(8) {
-        return Fault::Purge(any);
+        return match prng.one_in(3) {
+            true => Fault::FillDiskAtStart(any),
+            false => Fault::Purge(any),
+        };
     }
     if let Some(id) = profile.corruptible.filter(|_| prng.one_in(5)) {
         return match prng.below(8) {
             0 | 1 => Fault::Diverge(id),
-            2 => Fault::LoseData(id),
+            2 if !profile.is_standalone => Fault::LoseData(id),
             _ => Fault::Rot(id),
         };
     }
@@ -128,7 +135,9 @@ pub(super) fn draw(
         let ahead_ms = prng.between(0, 8 * 3_600_000);
         return Fault::SetClock(any, ahead_ms.cast_signed() - 4 * 3_600_000);
     }
-    match prng.below(30) {
+    match prng.below(33) {
+        30 | 31 => Fault::Stop(vec![target]),
+        32 => Fault::Stop(servers.to_vec()),
         0..=2 => Fault::Kill(target),
         3..=5 => Fault::PowerCut(vec![target]),
         6 => Fault::PowerCut(random_subset(prng, servers)),

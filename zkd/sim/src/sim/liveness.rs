@@ -86,6 +86,10 @@ impl World {
     /// Reports a violation if a live quorum has not served for too long.
     pub(super) fn check_liveness(&mut self) {
         self.schedule(CHECK_INTERVAL_US, Event::CheckLiveness);
+        self.check_no_needless_conflict();
+        if self.profile.is_standalone {
+            return;
+        }
         let quorum = self.live_quorum();
         let is_reconfiguring = self.servers.iter().any(|server| {
             server.views.as_ref().is_some_and(|kept| {

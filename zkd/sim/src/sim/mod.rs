@@ -1,9 +1,10 @@
 //! Deterministic simulation of a whole ensemble in one thread and in virtual time.
 //!
 //! The simulator runs the production `peer`, `election`, `zab`, `pipeline` and `storage` code,
-//! including `peer::dispatch` and `storage::worker`. It replaces the clock, the network, the disks,
-//! the clients and the operator, and injects faults into each. The checkers ([`check`] and
-//! `sessions`) inspect every delivery and every response.
+//! including `peer::dispatch` and `storage::worker`, and it starts and stops servers through
+//! `database` and `identity`. It replaces the clock, the network, the disks, the clients and the
+//! operator, and injects faults into each. The checkers ([`check`], `sessions` and `lifecycle`)
+//! inspect every delivery, every response and every start.
 //!
 //! A seed determines a run, event for event. `docs/internals/testing.md` lists faults and rules.
 
@@ -18,6 +19,7 @@ mod driver_bugs;
 mod election_port;
 mod epochs;
 mod faults;
+mod lifecycle;
 mod liveness;
 mod network;
 mod operator;

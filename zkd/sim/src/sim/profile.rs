@@ -45,6 +45,20 @@ pub(super) struct RunProfile {
     pub(super) optional_feature: Option<NoQuorumFeature>,
     /// Set if the run uses ClickHouse Keeper's extensions.
     pub(super) keeper: Option<KeeperRun>,
+    /// Where the servers have their transaction logs.
+    pub(super) log_place: LogPlace,
+    /// Whether the only server runs without a member list.
+    pub(super) is_standalone: bool,
+}
+
+/// Location of a server's transaction logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LogPlace {
+    DataDir,
+    /// A separate `dataLogDir`.
+    OwnVolume,
+    /// The container image's second volume, which may be gone after a clean stop.
+    DisposableVolume,
 }
 
 /// Parameters of a run in which the clients use ClickHouse Keeper's extensions.
@@ -102,6 +116,12 @@ impl RunProfile {
             clocks_jump: prng.one_in(4),
             optional_feature: None,
             keeper: None,
+            log_place: *prng.pick(&[
+                LogPlace::DataDir,
+                LogPlace::OwnVolume,
+                LogPlace::DisposableVolume,
+            ]),
+            is_standalone: false,
         }
     }
 
@@ -124,6 +144,11 @@ impl RunProfile {
         });
         if self.has(NoQuorumFeature::Oracle) {
             self.view = ensemble(2, seed % 2, "");
+        }
+        if seed % 16 == 6 {
+            (self.view, self.spares, self.is_standalone) = (ensemble(1, 0, ""), 0, true);
+            (self.optional_feature, self.late_starting_server) = (None, None);
+            self.corruptible = (seed % 32 == 6).then_some(ServerId(1));
         }
         self
     }
@@ -155,6 +180,8 @@ impl RunProfile {
             observer_masters: false,
             optional_feature: None,
             keeper: None,
+            log_place: LogPlace::DataDir,
+            is_standalone: false,
         }
     }
 

@@ -192,12 +192,8 @@ impl World {
     fn deliver_received_packets(&mut self, at: LinkEnd) {
         let is_batched = self.prng.one_in(2);
         while let Some(input) = self.next_input(at) {
-            let now = self.now_at(at.server);
-            let Some(process) = &mut self.server(at.server).process else {
-                return;
-            };
             let is_part = matches!(input, Input::LeaderSending(_));
-            process.peer.step(now, input);
+            self.step_without_ready(at.server, input);
             if !is_batched {
                 self.execute_ready(at.server);
             }

@@ -9,13 +9,17 @@ use parking_lot::Mutex;
 use super::client::Connection;
 use super::client_port::ClientInput;
 use super::driver_bugs::Mutation;
+use super::lifecycle::Expectation;
 use super::operator::Settings;
-use super::profile::{NoQuorumFeature, RunProfile};
+use super::profile::{LogPlace, NoQuorumFeature, RunProfile};
 use super::quorum_port::SnapshotTransfer;
-use super::storage::Job;
+use super::storage::{DroppedFiles, Job, Snapshots};
 use super::world::Event;
 use crate::auth::AuthConfig;
 use crate::config::{FeatureConfig, ThrottleConfig};
+use crate::data_state::DataReport;
+use crate::database::{DataDirs, Database, IdentityFiles, StartError, StartSettings, Upkeep};
+use crate::identity::{IdentityExchange, SharedIdentity};
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
 use crate::peer::dispatch::BatchesAwaitingFsync;
 use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
@@ -23,8 +27,8 @@ use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use crate::quorum::{CommittedAndNextViews, QuorumVerifier, ReconfigRules, View};
 use crate::storage::catch_up::CatchUpReader;
 use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::worker::{FuzzySnapshot, Worker};
-use crate::storage::{RecoveryNote, Storage, StorageError, StorageOptions};
+use crate::storage::worker::Worker;
+use crate::storage::{RecoveryNote, Storage, StorageOptions};
 use crate::time::Instant;
 use crate::zab::FlowLimits;
 
@@ -41,7 +45,10 @@ const TIGHT_LIMITS: FlowLimits = FlowLimits {
 /// A simulated server. Its disk persists across restarts of its process.
 pub(super) struct SimServer {
     pub(super) id: ServerId,
+    /// The two `version-2` directories.
     pub(super) disk: FaultyDisk,
+    /// `dataDir` itself.
+    data_dir: FaultyDisk,
     /// The member lists stored in the server's dynamic configuration files.
     pub(super) views: Option<CommittedAndNextViews>,
     /// The server's `zoo.cfg`. The operator changes it only while the server is down.
@@ -63,9 +70,14 @@ pub(super) struct SimServer {
     pub(super) is_powered_off: bool,
     /// Whether the files were corrupted and no start has reported that yet.
     pub(super) has_unreported_corruption: bool,
-    /// The last zxid applied before the corruption. The next start must recover it or report the
-    /// loss.
-    pub(super) zxid_before_corruption: Option<Zxid>,
+    /// What the next start must recover, unless it reports a loss.
+    pub(super) expectation: Option<Expectation>,
+    /// The files of a standalone server before they were damaged.
+    pub(super) undamaged_files: Option<FaultyDisk>,
+    /// Whether the disk is full at the next start.
+    pub(super) starts_on_full_disk: bool,
+    /// Whether the server has missed a restore, and so may be kept out.
+    pub(super) has_other_history: bool,
     /// The last zxid that the sender's tree reached while this server's last SNAP was being sent.
     pub(super) last_snap_sender_zxid: Zxid,
     /// Whether the tree is to diverge before the next transaction is applied.
@@ -96,8 +108,7 @@ pub(super) struct SimServer {
 pub(super) struct Recovery {
     pub(super) from_snapshot: bool,
     pub(super) torn_tail: bool,
-    /// The reason why the history failed its integrity check, if it did.
-    pub(super) integrity_failure: Option<String>,
+    pub(super) report: DataReport,
     /// The last zxid of the recovered history.
     pub(super) last: Zxid,
     /// Whether the loaded snapshot is at that zxid.
@@ -109,6 +120,9 @@ pub(super) struct Process {
     pub(super) peer: QuorumPeer,
     pub(super) zk: Arc<ZkServer>,
     pub(super) worker: Worker<FaultyDisk>,
+    pub(super) upkeep: Upkeep,
+    pub(super) identity: IdentityExchange,
+    pub(super) identity_files: IdentityFiles,
     pub(super) jobs: VecDeque<Job>,
     pub(super) catch_up: CatchUpReader,
     /// Whether two trees exceed the memory limit, so that the old one is freed before a load.
@@ -128,7 +142,7 @@ pub(super) struct Process {
     pub(super) half_open: BTreeMap<LinkId, ServerId>,
     /// Snapshots that are being sent.
     pub(super) snapshot_transfers: BTreeMap<LinkId, SnapshotTransfer>,
-    pub(super) snapshot_in_progress: Option<FuzzySnapshot<FaultyDisk>>,
+    pub(super) snapshots: Snapshots,
     pub(super) connections: BTreeMap<ConnId, ServedConnection>,
     /// The probe connection that was opened in read-only mode.
     pub(super) read_only_probe: Option<Arc<ServerCnxn>>,
@@ -199,6 +213,7 @@ impl SimServer {
         Self {
             id,
             disk: FaultyDisk::default(),
+            data_dir: FaultyDisk::default(),
             views: None,
             settings,
             process: None,
@@ -210,7 +225,10 @@ impl SimServer {
             paused: false,
             is_powered_off: false,
             has_unreported_corruption: false,
-            zxid_before_corruption: None,
+            expectation: None,
+            undamaged_files: None,
+            starts_on_full_disk: false,
+            has_other_history: false,
             last_snap_sender_zxid: Zxid::ZERO,
             will_diverge: false,
             has_diverged: false,
@@ -225,48 +243,66 @@ impl SimServer {
         }
     }
 
-    /// Recovers the database from the disk and starts a process.
+    pub(super) fn dirs(&self, profile: &RunProfile) -> DataDirs<FaultyDisk> {
+        DataDirs {
+            disk: self.disk.clone(),
+            parents: self.data_dir.clone(),
+            separate_log_dir: (profile.log_place != LogPlace::DataDir).then(|| "log".to_owned()),
+        }
+    }
+
+    /// Opens the database as the runtime does, and starts a process.
     ///
     /// # Errors
-    /// If recovery fails, which leaves the server down. Unless a disk fault or corruption was
-    /// injected, that is a storage bug.
+    /// If the disk fails or the server refuses its data, which leaves the server down.
     pub(super) fn start(
         &mut self,
         profile: &RunProfile,
         started: Instant,
         seed: u64,
         mutation: Mutation,
-    ) -> Result<Recovery, StorageError> {
-        let options = StorageOptions {
-            prealloc_bytes: 16 << 10,
-            commit_log_count: 20,
-            snap_count: 60,
-            distributed: true,
-            seed,
-            ..StorageOptions::default()
+    ) -> Result<Recovery, StartError> {
+        let config = self.peer_config(profile, mutation);
+        let settings = StartSettings {
+            storage: StorageOptions {
+                prealloc_bytes: 16 << 10,
+                commit_log_count: 20,
+                snap_count: 60,
+                distributed: !profile.is_standalone,
+                seed,
+                ..StorageOptions::default()
+            },
+            my_id: config.my_id,
+            has_disposable_logs: profile.log_place == LogPlace::DisposableVolume,
+            ..StartSettings::default()
         };
-        let (storage, recovered) = Storage::open(self.disk.clone(), options)?;
+        let dirs = self.dirs(profile);
+        let mut database = Database::open(&dirs, &settings, &mut DroppedFiles)?;
+        let options = server_options(self.id, profile, self.settings);
+        let zk = Arc::new(ZkServer::new(options, started));
+        database.publish_state(&zk.metrics().data);
+        database.files.update(&dirs, &zk.metrics().data);
+        let recovered = database.recovered;
         let torn = |note: &RecoveryNote| matches!(note, RecoveryNote::TornTail { .. });
         let recovery = Recovery {
             from_snapshot: recovered.snapshot_zxid > Zxid::ZERO,
             last: recovered.last_zxid,
             ends_at_snapshot: recovered.snapshot_zxid == recovered.last_zxid,
-            integrity_failure: recovered.untrusted.as_ref().map(ToString::to_string),
+            report: database.report,
             torn_tail: recovered.notes.iter().any(torn),
         };
         let (tree, state) = RecoveredState::split(recovered);
-        let options = server_options(self.id, profile, self.settings);
-        let zk = Arc::new(ZkServer::new(options, started));
         zk.replace_tree(tree);
-        let config = self.peer_config(profile, mutation);
-        let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state);
+        let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state)
+            .with_data_state(recovery.report.reason, database.protected);
         if seed.is_multiple_of(2) && profile.has_eager_clients {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
         }
         self.incarnation += 1;
         self.paused = false;
         self.is_powered_off = false;
-        self.process = Some(Process::new(peer, zk, storage, seed.is_multiple_of(4)));
+        let files = (database.storage, database.upkeep, database.files);
+        self.process = Some(Process::new(peer, zk, files, seed.is_multiple_of(4)));
         Ok(recovery)
     }
 
@@ -274,7 +310,7 @@ impl SimServer {
         let kept = self.views.clone();
         let view = kept.as_ref().map_or(&profile.view, |kept| &kept.view);
         PeerConfig {
-            my_id: Some(self.id),
+            my_id: (!profile.is_standalone).then_some(self.id),
             view: view_with_planted_bug(view.clone(), self.id, mutation),
             next_view: kept.and_then(|kept| kept.next),
             tick_time_ms: TICK_MS,
@@ -334,10 +370,17 @@ impl Process {
     fn new(
         peer: QuorumPeer,
         zk: Arc<ZkServer>,
-        storage: Storage<FaultyDisk>,
+        (storage, upkeep, identity_files): (Storage<FaultyDisk>, Upkeep, IdentityFiles),
         is_memory_tight: bool,
     ) -> Self {
+        let identity = IdentityExchange::new(SharedIdentity {
+            status: Arc::clone(&zk.metrics().data),
+            ..SharedIdentity::default()
+        });
         Self {
+            upkeep,
+            identity,
+            identity_files,
             peer,
             zk,
             worker: Worker::new(storage),
@@ -352,7 +395,7 @@ impl Process {
             unaccepted: BTreeSet::new(),
             half_open: BTreeMap::new(),
             snapshot_transfers: BTreeMap::new(),
-            snapshot_in_progress: None,
+            snapshots: Snapshots::default(),
             connections: BTreeMap::new(),
             read_only_probe: None,
             wakes: Arc::default(),

@@ -2,17 +2,23 @@
 //! [`Worker`](crate::storage::worker::Worker) and advances fuzzy snapshots in small steps, so that
 //! transactions and crashes fall between the steps.
 
+use std::sync::Arc;
+
 use parking_lot::RwLock;
 
 use super::driver_bugs::Mutation;
 use super::server::Process;
+use crate::database::{
+    COMMIT_WAIT_MAX_MS, SNAPSHOT_RETRY_MS, SetAside, SnapshotActivity, SnapshotPlan,
+};
+use crate::event::ServerState;
 use crate::ids::{Epoch, LinkId, Zxid};
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
 use crate::quorum::CommittedAndNextViews;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::worker::{Completion, FuzzySnapshot, Host, SnapshotStep};
-use crate::storage::{Compression, RecoveredData, Storage, StorageError};
+use crate::storage::{Compression, Dir, Disk, RecoveredData, Storage, StorageError};
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
 
@@ -32,6 +38,117 @@ pub(super) enum Job {
     ReadTxns(LinkId, Zxid, Zxid, u64),
     /// Replace the database of the leader of this epoch, as the admin command `restore` does.
     Restore(Box<DataTree>, Epoch),
+    Upkeep(UpkeepJob),
+}
+
+/// Job that may start a snapshot, and does not wait for the disk itself.
+pub(super) enum UpkeepJob {
+    /// The server has begun to serve, in this role and epoch.
+    Serving(ServerState, Epoch),
+    CheckFiles,
+}
+
+/// Counterpart of the `discarded.N` directories, whose files no server reads again.
+pub(super) struct DroppedFiles;
+
+impl SetAside<FaultyDisk> for DroppedFiles {
+    fn move_file(&mut self, disk: &FaultyDisk, dir: Dir, name: &str) -> Result<(), StorageError> {
+        let moved = disk.remove(dir, name).and_then(|()| disk.sync_dir(dir));
+        moved.map_err(|source| StorageError::Io {
+            action: "set aside",
+            path: disk.path(dir, name),
+            source,
+        })
+    }
+
+    fn copy_file(&mut self, _: &FaultyDisk, _: Dir, _: &str) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn describe(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Counterpart of the runtime's snapshot thread.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// The current snapshot, and when it was requested, in µs.
+    planned: Option<(SnapshotPlan<FaultyDisk>, u64)>,
+    file: Option<FuzzySnapshot<FaultyDisk>>,
+    failed_at_us: Option<u64>,
+    /// Whether an event for the next step is scheduled.
+    pub(super) is_step_scheduled: bool,
+}
+
+impl Snapshots {
+    pub(super) fn is_busy(&self) -> bool {
+        self.planned.is_some()
+    }
+
+    fn activity(&self, now_us: u64) -> SnapshotActivity {
+        match self.failed_at_us {
+            Some(at_us) if now_us - at_us < SNAPSHOT_RETRY_MS * 1_000 => SnapshotActivity::Failed,
+            _ if self.is_busy() => SnapshotActivity::Busy,
+            _ => SnapshotActivity::Idle,
+        }
+    }
+
+    /// Starts a snapshot in the background, or writes it at once if writes must wait for it.
+    fn start(&mut self, plan: Option<SnapshotPlan<FaultyDisk>>, zk: &ZkServer, now_us: u64) {
+        match plan {
+            Some(plan) if plan.blocks_writes => write_whole_snapshot(&plan, zk),
+            Some(plan) if !self.is_busy() => self.planned = Some((plan, now_us)),
+            _ => {}
+        }
+    }
+
+    /// Writes the next few znodes.
+    pub(super) fn step(
+        &mut self,
+        zk: &ZkServer,
+        mutation: Mutation,
+        now_us: u64,
+    ) -> Result<SnapshotStep, StorageError> {
+        let step = self.write_chunk(zk, mutation, now_us);
+        if !matches!(step, Ok(SnapshotStep::InProgress)) {
+            (self.planned, self.file) = (None, None);
+            self.failed_at_us = step.is_err().then_some(now_us);
+        }
+        step
+    }
+
+    fn write_chunk(
+        &mut self,
+        zk: &ZkServer,
+        mutation: Mutation,
+        now_us: u64,
+    ) -> Result<SnapshotStep, StorageError> {
+        let Some((plan, requested_us)) = &self.planned else {
+            return Ok(SnapshotStep::Abandoned);
+        };
+        let may_wait = now_us - requested_us < COMMIT_WAIT_MAX_MS * 1_000;
+        let file = match &mut self.file {
+            Some(file) => file,
+            None if may_wait && !plan.is_base_applied(zk) => return Ok(SnapshotStep::InProgress),
+            None if mutation == Mutation::SnapshotOffByOne => {
+                let zxid = Zxid(zk.tree().read().last_processed_zxid().0 + 1);
+                let file = FuzzySnapshot::begin(plan.disk.clone(), zxid, Compression::None)?;
+                self.file.insert(file)
+            }
+            None => self.file.insert(plan.begin(zk)?),
+        };
+        file.step(zk.tree(), SNAPSHOT_STEP_NODES, || plan.is_wanted(zk))
+    }
+}
+
+/// Writes a snapshot in one go. As in the runtime, its failure does not stop the server.
+fn write_whole_snapshot(plan: &SnapshotPlan<FaultyDisk>, zk: &ZkServer) {
+    if let Ok(mut file) = plan.begin(zk) {
+        while let Ok(SnapshotStep::InProgress) =
+            file.step(zk.tree(), usize::MAX, || plan.is_wanted(zk))
+        {}
+    }
 }
 
 /// Result of a job.
@@ -96,16 +213,19 @@ impl Process {
     pub(super) fn run_storage(
         &mut self,
         mutation: Mutation,
+        now_us: u64,
     ) -> Result<Vec<JobResult>, StorageError> {
-        let worker = &mut self.worker;
+        let zk = Arc::clone(&self.zk);
         let host = &mut SimHost {
-            zk: &self.zk,
+            zk: &zk,
             results: Vec::new(),
             skips_fsync: false,
             frees_old_tree_before_load: self.frees_old_tree_before_load,
         };
-        worker.resume_suspended_batch(SNAP_INSTALL_STEP_NODES, host)?;
-        while let Some(job) = self.jobs.pop_front_if(|_| !worker.is_suspended()) {
+        self.worker
+            .resume_suspended_batch(SNAP_INSTALL_STEP_NODES, host)?;
+        while let Some(job) = self.jobs.pop_front_if(|_| !self.worker.is_suspended()) {
+            let worker = &mut self.worker;
             match job {
                 Job::Batch(mut writes, mark) => {
                     if mutation == Mutation::ForgetAcceptedEpoch {
@@ -121,8 +241,13 @@ impl Process {
                         self.jobs.push_front(Job::Batch(writes, mark));
                         break;
                     }
+                    if self.upkeep.must_preserve_files_from(&writes) {
+                        let disk = worker.storage().disk();
+                        self.upkeep.set_files_aside(disk, &mut DroppedFiles)?;
+                    }
                     worker.submit(writes, mark, host)?;
                 }
+                Job::Upkeep(job) => self.run_upkeep(&job, now_us),
                 Job::Reload(mark) => worker.reload(mark, host)?,
                 Job::ReadTxns(link, after, until, bytes_max) => {
                     worker.flush(host)?;
@@ -147,39 +272,35 @@ impl Process {
             }
         }
         host.skips_fsync = mutation == Mutation::NoSync;
-        let has_flushed = !worker.is_suspended() && worker.flush(host)?;
-        let results = std::mem::take(&mut host.results);
-        if has_flushed && worker.storage().snapshot_due() && self.zk.can_snapshot() {
-            self.begin_snapshot(mutation)?;
+        if !self.worker.is_suspended() && self.worker.flush(host)? {
+            let (storage, activity) = (self.worker.storage_mut(), self.snapshots.activity(now_us));
+            let plan = self.upkeep.follow_schedule(storage, &zk, || activity);
+            self.snapshots.start(plan, &zk, now_us);
         }
-        Ok(results)
+        Ok(std::mem::take(&mut host.results))
     }
 
-    fn begin_snapshot(&mut self, mutation: Mutation) -> Result<(), StorageError> {
-        self.worker.storage_mut().on_snapshot_started();
-        if self.snapshot_in_progress.is_some() {
-            return Ok(());
-        }
-        let mut zxid = self.zk.tree().read().last_processed_zxid();
-        if mutation == Mutation::SnapshotOffByOne {
-            zxid = Zxid(zxid.0 + 1);
-        }
-        let disk = self.worker.storage().disk().clone();
-        self.snapshot_in_progress = Some(FuzzySnapshot::begin(disk, zxid, Compression::None)?);
-        Ok(())
-    }
-
-    /// Writes the next few znodes of the periodic snapshot.
-    pub(super) fn continue_snapshot(&mut self) -> Result<SnapshotStep, StorageError> {
-        let Some(mut snapshot) = self.snapshot_in_progress.take() else {
-            return Ok(SnapshotStep::Abandoned);
+    pub(super) fn run_upkeep(&mut self, job: &UpkeepJob, now_us: u64) {
+        let (storage, activity) = (self.worker.storage_mut(), self.snapshots.activity(now_us));
+        let plan = match *job {
+            UpkeepJob::Serving(state, epoch) => self.upkeep.on_serving(storage, state, epoch),
+            UpkeepJob::CheckFiles => self.upkeep.check_files(storage, &self.zk, activity),
         };
-        let is_wanted = || self.zk.can_snapshot();
-        let step = snapshot.step(self.zk.tree(), SNAPSHOT_STEP_NODES, is_wanted)?;
-        if step == SnapshotStep::InProgress {
-            self.snapshot_in_progress = Some(snapshot);
+        self.snapshots.start(plan, &self.zk, now_us);
+    }
+
+    /// Closes the storage of a server that has stopped serving and has no queued job.
+    pub(super) fn close_storage(&mut self, now_us: u64) -> Result<(), StorageError> {
+        self.worker.storage_mut().close()?;
+        while self.snapshots.is_busy() {
+            let end_of_wait_us = now_us + COMMIT_WAIT_MAX_MS * 1_000;
+            self.snapshots
+                .step(&self.zk, Mutation::None, end_of_wait_us)?;
         }
-        Ok(step)
+        let write = |plan| write_whole_snapshot(&plan, &self.zk);
+        self.upkeep
+            .on_stop(self.worker.storage_mut(), &self.zk, write);
+        Ok(())
     }
 }
 

@@ -84,6 +84,12 @@ pub(super) enum Event {
     Timer(ServerId, u64),
     RunStorage(ServerId, u64),
     ContinueSnapshot(ServerId, u64),
+    /// The periodic check of the snapshots, logs and `identity` files is due.
+    CheckFiles(ServerId, u64),
+    /// The `identity` files are updated ahead of that check.
+    RecordIdentity(ServerId, u64),
+    /// A server that got SIGTERM has finished waiting for its disk and its successor.
+    Stop(ServerId, u64),
     ElectionMessage {
         to: ServerId,
         from: ServerId,
@@ -323,6 +329,8 @@ impl World {
         self.heal_everything();
         let end_of_workload = self.now_us + FAULT_FREE_MS * 1000;
         self.run_until(end_of_workload, |_| false);
+        let limit = self.now_us + CONVERGENCE_TIMEOUT_MS * 1000;
+        self.run_until(limit, |world| !world.operator.has_final_task());
         self.end_degradation();
         self.are_clients_closing = true;
         let limit = self.now_us + CONVERGENCE_TIMEOUT_MS * 1000;
@@ -528,12 +536,10 @@ impl World {
 
     fn inject(&mut self, fault: Fault) {
         match fault {
-            Fault::PowerCut(group) => {
-                for id in group {
-                    self.power_cut(id);
-                }
-            }
+            Fault::PowerCut(group) => group.into_iter().for_each(|id| self.power_cut(id)),
             Fault::Kill(id) => self.kill(id),
+            Fault::Stop(group) => group.into_iter().for_each(|id| self.begin_stop(id)),
+            Fault::FillDiskAtStart(id) => self.fill_disk_at_next_start(id),
             Fault::Pause(id) => {
                 let pause_us = self.prng.between(10_000, 9_000_000);
                 self.pause(id, pause_us);
@@ -552,7 +558,7 @@ impl World {
                 self.disconnect_silently(id);
             }
             Fault::SetClock(id, ahead_ms) => self.server(id).clock_ahead_ms = ahead_ms,
-            Fault::Rot(id) => self.corrupt_log(id),
+            Fault::Rot(id) => self.damage_files(id),
             Fault::LoseData(id) => self.power_cut_and_lose_database(id),
             Fault::Diverge(id) => self.server(id).will_diverge = true,
             Fault::Purge(id) => self.purge(id),
@@ -561,11 +567,7 @@ impl World {
                 outwards,
                 inwards,
             } => self.partition(&group, outwards, inwards),
-            Fault::Split(parts) => {
-                for part in parts {
-                    self.partition(&part, true, true);
-                }
-            }
+            Fault::Split(parts) => parts.iter().for_each(|it| self.partition(it, true, true)),
             Fault::Blackouts(times) => self.cut_all_power_repeatedly(times),
             Fault::FailSync(id) => {
                 let n = self.prng.below(20);
@@ -708,11 +710,19 @@ impl World {
 
     /// Steps a server's peer, and executes the resulting `Ready`.
     pub(super) fn step(&mut self, id: ServerId, input: Input) {
+        self.step_without_ready(id, input);
+        self.execute_ready(id);
+    }
+
+    /// Steps a server's peer, unless the input only concerns the ensemble id.
+    pub(super) fn step_without_ready(&mut self, id: ServerId, input: Input) {
         let now = self.now_at(id);
-        if let Some(process) = &mut self.server(id).process {
+        if let Some(process) = &mut self.server(id).process
+            && process.identity.screen(&input)
+        {
             process.peer.step(now, input);
-            self.execute_ready(id);
         }
+        self.execute_identity_actions(id);
     }
 
     /// Allocates the id of a link that the server accepts.

@@ -286,6 +286,20 @@ impl CheckerState {
         }
     }
 
+    /// Records and checks the history with which a standalone server starts. It issues the zxids
+    /// after that again.
+    pub(super) fn on_standalone_start(&mut self, server: ServerId, start: HistoryPoint) {
+        let newest = self.last_committed();
+        if newest > start.zxid {
+            self.violations.push(Violation {
+                rule: "AckedWriteLost",
+                evidence: format!("server {server} committed {newest}, and starts at {start:?}"),
+            });
+        }
+        self.proposed.retain(|zxid, _| *zxid <= start.zxid);
+        self.on_established(server, Epoch(0), start.zxid, start.digest);
+    }
+
     /// Records and checks the response that a client received for a write.
     pub fn on_acked(&mut self, acked: AckedWrite) {
         let history = if self.committed.contains_key(&acked.zxid) {

@@ -1,22 +1,25 @@
 //! The operator's tasks on data directories: backups, restores and wiped disks.
 
+use super::stale_server::StaleServer;
 use super::{RestoreMethod, StepOutcome, Task};
+use crate::database;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::peer::RestoreState;
 use crate::sim::Violation;
 use crate::sim::check::HistoryPoint;
 use crate::sim::data_faults::is_data_file;
+use crate::sim::profile::{LogPlace, RunProfile};
 use crate::sim::server::SimServer;
-use crate::sim::storage::Job;
+use crate::sim::storage::{DroppedFiles, Job};
 use crate::sim::world::{Event, World};
-use crate::storage;
 use crate::storage::faulty_disk::FaultyDisk;
+use crate::storage::{self, backup};
 use crate::tree::DataTree;
 
 /// How long an ensemble is down for a restore. It exceeds every network delay.
-const DOWNTIME_US: u64 = 2_000_000;
+pub(super) const DOWNTIME_US: u64 = 2_000_000;
 
-/// A copy of one server's `log.*` and `snapshot.*` files.
+/// A copy of one server's `version-2` directories.
 pub(super) struct Backup {
     files: FaultyDisk,
     point: HistoryPoint,
@@ -28,14 +31,14 @@ impl Backup {
         read.expect("the backup was read when it was taken").0
     }
 
-    /// Does what `zkd restore` does, after emptying the directories.
-    fn restore_on(&self, server: &SimServer, is_dynamic: bool) {
+    /// Does what `zkd restore` does in empty directories.
+    fn restore_on(&self, server: &SimServer, profile: &RunProfile) {
         let (disk, tree) = (&server.disk, self.tree());
-        disk.remove_files(|_| true);
-        let views = server.views.as_ref().filter(|_| is_dynamic);
+        let views = server.views.as_ref().filter(|_| profile.spares > 0);
         let version = views.map_or(0, |views| views.view.version());
-        storage::backup::raise_epoch_above_config(disk, &tree, version)
-            .and_then(|()| storage::write_database(disk, &tree))
+        backup::begin(disk)
+            .and_then(|()| backup::raise_epoch_above_config(disk, &tree, version))
+            .and_then(|()| backup::finish(disk, &tree, profile.log_place != LogPlace::DataDir))
             .expect("an idle disk has no pending fault");
     }
 }
@@ -50,7 +53,7 @@ impl World {
             return blocked;
         };
         let files = FaultyDisk::default();
-        files.copy_files(&server.disk, is_data_file);
+        files.copy_files(&server.disk, |_| true);
         let Ok((tree, _)) = storage::read_database(&files, None) else {
             return blocked;
         };
@@ -111,12 +114,13 @@ impl World {
         self.trace(format_args!("operator: restores the backup ({method:?})"));
         // Like Apache, a server rejects files that are newer than its `currentEpoch`.
         let is_older = |server: &SimServer| server.served_epoch < backup.point.zxid.epoch();
-        let is_dynamic = self.profile.spares > 0;
+        let (profile, copies_directory) = (self.profile.clone(), self.operator.prng.one_in(2));
         let keeps_epochs = !self.servers.iter().any(is_older);
         for id in self.profile.servers().collect::<Vec<_>>() {
             self.restart(id, DOWNTIME_US);
             let server = self.server(id);
             server.served_epoch = Epoch(0);
+            server.expectation = None;
             server.disk.simulate_process_crash();
             if stale == Some(id) {
                 server.kept_down_until_us = u64::MAX;
@@ -125,61 +129,41 @@ impl World {
                     is_data_file(name) || !keeps_epochs && name.ends_with("Epoch")
                 });
                 server.disk.copy_files(&backup.files, is_data_file);
+            } else if method == RestoreMethod::AllServers {
+                self.discard_data(id);
+                backup.restore_on(self.server(id), &profile);
             } else {
-                backup.restore_on(server, is_dynamic);
+                server.disk.remove_files(|_| true);
+                match copies_directory {
+                    true => server.disk.copy_files(&backup.files, |_| true),
+                    false => backup.restore_on(server, &profile),
+                }
             }
         }
-        self.checks.on_offline_restore(backup.point);
+        self.rewind_to(backup.point);
+        self.checks.coverage.offline_restores += 1;
+        stale.map_or(StepOutcome::Done, |id| {
+            StepOutcome::Next(Task::Stale(StaleServer::new(id)), DOWNTIME_US + 3_000_000)
+        })
+    }
+
+    /// Makes the checkers and the clients continue from a restored history.
+    pub(super) fn rewind_to(&mut self, point: HistoryPoint) {
+        self.checks.on_offline_restore(point);
         for client in 0..self.clients.len() {
             self.close_from_client_side(client);
             self.clients[client].forget_session();
         }
-        self.checks.coverage.offline_restores += 1;
-        match stale {
-            Some(id) => StepOutcome::Next(Task::StartStale(id, backup), DOWNTIME_US + 6_000_000),
-            None => StepOutcome::Done,
-        }
     }
 
-    /// Starts the server that missed the restore, if the others have acknowledged writes since and
-    /// its epoch is higher than theirs. With a lower epoch, zxids of the two histories coincide.
-    pub(super) fn start_unrestored_server(&mut self, id: ServerId, backup: Backup) -> StepOutcome {
-        let files = FaultyDisk::default();
-        files.copy_files(&self.server(id).disk, is_data_file);
-        let read = storage::read_database(&files, None);
-        let stale_epoch = read.map_or(Epoch(0), |(tree, _)| tree.last_processed_zxid().epoch());
-        let acked_epoch = self.checks.watermark().zxid.epoch();
-        let epoch = self
-            .serving_leader()
-            .map(|(_, epoch)| epoch)
-            .filter(|epoch| *epoch == acked_epoch && *epoch < stale_epoch)
-            .filter(|epoch| self.voters_serve_in(*epoch, Some(id)));
-        if epoch.is_some() {
-            // A leader with a slow disk may end the epoch by itself.
-            self.end_degradation();
-            self.trace(format_args!("operator: starts n{id} with its old data"));
-            self.checks.coverage.stale_starts += 1;
-            self.restart(id, 0);
-        }
-        StepOutcome::Next(Task::RepairStale(id, backup, epoch), 3_000_000)
-    }
-
-    pub(super) fn repair_unrestored_server(
-        &mut self,
-        id: ServerId,
-        backup: &Backup,
-        epoch: Option<Epoch>,
-    ) -> StepOutcome {
-        if let Some(epoch) = epoch.filter(|epoch| !self.voters_serve_in(*epoch, Some(id))) {
-            self.checks.on_client_violation(Violation {
-                rule: "StaleServerDeposes",
-                evidence: format!("server {id} has ended epoch {epoch} of the restored quorum"),
-            });
-        }
-        self.trace(format_args!("operator: restores the backup on n{id} too"));
-        self.restart(id, DOWNTIME_US);
-        backup.restore_on(self.server(id), false);
-        StepOutcome::Done
+    /// Runs `zkd data discard` on a server that is down.
+    pub(super) fn discard_data(&mut self, id: ServerId) {
+        let profile = self.profile.clone();
+        let server = self.server(id);
+        server.expectation = None;
+        server.disk.simulate_process_crash();
+        database::discard(&server.dirs(&profile), &mut DroppedFiles)
+            .expect("an idle disk has no pending fault");
     }
 
     pub(super) fn isolate_follower(&mut self) -> StepOutcome {
@@ -208,10 +192,7 @@ impl World {
         let victim = laggard.map_or_else(|| self.any_voter(), |_| leader);
         let voters = self.profile.view.members().voters();
         let others: Vec<_> = voters.into_iter().filter(|id| *id != victim).collect();
-        let logged = others
-            .iter()
-            .map(|id| last_zxid_if_all_durable(self.server(*id)));
-        let Some(safe) = logged.min().flatten() else {
+        let Some(safe) = self.logged_by_all_voters_but(victim) else {
             return blocked;
         };
         self.trace(format_args!("operator: wipes the disk of n{victim}"));
@@ -221,6 +202,7 @@ impl World {
         self.restart(victim, down_us);
         let server = self.server(victim);
         server.disk.remove_files(|_| true);
+        server.expectation = None;
         server.lost_its_data = true;
         server.served_epoch = Epoch(0);
         if laggard.is_some() {
@@ -233,8 +215,15 @@ impl World {
         StepOutcome::Done
     }
 
+    /// Returns a zxid that all other voters have logged, if none of them is writing.
+    pub(super) fn logged_by_all_voters_but(&self, id: ServerId) -> Option<Zxid> {
+        let voters = self.servers.iter().take(self.profile.voters());
+        let others = voters.filter(|server| server.id != id);
+        others.map(last_zxid_if_all_durable).min().flatten()
+    }
+
     /// Returns whether all voters other than `except` serve clients in `epoch`.
-    fn voters_serve_in(&self, epoch: Epoch, except: Option<ServerId>) -> bool {
+    pub(super) fn voters_serve_in(&self, epoch: Epoch, except: Option<ServerId>) -> bool {
         let voters = self.servers.iter().take(self.profile.voters());
         voters
             .filter(|server| Some(server.id) != except)
@@ -244,14 +233,14 @@ impl World {
             })
     }
 
-    fn any_voter(&mut self) -> ServerId {
+    pub(super) fn any_voter(&mut self) -> ServerId {
         let voters = &self.servers[..self.profile.voters()];
         self.operator.prng.pick(voters).id
     }
 }
 
 /// Returns the last zxid that a serving server has applied, if all its writes are durable.
-fn last_zxid_if_all_durable(server: &SimServer) -> Option<Zxid> {
+pub(super) fn last_zxid_if_all_durable(server: &SimServer) -> Option<Zxid> {
     let process = server.process.as_ref()?;
     let is_idle = process.zk.is_tree_committed() && process.batches_awaiting_fsync.is_empty();
     is_idle.then(|| process.zk.tree().read().last_processed_zxid())

@@ -7,6 +7,8 @@
 
 mod configuration;
 mod data;
+mod late_copy;
+mod stale_server;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +16,8 @@ use bytes::Bytes;
 
 pub(super) use self::configuration::{SMALL_MAX_BUFFER, Settings};
 use self::data::Backup;
+use self::late_copy::LiveCopy;
+use self::stale_server::StaleServer;
 use super::profile::{NoQuorumFeature, RunProfile};
 use super::world::{Event, World};
 use crate::ids::{Epoch, ServerId};
@@ -46,9 +50,9 @@ pub(super) struct Operator {
 enum RestoreMethod {
     /// `log.*` and `snapshot.*` are replaced on all servers; the other files stay.
     CopyFiles,
-    /// `zkd restore` into empty directories on all servers.
+    /// `zkd data discard` and `zkd restore` on all servers.
     AllServers,
-    /// Like `AllServers`, but one server is down, and later starts with its old data.
+    /// `version-2` is replaced on all servers but one, which later starts with its old data.
     AllButOne,
     /// The admin server's `restore` command on the leader.
     Online,
@@ -61,9 +65,12 @@ enum Task {
     Restore(RestoreMethod, Backup),
     /// Wait for an epoch after this one.
     AwaitEpoch(Epoch),
-    StartStale(ServerId, Backup),
-    /// Check that the leader of this epoch is still serving, then restore the stale server too.
-    RepairStale(ServerId, Backup, Option<Epoch>),
+    /// Continue with a server that has missed a restore.
+    Stale(StaleServer),
+    /// Copy all files of a running server.
+    CopyLiveFiles,
+    /// Stop that server, and put the copy over its files.
+    PutCopyBack(LiveCopy),
     /// Partition a follower, so that it lags when the leader's disk is wiped.
     IsolateFollower,
     Wipe {
@@ -97,23 +104,40 @@ impl Operator {
             is_present: is_possible && !prng.one_in(3),
             prng,
             has_changed_timeouts: false,
-            task: Task::Choose,
+            // The earlier the backup, the further ahead is the server that misses its restore.
+            task: match seed % 8 == 5 && can_miss_restore(profile) {
+                true => Task::TakeBackup(RestoreMethod::AllButOne),
+                false => Task::Choose,
+            },
             due_us: 0,
             forward_counts: BTreeMap::new(),
         }
     }
+
+    /// Returns true if the current task goes on after the other faults have ended.
+    pub(super) fn has_final_task(&self) -> bool {
+        matches!(
+            self.task,
+            Task::Restore(RestoreMethod::AllButOne, _) | Task::Stale(_)
+        )
+    }
+}
+
+/// Returns true if the others are a quorum without any one voter, and stay one.
+fn can_lose_one(profile: &RunProfile) -> bool {
+    profile.spares == 0 && profile.voters() > 2 && !profile.view.members().is_hierarchical()
+}
+
+/// Returns true if no epoch ends by itself. A stale server legitimately wins such an election.
+fn can_miss_restore(profile: &RunProfile) -> bool {
+    can_lose_one(profile) && profile.epoch_txns_max == u32::MAX - 1
 }
 
 impl World {
     /// Performs the operator's next step and schedules the one after it.
     pub(super) fn operate(&mut self) {
+        let is_final = self.operator.has_final_task();
         let task = std::mem::replace(&mut self.operator.task, Task::Choose);
-        let is_final = matches!(
-            task,
-            Task::Restore(RestoreMethod::AllButOne, _)
-                | Task::StartStale(..)
-                | Task::RepairStale(..)
-        );
         if self.is_fault_phase_over && !is_final {
             return;
         }
@@ -146,10 +170,9 @@ impl World {
                 Some((_, current)) if current > epoch => StepOutcome::Done,
                 _ => StepOutcome::Blocked(Task::AwaitEpoch(epoch)),
             },
-            Task::StartStale(id, backup) => self.start_unrestored_server(id, backup),
-            Task::RepairStale(id, backup, epoch) => {
-                self.repair_unrestored_server(id, &backup, epoch)
-            }
+            Task::Stale(stale) => self.continue_with_stale_server(stale),
+            Task::CopyLiveFiles => self.copy_live_files(),
+            Task::PutCopyBack(copy) => self.put_copy_back(copy),
             Task::IsolateFollower => self.isolate_follower(),
             Task::Wipe { laggard } => self.wipe(laggard),
             Task::RollingRestart(settings, rest) => self.restart_next(settings, rest),
@@ -161,17 +184,16 @@ impl World {
     /// Draws a task; returns `None` if it does not apply to this ensemble.
     fn choose_task(&mut self) -> Option<Task> {
         let is_static = self.profile.spares == 0;
-        let can_lose_one = is_static
-            && self.profile.voters() > 2
-            && !self.profile.view.members().is_hierarchical();
-        // An election while the stale server runs would legitimately be won by that server.
-        let has_long_epochs = self.profile.epoch_txns_max == u32::MAX - 1;
+        let can_lose_one = can_lose_one(&self.profile);
         // The weights favor tasks whose preconditions rarely hold.
-        match self.operator.prng.below(24) {
+        match self.operator.prng.below(28) {
             0 => Some(Task::TakeBackup(RestoreMethod::CopyFiles)),
             1 => Some(Task::TakeBackup(RestoreMethod::AllServers)),
-            2 | 3 => (can_lose_one && has_long_epochs)
+            2 => can_miss_restore(&self.profile)
                 .then_some(Task::TakeBackup(RestoreMethod::AllButOne)),
+            3 | 24..=27 => {
+                (can_lose_one || self.profile.is_standalone).then_some(Task::CopyLiveFiles)
+            }
             4 | 5 => Some(Task::TakeBackup(RestoreMethod::Online)),
             6 => can_lose_one.then_some(Task::Wipe { laggard: None }),
             7..=11 => can_lose_one.then_some(Task::IsolateFollower),
@@ -191,8 +213,11 @@ impl World {
         leaders.max_by_key(|(_, epoch)| *epoch)
     }
 
-    /// Stops a server and starts it again after `down_us`, and not before.
+    /// Stops or kills a server, and starts it again after `down_us`, and not before.
     fn restart(&mut self, id: ServerId, down_us: u64) {
+        if self.operator.prng.one_in(2) {
+            self.stop(id);
+        }
         self.kill(id);
         self.server(id).kept_down_until_us = self.now_us + down_us;
         self.schedule(down_us, Event::Start(id));
