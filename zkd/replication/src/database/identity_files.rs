@@ -18,6 +18,7 @@ use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::is_ensemble_id;
 use crate::ids::Zxid;
 use crate::storage::disk::{read_full, write_atomically};
+use crate::storage::spare_log::WithSpareLog;
 use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError};
 
 /// Size in bytes above which a file is invalid. A record has one path and a few short names.
@@ -136,6 +137,12 @@ impl IdentityFiles {
             lacks_logs,
             last_succeeded: None,
         }
+    }
+
+    /// Returns `disk` with the spare log of the last stop in place of a `dataLogDir` that is gone.
+    pub fn with_spare_log<D: Disk>(&self, disk: &D) -> WithSpareLog<D> {
+        let last = self.inner.stopped_at.filter(|_| self.lacks_logs);
+        WithSpareLog::find(disk, last.map(Zxid))
     }
 
     /// Returns what the files show to be wrong with a database that ends at `last`.

@@ -20,6 +20,7 @@ use crate::data_state::{
 };
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::storage::salvage::{self, ReadMode};
+pub use crate::storage::spare_log::WithSpareLog;
 use crate::storage::{Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions};
 use crate::tree::DataTree;
 
@@ -93,6 +94,7 @@ impl<D: Disk> Database<D> {
         let (disk, is_member) = (&dirs.disk, settings.storage.distributed);
         let mut files = IdentityFiles::read(dirs, settings);
         files.record.stateful_set = settings.stateful_set.clone();
+        files.with_spare_log(disk).put_back(disk)?;
         let stored_epoch = salvage::stored_epochs(disk).1;
         let mut findings = Vec::new();
         let (storage, mut recovered) = recover(disk, settings, aside).or_else(|error| {
@@ -279,7 +281,8 @@ pub fn inspect<D: Disk>(
     settings: &StartSettings,
 ) -> Result<DataReport, StorageError> {
     let files = IdentityFiles::read(dirs, settings);
-    let data = salvage::read(source, &settings.storage, ReadMode::LogsOnly)?;
+    let source = files.with_spare_log(source);
+    let data = salvage::read(&source, &settings.storage, ReadMode::LogsOnly)?;
     let mut report = assess(dirs, settings, &files, data.last_zxid, data.findings, false);
     report.is_fatal &= !(settings.trusts_damaged && data.has_corrupt_record);
     Ok(report)

@@ -8,7 +8,7 @@ use zkd_proto::log;
 
 use super::StartSettings;
 use super::set_aside::{SetAside, move_database, outlasts_database};
-use crate::data_state::DataReason;
+use crate::data_state::{DataReason, DataState};
 use crate::event::ServerState;
 use crate::ids::{Epoch, Zxid};
 use crate::pipeline::ZkServer;
@@ -16,6 +16,7 @@ use crate::storage::offline::list_snapshots;
 use crate::storage::worker::FuzzySnapshot;
 use crate::storage::{
     Dir, Disk, DueAction, RETAIN_MIN, Storage, StorageError, StorageOptions, snapshot_bytes,
+    spare_log,
 };
 use crate::zab::Write;
 
@@ -26,8 +27,8 @@ pub const SNAPSHOT_RETRY_MS: u64 = 60_000;
 /// Maximum time in ms that a snapshot waits for [`SnapshotPlan::is_base_applied`].
 pub const COMMIT_WAIT_MAX_MS: u64 = 200;
 /// Size of the tree up to which a stopping server writes files that it does not need itself. More
-/// would noticeably delay every restart.
-const OPTIONAL_WORK_TREE_BYTES_MAX: u64 = 64 << 20;
+/// would noticeably delay every restart, and so would a longer spare log.
+const OPTIONAL_WORK_BYTES_MAX: u64 = 64 << 20;
 
 /// What the driver's writer of snapshots is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -246,23 +247,33 @@ impl Upkeep {
         let (zxid, bytes) = (tree.last_processed_zxid(), snapshot_bytes(&tree));
         drop(tree);
         let last_applied = self.epoch_start.map(|start| start.last_txn_at(zxid));
-        let is_intact = server.metrics().data.facts().reason == DataReason::Intact;
-        if last_applied != Some(last) || !is_intact || server.is_diverged() {
+        let reason = server.metrics().data.facts().reason;
+        if reason.state() == DataState::Incomplete || server.is_diverged() {
             return;
         }
-        replace_deleted_files(storage);
-        let wanted = match bytes <= OPTIONAL_WORK_TREE_BYTES_MAX {
-            true if self.has_disposable_logs => last,
-            true => storage.log_chain().base.max(self.leader_base),
-            false => storage.log_chain().base,
-        };
-        if !self.has_snapshot_reaching(storage.disk(), wanted) {
-            write(SnapshotPlan {
-                is_final: true,
-                ..self.plan(storage)
-            });
+        let is_small = bytes <= OPTIONAL_WORK_BYTES_MAX;
+        if last_applied == Some(last) && reason == DataReason::Intact {
+            replace_deleted_files(storage);
+            let has_long_spare_log = self.has_disposable_logs
+                && is_small
+                && spare_log::would_exceed(storage.disk(), OPTIONAL_WORK_BYTES_MAX);
+            let wanted = match is_small {
+                true if has_long_spare_log => last,
+                true => storage.log_chain().base.max(self.leader_base),
+                false => storage.log_chain().base,
+            };
+            if !self.has_snapshot_reaching(storage.disk(), wanted) {
+                write(SnapshotPlan {
+                    is_final: true,
+                    ..self.plan(storage)
+                });
+            }
         }
-        if self.has_disposable_logs && self.has_snapshot_reaching(storage.disk(), last) {
+        if self.has_disposable_logs
+            && last != Zxid::NONE
+            && let Some(base) = spare_log::clear(storage.disk())
+            && (base >= last || is_small && write_spare_log(storage.disk(), base, last))
+        {
             server.metrics().data.facts().stopped_at = Some(last);
         }
     }
@@ -304,6 +315,12 @@ impl Upkeep {
             disk.touch(Dir::Snap, name);
         }
     }
+}
+
+fn write_spare_log(disk: &impl Disk, base: Zxid, last: Zxid) -> bool {
+    let written = spare_log::write(disk, base, last);
+    let warn = |error: &_| log::warn!("{error}; the next start needs this dataLogDir");
+    written.inspect_err(warn).is_ok()
 }
 
 /// Stops appending to a deleted transaction log, and rewrites deleted epoch files.

@@ -69,6 +69,7 @@ pub fn find_blocking_file<D: Disk>(disk: &D) -> Result<Option<(Dir, String)>, St
         .contains(&name.as_str())
             || snapshot::is_tmp(name)
             || name.starts_with(super::SET_ASIDE_PREFIX)
+            || name.starts_with(super::spare_log::PREFIX)
             || is_incomplete && (name.starts_with("snapshot.") || name.starts_with(epoch::ACCEPTED))
     };
     for dir in [Dir::Snap, Dir::Log] {

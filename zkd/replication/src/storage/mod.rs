@@ -35,6 +35,7 @@ mod restore;
 pub mod salvage;
 mod schedule;
 mod snapshot;
+pub(crate) mod spare_log;
 mod sync_marker;
 mod txn_log;
 pub mod worker;

@@ -111,6 +111,17 @@ pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<(Zxid, String)>, StorageErro
     Ok(logs)
 }
 
+/// Appends the record of a transaction to `out`.
+#[inline]
+pub(super) fn encode_record(txn: &[u8], out: &mut Vec<u8>) {
+    let length = i32::try_from(txn.len())
+        .expect("a transaction has passed a jute length limit far below 2 GiB");
+    out.extend_from_slice(&i64::from(simd_adler32::adler32(&txn)).to_be_bytes());
+    out.extend_from_slice(&length.to_be_bytes());
+    out.extend_from_slice(txn);
+    out.push(END_OF_RECORD);
+}
+
 /// Writer that collects transactions and stores each batch with one write and one fsync.
 #[derive(Debug)]
 pub(super) struct LogWriter<D: Disk> {
@@ -180,8 +191,6 @@ impl<D: Disk> LogWriter<D> {
             self.file = Some(self.create_file(zxid)?);
             self.chain.names.push(file_name(zxid));
         }
-        let length = i32::try_from(txn.len())
-            .expect("a transaction has passed a jute length limit far below 2 GiB");
         if self.batch.len() as u64 >= BATCH_MAX {
             self.sync()?;
         }
@@ -193,11 +202,7 @@ impl<D: Disk> LogWriter<D> {
         if self.is_digest_from_zkd {
             self.batch_zkd_epoch = Some(zxid.epoch());
         }
-        self.batch
-            .extend_from_slice(&i64::from(simd_adler32::adler32(&txn)).to_be_bytes());
-        self.batch.extend_from_slice(&length.to_be_bytes());
-        self.batch.extend_from_slice(txn);
-        self.batch.push(END_OF_RECORD);
+        encode_record(txn, &mut self.batch);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::database::{data_dirs, read_only_dirs, start_settings};
 use crate::config::Config;
 use crate::data_state::{DataReason, has_no_client_changes};
-use crate::database::{self, IdentityFiles, SetAside, assess, replace_database};
+use crate::database::{self, IdentityFiles, SetAside, WithSpareLog, assess, replace_database};
 use crate::ids::Epoch;
 use crate::runtime::data_layout::find_database_elsewhere;
 use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
@@ -18,7 +18,7 @@ use crate::storage::{ReadOnlyDisk, RealDisk, StorageError};
 /// The data of a stopped server, read completely.
 pub struct StoppedData {
     config: Config,
-    source: ReadOnlyDisk,
+    source: WithSpareLog<ReadOnlyDisk>,
     data: ReadableData,
     files: IdentityFiles,
     /// Stored member lists that share no address with the configured one.
@@ -41,14 +41,13 @@ impl StoppedData {
         let source = elsewhere
             .as_ref()
             .map_or_else(|| dirs.disk.clone(), |dir| ReadOnlyDisk::new(dir, dir));
+        let files = IdentityFiles::read(&dirs, &settings);
+        let source = files.with_spare_log(&source);
         let mut data = salvage::read(&source, &settings.storage, ReadMode::Salvage)?;
         let misplaced = elsewhere.map(|dir| format!("the database is in {}", dir.display()));
         data.findings
             .extend(misplaced.map(|what| (DataReason::InvalidFiles, what)));
-        let (files, foreign_lists) = (
-            IdentityFiles::read(&dirs, &settings),
-            files_of_other_ensemble(&config),
-        );
+        let foreign_lists = files_of_other_ensemble(&config);
         let mut findings = data.findings.clone();
         let is_unused = findings.is_empty() && has_no_client_changes(&data.tree);
         if !foreign_lists.is_empty() {
@@ -124,6 +123,8 @@ impl StoppedData {
         if is_incomplete || !self.data.findings.is_empty() || !self.data.has_database {
             let options = start_settings(&self.config).storage;
             replace_database(disk, &self.data, &options, &mut aside)?;
+        } else {
+            self.source.put_back(disk)?;
         }
         self.foreign_lists
             .iter()
@@ -136,11 +137,17 @@ impl StoppedData {
             crate::storage::backup::raise_epoch_above_config(disk, &self.data.tree, version.0)?;
         }
         let record = &mut self.files.record;
+        let dirs = data_dirs(&self.config, disk);
         record.conflict_at = None;
+        // This command may run in a container whose `dataLogDir` the next one does not get.
+        record.stopped_at = dirs
+            .separate_log_dir
+            .as_ref()
+            .map(|_| self.data.last_zxid.0);
         if let Some(id) = record.ensemble.take_if(|_| as_new_ensemble) {
             record.left_ensemble = Some(id);
         }
-        self.files.store(&data_dirs(&self.config, disk))?;
+        self.files.store(&dirs)?;
         Ok(aside.describe())
     }
 
