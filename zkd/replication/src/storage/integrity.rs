@@ -218,7 +218,7 @@ pub(super) fn find_lost_tail<D: Disk>(
     // A standalone server whose remaining logs have no valid marker assumes a restore. An ensemble
     // member needs evidence, because its vote could otherwise discard acknowledged writes.
     let is_restore = missing.is_empty()
-        || marker.is_none() && !distributed
+        || newest.is_some() && marker.is_none() && !distributed
         || sync_marker::is_replaced_by_copies(disk, &missing)?;
     if !is_restore {
         return Ok(losses.into_iter().next());
