@@ -8,6 +8,8 @@ mod identity_files;
 mod set_aside;
 mod upkeep;
 
+use std::io::ErrorKind;
+
 use zkd_proto::log;
 
 pub use self::identity_files::{IdentityFiles, IdentityRecord};
@@ -21,7 +23,9 @@ use crate::data_state::{
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::storage::salvage::{self, ReadMode};
 pub use crate::storage::spare_log::WithSpareLog;
-use crate::storage::{Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions};
+use crate::storage::{
+    Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, purge,
+};
 use crate::tree::DataTree;
 
 /// The directories of one server.
@@ -51,6 +55,8 @@ pub struct StartSettings {
     /// True if `dataLogDir` is the container image's second volume, which many Compose files do not
     /// keep.
     pub has_disposable_logs: bool,
+    /// `autopurge.snapRetainCount`, if autopurge is on.
+    pub retained_snapshots: Option<usize>,
 }
 
 /// Reason why a server does not start.
@@ -87,6 +93,19 @@ pub struct Database<D: Disk> {
 impl<D: Disk> Database<D> {
     /// Recovers the database, and decides whether the server may start with it.
     pub fn open(
+        dirs: &DataDirs<D>,
+        settings: &StartSettings,
+        aside: &mut impl SetAside<D>,
+    ) -> Result<Self, StartError> {
+        match Self::try_open(dirs, settings, aside) {
+            Err(StartError::Storage(error)) if purge_if_full(dirs, settings, &error) => {
+                Self::try_open(dirs, settings, aside)
+            }
+            opened => opened,
+        }
+    }
+
+    fn try_open(
         dirs: &DataDirs<D>,
         settings: &StartSettings,
         aside: &mut impl SetAside<D>,
@@ -215,6 +234,27 @@ impl<D: Disk> Database<D> {
         let mut facts = status.facts();
         (facts.reason, facts.ensemble_id) = (report.reason, report.ensemble_id.clone());
     }
+}
+
+/// Runs autopurge early if `error` shows that a start lacks disk space. Returns true if that has
+/// removed a file. A server that would refuse its data keeps all files for the operator.
+pub fn purge_if_full<D: Disk>(
+    dirs: &DataDirs<D>,
+    settings: &StartSettings,
+    error: &StorageError,
+) -> bool {
+    let is_full = matches!(error, StorageError::Io { source, .. }
+        if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
+    let may_start = || inspect(dirs, &dirs.disk, settings).is_ok_and(|report| !report.is_fatal);
+    let Some(count) = settings
+        .retained_snapshots
+        .filter(|_| is_full && may_start())
+    else {
+        return false;
+    };
+    let removed = purge(&dirs.disk, count).unwrap_or_default();
+    log::warn!("{error}; purged {} old files", removed.len());
+    !removed.is_empty()
 }
 
 fn recover<D: Disk>(

@@ -274,6 +274,7 @@ impl SimServer {
             },
             my_id: config.my_id,
             has_disposable_logs: profile.log_place == LogPlace::DisposableVolume,
+            retained_snapshots: profile.purge.then_some(crate::storage::RETAIN_MIN),
             ..StartSettings::default()
         };
         let dirs = self.dirs(profile);

@@ -16,7 +16,7 @@ use zkd_proto::log;
 use crate::auth::AuthConfig;
 use crate::auth::sasl::NonceKey;
 use crate::config::{Config, FeatureConfig, ServerAddress};
-use crate::database::{DataDirs, Database, IdentityFiles};
+use crate::database::{DataDirs, Database, IdentityFiles, purge_if_full};
 use crate::error::ExitStatus;
 use crate::event::{FeedTarget, PeerEvent};
 use crate::identity::{IdentityExchange, SharedIdentity};
@@ -134,7 +134,12 @@ fn serve_on(
     )?;
     let dirs = database::data_dirs(config, &disk);
     let database = database::open(config, &dirs, pod.as_ref().map(Pod::stateful_set))?;
-    members.log_and_persist()?;
+    if let Err(error) = members.log_and_persist() {
+        if !purge_if_full(&dirs, &database::start_settings(config), &error) {
+            return Err(error.into());
+        }
+        members.log_and_persist()?;
+    }
     disk.remove_initialize_marker()?;
     database.publish_state(&metrics.data);
     emit_recovered(&mut event_log, &metrics, &database.recovered, begin);
