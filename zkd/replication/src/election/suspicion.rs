@@ -8,7 +8,7 @@
 //! can then exchange suspicions before a healthy leader's packets arrive. A suspicion therefore
 //! counts only if the leader has stayed silent while its sender could be reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::timing::SUSPICION_VALID_MS;
 use super::{Election, Notification};
@@ -30,6 +30,8 @@ pub(crate) struct LeaderSilence {
     /// The duration at which each voter's first notification arrived.
     first_contact_ms: BTreeMap<ServerId, u64>,
     is_announced: bool,
+    /// The voters that were not beyond the leader's epoch when it last responded.
+    recent_voters: BTreeSet<ServerId>,
 }
 
 impl LeaderSilence {
@@ -77,6 +79,31 @@ impl Notification {
 }
 
 impl Election {
+    /// Records which voters can reach a later epoch only through Zab, and so with the history of the
+    /// leader that has just responded.
+    pub(crate) fn record_recent_voters(&self, silence: &mut LeaderSilence) {
+        for &sid in self.peers.keys() {
+            let vote = self.last_of(sid).map(|last| last.notification.vote);
+            let epoch = self.winning_vote.peer_epoch;
+            match vote.is_some_and(|it| !it.is_abstention() && it.peer_epoch <= epoch) {
+                true => silence.recent_voters.insert(sid),
+                false => silence.recent_voters.remove(&sid),
+            };
+        }
+    }
+
+    /// Returns true if a voter that may have missed a restore would win an election, and the leader
+    /// may merely be paused. Apache ZooKeeper starts no election during such a pause either.
+    fn is_early_election_unsafe(&self, silence: &LeaderSilence) -> bool {
+        let (leader, epoch) = (self.winning_vote.leader, self.winning_vote.peer_epoch);
+        let has_leader_left = self.last_of(leader).is_some_and(|last| {
+            last.arrived_after_decision && last.notification.state != ServerState::Leading
+        });
+        let ahead = self.voters_beyond_epoch(epoch, |_| false);
+        let is_known = |sid: &ServerId| *sid == leader || silence.recent_voters.contains(sid);
+        !has_leader_left && !ahead.iter().all(is_known)
+    }
+
     /// Sends the notifications that `silence` calls for. A single unmarked one precedes the
     /// suspicions, and shows the other voters that the network works.
     pub(crate) fn announce_silence(&mut self, silence: &mut LeaderSilence) {
@@ -115,6 +142,7 @@ impl Election {
     ) -> bool {
         let leader = self.winning_vote.leader;
         silence.is_suspicious()
+            && !self.is_early_election_unsafe(silence)
             && rule.is_quorum(|sid| {
                 let fresh = self
                     .last_of(sid)

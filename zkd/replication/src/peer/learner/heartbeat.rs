@@ -111,6 +111,9 @@ impl LearnerRole {
                 heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
                 heartbeat.echo_age_ms = 0;
                 heartbeat.silence.shorten_to(echo.quorum_silence_ms);
+                if let Some(election) = &core.election {
+                    election.record_recent_voters(&mut heartbeat.silence);
+                }
                 heartbeat.silence.limit_ms =
                     u64::from(core.server.options().modes.leader_timeout_ms)
                         + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
