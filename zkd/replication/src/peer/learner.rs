@@ -447,7 +447,7 @@ impl LearnerRole {
 
         core.epoch_requiring_snap = None;
         core.master_failures = 0;
-        core.previous_leader = Some(self.leader);
+        core.previous_sources = [Some(self.leader), self.observer_master_id];
         if self.zab.received_snapshot() {
             core.defect = HistoryDefect::None;
         }

@@ -383,8 +383,8 @@ struct PeerCore {
     awaits_first_commit: bool,
     /// How many times this observer has chosen an observer master.
     master_choices: usize,
-    /// The leader under which this server last served as a learner.
-    previous_leader: Option<ServerId>,
+    /// The leader and the observer master under which this server last served as a learner.
+    previous_sources: [Option<ServerId>; 2],
     /// The last epoch in which this observer served through an observer master.
     epoch_with_master: Option<Epoch>,
     /// How many consecutive attempts to join an observer master have failed.
@@ -418,7 +418,7 @@ impl PeerCore {
             has_oracle_grant: false,
             awaits_first_commit: false,
             master_choices: 0,
-            previous_leader: None,
+            previous_sources: [None; 2],
             epoch_with_master: None,
             master_failures: 0,
             now: Now::default(),

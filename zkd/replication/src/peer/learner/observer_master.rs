@@ -41,8 +41,8 @@ impl PeerCore {
         let mut rotation = (0..count).map(|index| followers[(offset + attempt + index) % count]);
         let next = rotation.next();
         let has_responded = |sid| self.election.iter().any(|it| it.has_notification_from(sid));
-        // A leader that was just replaced may be frozen, and would block this server for `initLimit`.
-        if next == self.previous_leader && !next.is_some_and(has_responded) {
+        // A server that was just given up may be frozen, and would block this one for `initLimit`.
+        if self.previous_sources.contains(&next) && !next.is_some_and(has_responded) {
             return rotation.find(|&sid| has_responded(sid)).or(next);
         }
         next

@@ -75,10 +75,10 @@ fn observers_start_at_different_followers_and_try_the_leader_last() {
 
 /// Of the two followers, only server 2 responds in the elections.
 #[test]
-fn observer_skips_the_previous_leader_only_while_it_is_silent() {
-    for (previous_leader, masters) in [(1, [2, 2]), (2, [1, 2])] {
+fn observer_skips_its_previous_leader_or_master_only_while_it_is_silent() {
+    for (previous, masters) in [([1, 3], [2, 2]), ([3, 1], [2, 2]), ([2, 3], [1, 2])] {
         let mut observer = Follower::with_master_port(4, 2191);
-        observer.peer.core.previous_leader = Some(ServerId(previous_leader));
+        observer.peer.core.previous_sources = previous.map(|sid| Some(ServerId(sid)));
         for master in masters {
             observer.elect();
             assert_eq!(observer.peer.observer_master_id(), Some(ServerId(master)));
