@@ -107,6 +107,12 @@ impl CatchUpReader {
     }
 }
 
+/// Returns the zxid up to which a [`CatchUpReader::read`] can go without waiting for the disk, if the
+/// log is fsynced up to `durable`. A range with a limit must be checked as a whole.
+pub fn durable_end((after, until): (Zxid, Zxid), bytes_max: u64, durable: Zxid) -> Option<Zxid> {
+    (until <= durable || bytes_max == u64::MAX && after < durable).then_some(until.min(durable))
+}
+
 /// Returns true if a snapshot lies between the two zxids, or if a purge may have deleted one there.
 /// A purge deletes the oldest snapshots first.
 fn may_hide_snapshot<D: Disk>(disk: &D, after: Zxid, before: Zxid) -> Result<bool, StorageError> {

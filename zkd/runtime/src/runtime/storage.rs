@@ -15,6 +15,7 @@ pub(super) mod set_aside;
 mod snapshot_task;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ use crate::ids::{Epoch, LinkId, Zxid};
 use crate::metrics::Metrics;
 use crate::peer::Input;
 use crate::pipeline::ZkServer;
-use crate::storage::catch_up::CatchUpReader;
+use crate::storage::catch_up::{CatchUpReader, durable_end};
 use crate::storage::worker::{self, Completion, Host, WrittenSnapshot};
 use crate::storage::{RealDisk, RecoveredData, Storage, StorageError, purge};
 use crate::tree::DataTree;
@@ -173,6 +174,9 @@ pub(super) struct StorageThread {
     pub(super) queue: JobQueue,
     thread: std::thread::JoinHandle<()>,
     catch_up: Arc<Mutex<CatchUpReader>>,
+    /// What a [`BackgroundWork`] needs to run without the storage thread.
+    background: (RealDisk, DriverSender, Arc<Mutex<()>>),
+    durable_zxid: Arc<AtomicI64>,
 }
 
 impl StorageThread {
@@ -190,28 +194,47 @@ impl StorageThread {
             ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
         };
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
+        let (host, disk) = (&worker.host, worker.batch_executor.storage().disk().clone());
+        let background = (disk, host.driver.clone(), Arc::clone(&host.old_files_lock));
+        let durable_zxid = Arc::clone(&host.durable_zxid);
         let (queue, thread) = JobQueue::spawn(worker)?;
         tokio::spawn(request_file_checks(queue.clone()));
         Ok(Self {
             queue,
             thread,
             catch_up: Arc::new(Mutex::new(CatchUpReader::new(chunk_bytes))),
+            background,
+            durable_zxid,
         })
     }
 
     /// Reads transactions for a learner ([`CatchUpReader::read`]), and reports them as
-    /// [`Input::TxnsRead`].
+    /// [`Input::TxnsRead`]. Only those that are not durable yet wait for the queued jobs.
     pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
         let reader = Arc::clone(&self.catch_up);
+        let durable = Zxid(self.durable_zxid.load(Ordering::Acquire));
+        let end = durable_end((after, until), bytes_max, durable);
         let read = move |disk: &RealDisk, driver: &DriverSender, old_files: &Mutex<()>| {
             let _old_files = old_files.lock();
-            let txns = reader.lock().read(disk, (after, until), bytes_max);
+            let txns = reader
+                .lock()
+                .read(disk, (after, end.unwrap_or(until)), bytes_max);
             let txns = txns.unwrap_or_else(|error| {
                 log::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
                 None
             });
             driver.send_input(Input::TxnsRead(link, txns));
         };
+        if end.is_some() {
+            let ((disk, driver, old_files), read) = (self.background.clone(), read.clone());
+            let thread = std::thread::Builder::new().name("history".to_owned());
+            if thread
+                .spawn(move || read(&disk, &driver, &old_files))
+                .is_ok()
+            {
+                return;
+            }
+        }
         self.push(Job::Background("history", Box::new(read)));
     }
 
@@ -296,6 +319,8 @@ struct BatchExecutorContext {
     budget: MemoryBudget,
     /// Held while old files are removed or read.
     old_files_lock: Arc<Mutex<()>>,
+    /// The last zxid that the last fsync has covered.
+    durable_zxid: Arc<AtomicI64>,
     /// An fsync that takes longer is logged (`fsync.warningthresholdms`).
     fsync_warning_threshold: Duration,
     /// Duration of the last fsync that covered transactions.
@@ -322,6 +347,10 @@ impl Host<RealDisk> for BatchExecutorContext {
         let begin = Instant::now();
         let synced = storage.sync();
         let took = begin.elapsed();
+        if synced.is_ok() {
+            self.durable_zxid
+                .store(storage.last_logged_zxid().0, Ordering::Release);
+        }
         if txns > 0 {
             self.last_fsync_duration = took;
             self.metrics.sync_processor_batch_size.record(txns);
@@ -367,6 +396,7 @@ impl Worker {
         slow_sync: Duration,
         backlog: Arc<DiskBacklog>,
     ) -> Self {
+        let durable_zxid = Arc::new(AtomicI64::new(storage.last_logged_zxid().0));
         Self {
             batch_executor: worker::Worker::new(storage),
             backlog,
@@ -376,6 +406,7 @@ impl Worker {
                 metrics,
                 driver,
                 old_files_lock: Arc::default(),
+                durable_zxid,
                 fsync_warning_threshold: slow_sync,
                 last_fsync_duration: Duration::ZERO,
             },

@@ -10,7 +10,7 @@ use super::storage::{Job, JobResult, UpkeepJob};
 use super::world::{Event, World};
 use crate::event::PeerEvent;
 use crate::identity::IdentityAction;
-use crate::ids::{ServerId, Zxid};
+use crate::ids::{LinkId, ServerId, Zxid};
 use crate::jute::Record;
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use crate::peer::{DriverCommand, Envelope, Input, QuorumPeer, StartServing};
@@ -18,6 +18,7 @@ use crate::pipeline::Delivery;
 use crate::quorum::CommittedAndNextViews;
 use crate::record::quorum::packet;
 use crate::record::txn::TxnRecord;
+use crate::storage::catch_up::durable_end;
 use crate::storage::worker::SnapshotStep;
 use crate::zab::{BatchId, Outgoing, Write};
 
@@ -127,6 +128,11 @@ impl World {
             Event::Timer(id, incarnation) => self.on_timer(id, incarnation),
             Event::RunStorage(id, incarnation) => self.on_storage_run_due(id, incarnation),
             Event::ContinueSnapshot(id, incarnation) => self.on_snapshot_step_due(id, incarnation),
+            Event::ReadTxns(id, incarnation, link, range, bytes_max) => {
+                if self.is_current_incarnation(id, incarnation) {
+                    self.read_txns(id, link, range, bytes_max);
+                }
+            }
             Event::CheckFiles(id, incarnation) => self.check_files(id, incarnation),
             Event::RecordIdentity(id, incarnation) => self.record_identity(id, incarnation),
             Event::Stop(id, incarnation) => self.finish_stop(id, incarnation),
@@ -405,7 +411,9 @@ impl World {
                 until,
                 bytes_max,
             } => {
-                self.queue_job(id, Job::ReadTxns(link, after, until, bytes_max));
+                let (delay_us, incarnation) = (self.prng.below(500), self.server(id).incarnation);
+                let read = Event::ReadTxns(id, incarnation, link, (after, until), bytes_max);
+                self.schedule(delay_us, read);
             }
         }
     }
@@ -461,6 +469,29 @@ impl World {
             None => {}
         }
         self.schedule_snapshot_step(id);
+    }
+
+    /// Reads what is durable of `range` at once. Anything else waits for the queued jobs.
+    pub(super) fn read_txns(
+        &mut self,
+        id: ServerId,
+        link: LinkId,
+        range: (Zxid, Zxid),
+        bytes_max: u64,
+    ) {
+        let server = self.server(id);
+        let process = server.process.as_mut().expect("the server is running");
+        // Every run of the storage ends with an fsync.
+        let durable = process.worker.storage().last_logged_zxid();
+        match durable_end(range, bytes_max, durable).filter(|_| !server.paused) {
+            Some(end) => {
+                let txns = process
+                    .catch_up
+                    .read(&server.disk, (range.0, end), bytes_max);
+                self.step(id, Input::TxnsRead(link, txns.unwrap_or(None)));
+            }
+            None => self.queue_job(id, Job::ReadTxns(link, range.0, range.1, bytes_max)),
+        }
     }
 
     fn send(&mut self, id: ServerId, mut envelope: Envelope) {

@@ -21,7 +21,7 @@ use super::quorum_port::{LeaderDialState, Retransmission};
 use super::scripted;
 use super::server::SimServer;
 use super::sessions::ExpiryTimes;
-use crate::ids::{ConnId, LinkId, ServerId};
+use crate::ids::{ConnId, LinkId, ServerId, Zxid};
 use crate::peer::Input;
 use crate::prng::Prng;
 use crate::quorum::View;
@@ -84,6 +84,8 @@ pub(super) enum Event {
     Timer(ServerId, u64),
     RunStorage(ServerId, u64),
     ContinueSnapshot(ServerId, u64),
+    /// A thread reads this range of the transaction log for a learner, within a byte limit.
+    ReadTxns(ServerId, u64, LinkId, (Zxid, Zxid), u64),
     /// The periodic check of the snapshots, logs and `identity` files is due.
     CheckFiles(ServerId, u64),
     /// The `identity` files are updated ahead of that check.
