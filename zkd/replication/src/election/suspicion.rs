@@ -73,7 +73,7 @@ impl LeaderSilence {
 }
 
 impl Notification {
-    pub(super) fn is_suspicion(&self) -> bool {
+    pub(crate) fn is_suspicion(&self) -> bool {
         self.version & SUSPICION_BIT != 0
     }
 }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use zkd_proto::log;
 
+use crate::election::LeaderSilence;
 use crate::error::ExitStatus;
 use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
@@ -54,6 +55,8 @@ pub(super) struct LearnerRole {
     /// The LEASE packets in flight, oldest first. All are on the same connection.
     renewals: VecDeque<PendingRenewal>,
     heartbeat: Option<heartbeat::HeartbeatLink>,
+    /// When the leader's last input arrived before UPTODATE, and the silence since then.
+    silence_while_joining: (Instant, LeaderSilence),
     /// The follower that this observer is connected to instead of the leader.
     pub(super) observer_master_id: Option<ServerId>,
     observers: ObserverMaster,
@@ -153,6 +156,7 @@ impl LearnerRole {
             has_timed_out: false,
             renewals: VecDeque::new(),
             heartbeat: None,
+            silence_while_joining: (core.now.instant, LeaderSilence::default()),
             observer_master_id: master,
             observers,
             reconnected_via: BTreeMap::new(),
@@ -177,6 +181,12 @@ impl LearnerRole {
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         let now = core.now.instant;
+        if !self.serving
+            && matches!(input, Input::LeaderPacket(link, _) | Input::LeaderSending(link)
+                | Input::LeaderSnapshot(link, ..) if link == self.link)
+        {
+            self.silence_while_joining = (now, LeaderSilence::default());
+        }
         match input {
             Input::LeaderConnected(link) if link == self.link => {
                 self.connected = true;

@@ -675,8 +675,9 @@ impl QuorumPeer {
     /// Passes an input to the election. A notification's configuration is handled first, so that
     /// its vote is counted under the newest member list.
     fn on_election(&mut self, input: election::Input) {
-        let now = self.core.now.instant;
+        let (now, mut suspecting) = (self.core.now.instant, None);
         if let election::Input::Notification { from, notification } = &input {
+            suspecting = notification.is_suspicion().then_some(*from);
             if let Some(text) = &notification.config {
                 self.on_peer_config(*from, text);
             }
@@ -696,7 +697,7 @@ impl QuorumPeer {
             if election.is_elected_leader_gone() {
                 role.abandon_if_elected_leader_gone(now);
             }
-            role.leave_if_leader_is_opposed(&mut self.core);
+            role.leave_if_leader_is_opposed(&mut self.core, suspecting);
         }
         self.end_quarantine_if_peers_empty();
     }

@@ -11,6 +11,7 @@ use crate::election::LeaderSilence;
 use crate::election::timing::{
     HEARTBEAT_CLOSE_GRACE_MS, HEARTBEAT_INTERVAL_MS, HEARTBEAT_SLOW_INTERVAL_MS,
 };
+use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId};
 use crate::metrics::Problem;
 use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
@@ -196,7 +197,7 @@ impl LearnerRole {
             && let Some(election) = &mut core.election
         {
             election.announce_silence(&mut heartbeat.silence);
-            self.leave_if_leader_is_opposed(core);
+            self.leave_if_leader_is_opposed(core, None);
         }
     }
 
@@ -219,14 +220,49 @@ impl LearnerRole {
         }
     }
 
-    /// Ends the role if this server suspects the leader, and so does a quorum.
-    pub(in crate::peer) fn leave_if_leader_is_opposed(&mut self, core: &mut PeerCore) {
+    /// Lets a follower that is still joining its leader share the suspicion of the voter `from`. It
+    /// has no heartbeat link yet, and would otherwise wait for `initLimit`.
+    fn on_suspicion(&mut self, core: &mut PeerCore, from: ServerId) {
+        if self.serving || self.state != ServerState::Following {
+            return;
+        }
+        let (now, (heard_at, silence)) = (core.now.instant, &mut self.silence_while_joining);
+        silence.limit_ms = core.server.options().modes.leader_timeout_ms.into();
+        silence.duration_ms = now - *heard_at;
+        silence.record_contact(from);
+        let rule = core.config.view.verifier();
+        if core
+            .election
+            .iter()
+            .any(|it| it.is_leader_opposed(now, rule, silence))
+        {
+            self.leave_opposed_leader(core);
+        }
+    }
+
+    /// Ends the role if this server suspects the leader, and so does a quorum. `suspecting` is the
+    /// voter whose suspicion has just arrived.
+    pub(in crate::peer) fn leave_if_leader_is_opposed(
+        &mut self,
+        core: &mut PeerCore,
+        suspecting: Option<ServerId>,
+    ) {
+        if let Some(from) = suspecting {
+            self.on_suspicion(core, from);
+        }
         let now = core.now.instant;
         if self.detects_silence_early()
             && let Some(heartbeat) = &self.heartbeat
-            && let Some(election) = &mut core.election
+            && let Some(election) = &core.election
             && election.is_leader_opposed(now, core.config.view.verifier(), &heartbeat.silence)
         {
+            self.leave_opposed_leader(core);
+        }
+    }
+
+    fn leave_opposed_leader(&mut self, core: &mut PeerCore) {
+        let now = core.now.instant;
+        if let Some(election) = &mut core.election {
             election.avoid_leader(now);
             let reason = format!(
                 "a quorum has received no heartbeat from the leader, server {}, for \
