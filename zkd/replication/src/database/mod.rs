@@ -24,7 +24,7 @@ use crate::ids::{Epoch, ServerId, Zxid};
 use crate::storage::salvage::{self, ReadMode};
 pub use crate::storage::spare_log::WithSpareLog;
 use crate::storage::{
-    Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, purge,
+    Dir, Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, purge,
 };
 use crate::tree::DataTree;
 
@@ -309,8 +309,17 @@ pub fn assess<D: Disk>(
         ensemble_id: record.ensemble.clone(),
         details: verdict.details,
         is_fatal: !verdict.may_start,
-        is_access_denied: false,
+        is_access_denied: verdict.reason != DataReason::Intact && has_forbidden_file(&dirs.disk),
     }
+}
+
+/// Returns true if this user may not read one of the files.
+fn has_forbidden_file(disk: &impl Disk) -> bool {
+    [Dir::Snap, Dir::Log].into_iter().any(|dir| {
+        let names = disk.list(dir).unwrap_or_default();
+        let mut errors = names.iter().filter_map(|name| disk.open(dir, name).err());
+        errors.any(|error| error.kind() == ErrorKind::PermissionDenied)
+    })
 }
 
 /// Returns the state in which a server would start, as far as that is known without its tree.

@@ -311,8 +311,9 @@ fn is_outside_leader_history(peer_last: Zxid, committed: &CommittedLog) -> bool 
 
 fn discard_warning(sid: ServerId, peer_last: Zxid) -> String {
     format!(
-        "server {sid} has transactions up to {peer_last} that this leader lacks, and will discard \
-         them. Normally they were never acknowledged to a client; but if servers lost their data \
-         or an old backup was restored, this discards the only copy of acknowledged writes"
+        "server {sid} has transactions up to {peer_last} that this leader lacks, and must discard \
+         them to join. Normally they were never acknowledged to a client. If servers lost their data \
+         or an old backup was restored, they may be the only copy of acknowledged writes; a server that \
+         can tell stays out, and reports a conflict"
     )
 }

@@ -29,11 +29,7 @@ pub(super) fn find_database_elsewhere(config: &Config) -> Option<PathBuf> {
     if has_file(&expected, "snapshot.") || has_file(&logs.join(VERSION_DIR), "log.") {
         return None;
     }
-    let children = subdirectories(data);
-    let grandchildren = children.iter().flat_map(|dir| subdirectories(dir));
-    let nested = children.iter().cloned().chain(grandchildren);
-    let mut candidates = std::iter::once(data.clone()).chain(nested.map(|it| it.join(VERSION_DIR)));
-    let path = candidates.find(|dir| has_file(dir, "snapshot."))?;
+    let path = find_misplaced(data, "snapshot.")?;
     if [IDENTITY_FILE, "initialize"]
         .iter()
         .any(|name| data.join(name).exists())
@@ -46,6 +42,24 @@ pub(super) fn find_database_elsewhere(config: &Config) -> Option<PathBuf> {
         return None;
     }
     Some(path)
+}
+
+/// Returns the directory of transaction logs in the wrong place in `dataLogDir`, if there are none in
+/// the right place or beside `snapshots`.
+pub(super) fn find_logs_elsewhere(config: &Config, snapshots: &Path) -> Option<PathBuf> {
+    let logs = &config.data_log_dir;
+    let has_logs = has_file(snapshots, "log.") || has_file(&logs.join(VERSION_DIR), "log.");
+    find_misplaced(logs, "log.").filter(|_| !has_logs)
+}
+
+/// Returns `root` or a `version-2` up to two levels too deep in it, if that has a file with `prefix`.
+fn find_misplaced(root: &Path, prefix: &str) -> Option<PathBuf> {
+    let children = subdirectories(root);
+    let grandchildren = children.iter().flat_map(|dir| subdirectories(dir));
+    let nested = children.iter().cloned().chain(grandchildren);
+    let mut candidates =
+        std::iter::once(root.to_owned()).chain(nested.map(|it| it.join(VERSION_DIR)));
+    candidates.find(|dir| has_file(dir, prefix))
 }
 
 /// Fails if the server would start empty beside a database.

@@ -43,7 +43,15 @@ impl ServeError {
 
 impl From<StorageError> for ServeError {
     fn from(error: StorageError) -> Self {
-        Self::new(ExitStatus::UnusableData, error.to_string())
+        let advice = match &error {
+            StorageError::Io { source, .. }
+                if source.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
+                "; give dataDir and dataLogDir to the server's user with `chown -R`"
+            }
+            _ => "",
+        };
+        Self::new(ExitStatus::UnusableData, format!("{error}{advice}"))
     }
 }
 

@@ -4,12 +4,12 @@
 
 use std::path::PathBuf;
 
-use super::database::{data_dirs, read_only_dirs, start_settings};
+use super::database::{data_dirs, inspect, read_only_dirs, start_settings};
 use crate::config::Config;
 use crate::data_state::{DataReason, has_no_client_changes};
 use crate::database::{self, IdentityFiles, SetAside, WithSpareLog, assess, replace_database};
 use crate::ids::Epoch;
-use crate::runtime::data_layout::find_database_elsewhere;
+use crate::runtime::data_layout::{VERSION_DIR, find_database_elsewhere, find_logs_elsewhere};
 use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
 use crate::runtime::storage::set_aside::DiscardedDirs;
 use crate::storage::salvage::{self, ReadMode, ReadableData};
@@ -38,9 +38,17 @@ impl StoppedData {
         config.my_id = config.my_id.filter(|_| config.is_distributed());
         let (dirs, settings) = (read_only_dirs(&config), start_settings(&config));
         let elsewhere = find_database_elsewhere(&config);
-        let source = elsewhere
-            .as_ref()
-            .map_or_else(|| dirs.disk.clone(), |dir| ReadOnlyDisk::new(dir, dir));
+        let lacks_logs = || inspect(&config).is_ok_and(|it| it.reason == DataReason::LostLogDir);
+        let snapshots = elsewhere
+            .clone()
+            .unwrap_or_else(|| config.data_dir.join(VERSION_DIR));
+        let logs = find_logs_elsewhere(&config, &snapshots)
+            .filter(|_| elsewhere.is_some() || lacks_logs());
+        let elsewhere = logs.or(elsewhere);
+        let source = elsewhere.as_ref().map_or_else(
+            || dirs.disk.clone(),
+            |logs| ReadOnlyDisk::new(&snapshots, logs),
+        );
         let files = IdentityFiles::read(&dirs, &settings);
         let source = files.with_spare_log(&source);
         let mut data = salvage::read(&source, &settings.storage, ReadMode::Salvage)?;
@@ -95,7 +103,9 @@ impl StoppedData {
                  at {last}. If another server's data is ok, run `zkd data discard` here instead"
             ),
             _ if newest > last => format!("the transactions after {last}, up to at least {newest}; {count} of them are still in the logs"),
-            DataReason::Intact | DataReason::MixedIds | DataReason::OtherEnsemble => "nothing".to_owned(),
+            DataReason::MixedIds => "no data. Without --new-ensemble, this server takes the id of the ensemble \
+                 that wrote the snapshots, and can no longer be told apart from its servers".to_owned(),
+            DataReason::Intact | DataReason::OtherEnsemble => "nothing".to_owned(),
             DataReason::OtherHistory => "the different writes of the other servers, if this server is elected; run `zkd data \
                  discard` on them".to_owned(),
             _ => "any write that these files lack, unless a server that has it is elected".to_owned(),
