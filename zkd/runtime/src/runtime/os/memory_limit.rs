@@ -18,7 +18,7 @@ pub(in crate::runtime) fn process_limit() -> u64 {
     let limits = limit_files(&groups, Path::new("/sys/fs/cgroup"));
     let limits = limits
         .iter()
-        .filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
+        .filter_map(|file| read_limit(file));
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     parse_mem_total(&meminfo)
         .into_iter()
@@ -53,7 +53,7 @@ fn resource_limit() -> Option<u64> {
 pub(super) fn tightest_cgroup() -> Option<(u64, u64)> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let read = |file: &PathBuf| {
-        let limit: u64 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
+        let limit = read_limit(file)?;
         let stat = fs::read_to_string(file.with_file_name("memory.stat")).ok()?;
         let used = stat.lines().filter_map(|line| {
             let (name, bytes) = line.split_once(' ')?;
@@ -65,6 +65,16 @@ pub(super) fn tightest_cgroup() -> Option<(u64, u64)> {
     let files = limit_files(&groups, Path::new("/sys/fs/cgroup"));
     let groups = files.iter().filter_map(read);
     groups.min_by_key(|(limit, used)| limit.saturating_sub(*used))
+}
+
+/// Returns the limit in bytes in a cgroup's `file`, or a lower one that it inherits. A container does
+/// not see the ancestors of its cgroup, but version 1 reports their limit.
+fn read_limit(file: &Path) -> Option<u64> {
+    let own: u64 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
+    let stat = fs::read_to_string(file.with_file_name("memory.stat")).unwrap_or_default();
+    let mut lines = stat.lines();
+    let inherited = lines.find_map(|it| it.strip_prefix("hierarchical_memory_limit ")?.parse().ok());
+    Some(inherited.map_or(own, |bytes| own.min(bytes)))
 }
 
 /// Parses `MemTotal` from the text of `/proc/meminfo`, and returns it in bytes.
@@ -121,6 +131,17 @@ mod tests {
         let text = "MemTotal:       24682500 kB\nMemFree:          524288 kB\n";
         assert_eq!(parse_mem_total(text), Some(24_682_500 * 1024));
         assert_eq!(parse_mem_total("MemFree: 1 kB\n"), None);
+    }
+
+    #[test]
+    fn a_cgroup_inherits_the_lower_limit_of_a_hidden_ancestor() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("memory.limit_in_bytes");
+        fs::write(&file, "9000\n").unwrap();
+        assert_eq!(read_limit(&file), Some(9000));
+        let stat = "rss 1\nhierarchical_memory_limit 500\n";
+        fs::write(dir.path().join("memory.stat"), stat).unwrap();
+        assert_eq!(read_limit(&file), Some(500));
     }
 
     #[test]
