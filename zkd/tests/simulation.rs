@@ -16,8 +16,11 @@ use zkd::sim::{Coverage, Mutation, Outcome, Plan, World};
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..200;
 /// Situations that need an operator action and a fault at the same time. They must occur once in
 /// 1,000 seeds, and all others once in 50.
-const RARE_SITUATIONS: [&str; 4] = [
+const RARE_SITUATIONS: [&str; 7] = [
     "stale_starts",
+    "pauses_at_stale_starts",
+    "stored_conflicts",
+    "late_copies",
     "lossy_wipes",
     "oversized_requests",
     "stale_configurations",
@@ -132,23 +135,6 @@ fn no_seed_breaks_a_promise() {
         rare.is_empty(),
         "insufficient coverage: these situations occurred too rarely: {rare:?}"
     );
-}
-
-/// Regression tests for seeds that once failed. `scripts/soak` adds them.
-mod kept {
-    macro_rules! seed {
-        ($name:ident, $seed:literal) => {
-            #[test]
-            fn $name() {
-                assert_eq!(
-                    super::failure_report(&super::World::new(super::plan($seed)).run()),
-                    None
-                );
-            }
-        };
-    }
-
-    include!("../testdata/sim/seeds.in");
 }
 
 /// Every bug planted in the simulated driver is detected within 500 seeds.

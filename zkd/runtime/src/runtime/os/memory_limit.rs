@@ -16,9 +16,7 @@ const THREAD_STACK_BYTES: usize = 2 << 20;
 pub(in crate::runtime) fn process_limit() -> u64 {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = limit_files(&groups, Path::new("/sys/fs/cgroup"));
-    let limits = limits
-        .iter()
-        .filter_map(|file| read_limit(file));
+    let limits = limits.iter().filter_map(|file| read_limit(file));
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     parse_mem_total(&meminfo)
         .into_iter()
@@ -73,7 +71,8 @@ fn read_limit(file: &Path) -> Option<u64> {
     let own: u64 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let stat = fs::read_to_string(file.with_file_name("memory.stat")).unwrap_or_default();
     let mut lines = stat.lines();
-    let inherited = lines.find_map(|it| it.strip_prefix("hierarchical_memory_limit ")?.parse().ok());
+    let inherited =
+        lines.find_map(|it| it.strip_prefix("hierarchical_memory_limit ")?.parse().ok());
     Some(inherited.map_or(own, |bytes| own.min(bytes)))
 }
 
