@@ -272,6 +272,42 @@ fn a_clean_stop_makes_a_containers_log_volume_dispensable() {
 }
 
 #[test]
+fn a_clean_stop_of_a_container_does_not_hide_a_backup() {
+    let (logs, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
+    node.start();
+    create(&node, "/backed-up");
+    copy(&logs.path().join("version-2"), &backup.path().join("logs"));
+    create(&node, "/later");
+    node.stop();
+    copy(&backup.path().join("logs"), &logs.path().join("version-2"));
+    node.start();
+    assert!(has(&node, "/backed-up") && !has(&node, "/later"));
+}
+
+#[test]
+fn keep_uses_the_spare_log_and_logs_that_are_too_deep() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
+    let (right, deep) = (logs.path().join("version-2"), logs.path().join("datalog"));
+    node.start();
+    create(&node, "/spare");
+    node.stop();
+    fs::remove_dir_all(&right).unwrap();
+    zkd(&node, "data keep", 0);
+    node.start();
+    create(&node, "/deep");
+    node.kill();
+    fs::create_dir(&deep).unwrap();
+    fs::rename(&right, deep.join("version-2")).unwrap();
+    zkd(&node, "data keep", 0);
+    node.start();
+    assert!(has(&node, "/spare") && has(&node, "/deep"));
+}
+
+#[test]
 fn a_standalone_server_does_not_start_without_its_log_volume() {
     let logs = tempfile::tempdir().unwrap();
     let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));

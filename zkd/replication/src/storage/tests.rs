@@ -10,6 +10,7 @@ mod learner_catch_up;
 mod restored;
 mod salvaging;
 mod snapshotting;
+mod spare_log;
 mod sync_markers;
 mod tail_classification;
 mod truncation;

@@ -134,6 +134,28 @@ fn follower_of(my_id: i64, leader: i64) -> Election {
 }
 
 #[test]
+fn a_voter_of_a_later_epoch_replaces_a_silent_leader_only_if_it_was_seen_before() {
+    let rule = QuorumVerifier::majority((1..=3).map(ServerId));
+    for (earlier_epoch, has_leader_left, is_opposed) in [
+        (None, false, false),
+        (Some(7), false, false),
+        (Some(0), false, true),
+        (None, true, true),
+    ] {
+        let (mut election, mut silence) = (follower_of(2, 3), silence(0, 1_400));
+        if let Some(epoch) = earlier_epoch {
+            let _ = receive(&mut election, T0, 1, Looking, vote(1, 1, epoch));
+        }
+        election.record_recent_voters(&mut silence);
+        let _ = receive(&mut election, T0, 1, Looking, vote(1, 1, 7));
+        if has_leader_left {
+            let _ = receive(&mut election, T0, 3, Looking, vote(3, 2, 0));
+        }
+        assert_eq!(election.is_leader_opposed(T0, &rule, &silence), is_opposed);
+    }
+}
+
+#[test]
 fn a_follower_replies_only_to_a_suspicion_of_another_leader() {
     for (suspected, replies) in [(3, 0), (1, 1)] {
         let (mut election, mut sender) = (follower_of(1, 3), follower_of(2, suspected));

@@ -179,9 +179,9 @@ fn missing_log_is_still_detected_after_power_failure() {
 }
 
 /// Losing the only log loses everything since the snapshot, so an ensemble member must not vote
-/// with the remainder.
+/// with the remainder, and a standalone server must not serve it.
 #[test]
-fn loss_of_the_only_log_is_untrusted_in_an_ensemble() {
+fn loss_of_the_only_log_is_untrusted() {
     let disk = nine_txns_with_zeros(&small_options());
     disk.remove(Dir::Log, "log.1").unwrap();
     for _ in 0..2 {
@@ -191,11 +191,8 @@ fn loss_of_the_only_log_is_untrusted_in_an_ensemble() {
             Some(IntegrityError::LostEnd { offset: None, .. })
         ));
     }
-    // A standalone server assumes that a snapshot was restored, and reports this once.
-    let recovered = open_standalone(&disk);
-    assert_eq!(recovered.last_zxid, Zxid::ZERO);
-    assert!(matches!(recovered.notes[..], [RecoveryNote::Shorter(_)]));
-    assert_eq!(open_standalone(&disk).notes, []);
+    let refused = Storage::open(disk, standalone()).unwrap_err();
+    assert!(matches!(refused, StorageError::Untrusted(_)), "{refused}");
 }
 
 /// After a kill, a disk that acknowledged an fsync too early may have lost the end of the last

@@ -84,6 +84,37 @@ fn early_election_needs_silence_a_quorum_and_a_lease_grace() {
     }
 }
 
+#[test]
+fn joining_follower_shares_a_suspicion_only_of_a_silent_leader() {
+    for (is_silent, state) in [
+        (true, ServerState::Looking),
+        (false, ServerState::Following),
+    ] {
+        let (mut follower, _) = Follower::start_with(|setup| {
+            setup.options.modes.leader_timeout_ms = LEADER_TIMEOUT_MS.try_into().unwrap();
+        });
+        follower.elect();
+        follower.run_discovery();
+        let vote = follower.peer.core.election.as_ref().unwrap().vote();
+        let text = config().view.text().to_string();
+        let mut notification =
+            Notification::new(ServerState::Following, vote, text.as_str().into());
+        notification.version |= 1 << 16;
+        for _ in 0..3 {
+            if !is_silent {
+                follower.step(Input::LeaderSending(follower.link));
+            }
+            follower.wait(LEADER_TIMEOUT_MS / 2);
+            let (from, notification) = (ServerId(2), notification.clone());
+            follower.step(Input::Election(election::Input::Notification {
+                from,
+                notification,
+            }));
+        }
+        assert_eq!(follower.peer.state(), state);
+    }
+}
+
 /// The main connection works, and the follower's timers fire slightly late.
 #[test]
 fn silent_heartbeat_link_disconnects_clients_after_sync_limit() {
