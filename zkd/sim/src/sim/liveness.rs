@@ -83,6 +83,20 @@ fn is_empty(server: &SimServer) -> Option<bool> {
 }
 
 impl World {
+    /// Returns true if the leader is paused, and a server that has missed a restore does not know that
+    /// yet. It would win the election, and acknowledged writes would be lost.
+    fn must_wait_for_paused_leader(&self) -> bool {
+        let running = || {
+            self.servers
+                .iter()
+                .filter_map(|it| Some((it, it.process.as_ref()?)))
+        };
+        running().any(|(it, process)| it.paused && process.peer.zab_leader().is_some())
+            && running().any(|(it, process)| {
+                it.has_other_history && process.zk.metrics().data.facts().conflict_zxid.is_none()
+            })
+    }
+
     /// Reports a violation if a live quorum has not served for too long.
     pub(super) fn check_liveness(&mut self) {
         self.schedule(CHECK_INTERVAL_US, Event::CheckLiveness);
@@ -109,6 +123,7 @@ impl World {
             || is_reconfiguring
             || before.is_some() && commit > before
             || self.can_commit_writes(&quorum)
+            || self.must_wait_for_paused_leader()
             || self.must_broken_server_run();
         if fine || quorum != self.liveness.live_quorum {
             self.liveness.live_quorum = quorum;
