@@ -215,16 +215,9 @@ async fn start_services(
     let identity = IdentityExchange::new(tls.identity.clone());
     let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone());
     let links = Arc::new(links);
-    let (election, quorum_port) = open_ensemble_ports(
-        config,
-        my_id,
-        tls,
-        fd_budget,
-        &links,
-        &sender,
-        &mut event_log,
-    )
-    .await?;
+    let events = &mut event_log;
+    let ports = open_ensemble_ports(config, my_id, tls, fd_budget, &links, &sender, events);
+    let (election, quorum_port) = ports.await?;
     let storage = StorageThread::start(
         database.storage,
         database.upkeep,
