@@ -1,5 +1,6 @@
 //! Tests of the copy of the newest transactions that a stop leaves beside the snapshots.
 
+use super::sync_markers::nine_txns_with_zeros;
 use super::*;
 use crate::storage::spare_log::{self, WithSpareLog};
 

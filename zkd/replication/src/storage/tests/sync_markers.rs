@@ -23,7 +23,7 @@ fn append_synced(storage: &mut Storage<FaultyDisk>, zxids: impl IntoIterator<Ite
 
 /// Returns a disk with 9 fsynced transactions. The data of the fourth is a long run of zeros, which
 /// applications do write.
-fn nine_txns_with_zeros(options: &StorageOptions) -> FaultyDisk {
+pub(super) fn nine_txns_with_zeros(options: &StorageOptions) -> FaultyDisk {
     let disk = FaultyDisk::with_unique_device_id();
     let (mut storage, _) = Storage::open(disk.clone(), options.clone()).unwrap();
     for zxid in 1..=9 {
