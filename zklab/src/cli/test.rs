@@ -138,8 +138,9 @@ pub(crate) struct SweepArgs {
     #[arg(long, group = "per_request", conflicts_with_all = NOT_IN_SWEEP)]
     pub(crate) sweep: bool,
     /// Count a case as passed if the command gave up. With =75, it must exit with 75, and with
-    /// =REGEX, it may also print a matching line. Without a value, any error exit counts if
-    /// --verify passes; without --verify, zklab guesses from the last message
+    /// =REGEX, it may also print a matching line. Without a value, any error code counts if
+    /// --verify passes; without --verify, zklab guesses from the last message. An uncaught
+    /// exception counts only if a connection error caused it
     #[arg(
         long,
         requires = "per_request",
