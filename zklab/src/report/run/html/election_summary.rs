@@ -44,7 +44,7 @@ pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
             _ if id == record.leader => {
                 ([whole(), whole()], format!("leads epoch {}", record.epoch))
             }
-            Some(catch_up) => (log_parts(catch_up, largest), catch_up.describe()),
+            Some(catch_up) => (log_parts(record, catch_up, largest), catch_up.describe()),
             None if record.absent.iter().any(|(absent, _)| *absent == id) => Default::default(),
             None => (
                 Default::default(),
@@ -66,7 +66,7 @@ pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
 }
 
 /// Returns the parts of a learner's log before and after its synchronization.
-fn log_parts(catch_up: &CatchUp, largest: u64) -> [Vec<LogPart>; 2] {
+fn log_parts(record: &ElectionRecord, catch_up: &CatchUp, largest: u64) -> [Vec<LogPart>; 2] {
     let part = |class, sign: char, count: Option<u64>| {
         let share = count.unwrap_or(0) as f64 / largest as f64;
         let width = PART_WIDTHS.0 + (PART_WIDTHS.1 - PART_WIDTHS.0) * share;
@@ -84,7 +84,13 @@ fn log_parts(catch_up: &CatchUp, largest: u64) -> [Vec<LogPart>; 2] {
         return [[old].into_iter().chain(discarded).collect(), vec![new]];
     }
     let received = part("received", '+', catch_up.received);
-    let lacking = received.as_ref().map_or(0.0, |(_, width, _)| *width);
+    // A learner that joins late also receives transactions from after the election.
+    let elected_zxid = record.candidates.first().and_then(|winner| winner.zxid);
+    let kept_zxid = catch_up.from_zxid.min(catch_up.to_zxid);
+    let lacking = received
+        .as_ref()
+        .filter(|_| elected_zxid.is_none_or(|zxid| kept_zxid < zxid));
+    let lacking = lacking.map_or(0.0, |(_, width, _)| *width);
     let shared = ("shared", LEADER_WIDTH - lacking, String::new());
     [discarded, received].map(|end| [shared.clone()].into_iter().chain(end).collect())
 }
