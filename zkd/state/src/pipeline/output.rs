@@ -7,8 +7,9 @@ use super::admission::budget::{
     ALLOWANCE_BYTES, Account, Charge, ClientBudget, Pass, SMALL_BYTES, charged_bytes,
 };
 
-/// Size in bytes of buffered output at which a connection stops producing responses, until the
-/// client has read them and other connections have run.
+/// Size in bytes of buffered responses at which a connection stops producing more, until the client
+/// has read them and other connections have run. Watch events do not count, because holding back
+/// requests would not slow them down.
 pub const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
 
 /// Bytes that many outputs refer to: the data or the child list of one version of a znode, without
@@ -50,6 +51,8 @@ pub struct Output {
     insertions: Vec<Insertion>,
     /// The part of [`Self::own_bytes`] that watch events take.
     event_bytes: usize,
+    /// The part of [`Self::len`] that watch events take.
+    event_len: usize,
     /// The charges for responses and for events, once the output has exceeded its allowance.
     charges: Option<Box<[Charge; 2]>>,
     /// One for each response that has passed a waiter for memory.
@@ -95,6 +98,17 @@ impl Output {
     #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len() + self.insertions.last().map_or(0, |last| last.shared_len)
+    }
+
+    /// Returns the size in bytes on the wire without the watch events.
+    #[inline]
+    pub(super) fn response_len(&self) -> usize {
+        self.len().saturating_sub(self.event_len)
+    }
+
+    /// Returns true if the output consists of watch events and at most an allowance of responses.
+    pub fn is_event_backlog(&self) -> bool {
+        self.event_len > 0 && self.response_len() <= ALLOWANCE_BYTES
     }
 
     /// Returns true if no byte is queued.
@@ -162,6 +176,7 @@ impl Output {
         grow_gradually(&mut self.bytes, event.len());
         self.bytes.extend_from_slice(event);
         self.event_bytes += event.len();
+        self.event_len += event.len();
     }
 
     /// Appends a reference to `event`, which starts at `start` in `block`.
@@ -177,11 +192,13 @@ impl Output {
         {
             last.range.end += event.len();
             last.shared_len += event.len();
+            self.event_len += event.len();
         } else {
             let prefix = &event[..size_of::<i32>()];
             self.push_event(prefix);
             self.push_range(start + prefix.len()..start + event.len(), Arc::clone(block));
             self.event_bytes += size_of::<Insertion>();
+            self.event_len += event.len() - prefix.len();
         }
     }
 
@@ -232,7 +249,7 @@ impl Output {
             return Some(std::mem::take(self));
         }
         std::mem::swap(out, &mut self.bytes);
-        (self.event_bytes, self.charges) = (0, None);
+        (self.event_bytes, self.event_len, self.charges) = (0, 0, None);
         self.passes.clear();
         None
     }
@@ -352,6 +369,21 @@ mod tests {
             assert_eq!(text(&output), front);
             assert_eq!(budget.total(), on_wire - offset);
         }
+    }
+
+    #[test]
+    fn copied_and_shared_events_do_not_count_as_responses() {
+        let (mut output, block) = (Output::default(), Arc::default());
+        output.bytes.resize(ALLOWANCE_BYTES, 0);
+        assert!(!output.is_event_backlog());
+        output.push_event(&[0; 40]);
+        for start in [0, 40, 200] {
+            output.push_shared_event(&[0; 40], &block, start);
+        }
+        assert_eq!(output.len() - 160, output.response_len());
+        assert!(output.is_event_backlog());
+        output.bytes.push(0);
+        assert!(!output.is_event_backlog());
     }
 
     #[test]

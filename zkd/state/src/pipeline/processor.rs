@@ -220,7 +220,7 @@ impl ServerCnxn {
         );
         state.flow.is_blocked
             || state.is_queue_or_output_full()
-            || state.output.bytes.len() >= ALLOWANCE_BYTES
+            || state.output.bytes.len().min(state.output.response_len()) >= ALLOWANCE_BYTES
                 && !server.budget().has_capacity(Account::Responses)
     }
 

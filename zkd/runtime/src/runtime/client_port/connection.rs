@@ -1,9 +1,10 @@
 //! I/O loop of one client connection. Input goes to [`ServerCnxn`], which serves what it can
 //! locally and submits the rest to the driver. Accumulated output is written in one system call.
 //!
-//! New requests are processed only after the client has read the earlier responses. Meanwhile the
-//! socket is still read as far as memory allows. The pings of a slow reader must keep its session
-//! alive, and clients such as kazoo read nothing until they have sent their whole request.
+//! New requests wait until the client has read the earlier responses, but not for watch events.
+//! Meanwhile the socket is still read as far as memory allows. The pings of a slow reader must keep
+//! its session alive, and clients such as kazoo read nothing until they have sent their whole
+//! request.
 //!
 //! Large reads, requests and output wait for a [turn](super::turns).
 
@@ -355,6 +356,10 @@ impl ConnectionTask<'_> {
             if self.unsent > 0 {
                 if self.cnxn.is_aborted() {
                     return Err(Disconnected);
+                }
+                if self.cnxn.sending.lock().is_event_backlog() {
+                    // What else the requests need, such as a turn, is asked for again later.
+                    self.process_input(now);
                 }
                 self.read_turn = None;
                 self.cnxn.stop_waiting_for_response_memory();

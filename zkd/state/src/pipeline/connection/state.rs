@@ -657,7 +657,7 @@ impl ConnectionState {
 
     /// Returns true if no further response is encoded until the output is taken.
     pub(crate) fn is_output_full(&self) -> bool {
-        self.output.len() >= OUTPUT_PAUSE_BYTES
+        self.output.response_len() >= OUTPUT_PAUSE_BYTES
     }
 
     /// Returns true if the connection has pending requests or buffered output.
