@@ -59,7 +59,8 @@ pub(crate) fn run_backup(args: &BackupArgs) -> ExitStatus {
                 return Err(missing_logs_error(&args.from));
             }
             print_stderr(&format!(
-                "warning: {}: no transaction logs; the backup contains only the newest snapshot",
+                "warning: {}: no transaction logs; the backup contains only the newest snapshot, \
+                 and the spare log if a container has left one",
                 from.logs.display()
             ));
         }
@@ -140,7 +141,8 @@ fn report_result(result: Result<String, CommandError>) -> ExitStatus {
 
 fn load_database(dirs: &DataDirs) -> Result<DataTree, CommandError> {
     timeline::guard_memory();
-    let (tree, notes) = storage::read_database(&dirs.open_read_only(), None)?;
+    let disk = storage::WithSpareLog::unless_logged(&dirs.open_read_only());
+    let (tree, notes) = storage::read_database(&disk, None)?;
     for note in notes {
         print_stderr(&format!("warning: {note}"));
     }

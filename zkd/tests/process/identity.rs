@@ -286,6 +286,58 @@ fn a_clean_stop_of_a_container_does_not_hide_a_backup() {
     assert!(has(&node, "/backed-up") && !has(&node, "/later"));
 }
 
+/// Returns a stopped container that has lost `logs`, and has `/spare` only in its spare log.
+fn container_with_spare_log(logs: &Path) -> Node {
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.display()));
+    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.into())];
+    node.start();
+    create(&node, "/spare");
+    node.stop();
+    fs::remove_dir_all(logs.join("version-2")).unwrap();
+    node
+}
+
+#[test]
+fn keep_uses_the_spare_log_after_a_start_that_was_killed() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = container_with_spare_log(logs.path());
+    let dir = node.version_dir();
+    node.start();
+    node.kill();
+    // As if the server had not lived to write its first snapshot.
+    for entry in fs::read_dir(&dir).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        if name.starts_with("snapshot.") && name != "snapshot.0" {
+            fs::remove_file(dir.join(name)).unwrap();
+        }
+    }
+    fs::remove_dir_all(logs.path().join("version-2")).unwrap();
+    zkd(&node, "data keep", 0);
+    node.start();
+    assert!(has(&node, "/spare"));
+}
+
+#[test]
+fn the_spare_log_survives_a_copy_of_the_volume_but_does_not_undo_a_restore() {
+    for (replaced, is_restore) in [("snapshot.", true), ("s", false)] {
+        let logs = tempfile::tempdir().unwrap();
+        let mut node = container_with_spare_log(logs.path());
+        let dir = node.version_dir();
+        for entry in Vec::from_iter(fs::read_dir(&dir).unwrap()) {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            if name.starts_with(replaced) {
+                fs::copy(dir.join(&name), dir.join("copy")).unwrap();
+                fs::rename(dir.join("copy"), dir.join(&name)).unwrap();
+            }
+        }
+        if is_restore {
+            zkd(&node, "data keep", 0);
+        }
+        node.start();
+        assert_eq!(has(&node, "/spare"), !is_restore);
+    }
+}
+
 #[test]
 fn keep_uses_the_spare_log_and_logs_that_are_too_deep() {
     let logs = tempfile::tempdir().unwrap();

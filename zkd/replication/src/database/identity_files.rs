@@ -18,7 +18,7 @@ use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::is_ensemble_id;
 use crate::ids::Zxid;
 use crate::storage::disk::{read_full, write_atomically};
-use crate::storage::spare_log::WithSpareLog;
+use crate::storage::spare_log::{self, WithSpareLog};
 use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError};
 
 /// Size in bytes above which a file is invalid. A record has one path and a few short names.
@@ -46,6 +46,9 @@ pub struct IdentityRecord {
     pub conflict_at: Option<i64>,
     /// The last zxid of a stopped server, if `dataDir` alone has the history up to it.
     pub stopped_at: Option<i64>,
+    /// The file identities of the newest snapshot and its spare log at the last clean stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    spare_file_ids: Option<(u64, u64)>,
 }
 
 impl IdentityRecord {
@@ -141,8 +144,23 @@ impl IdentityFiles {
 
     /// Returns `disk` with the spare log of the last stop in place of a `dataLogDir` that is gone.
     pub fn with_spare_log<D: Disk>(&self, disk: &D) -> WithSpareLog<D> {
-        let last = self.inner.stopped_at.filter(|_| self.lacks_logs);
-        WithSpareLog::find(disk, last.map(Zxid))
+        self.with_spare_log_up_to(disk, self.inner.stopped_at.map(Zxid))
+    }
+
+    /// Like [`Self::with_spare_log`], even if the server has been started since that stop. It may
+    /// then have logged further transactions.
+    pub fn with_earlier_spare_log<D: Disk>(&self, disk: &D) -> WithSpareLog<D> {
+        self.with_spare_log_up_to(disk, spare_log::last_zxid(disk))
+    }
+
+    fn with_spare_log_up_to<D: Disk>(&self, disk: &D, last: Option<Zxid>) -> WithSpareLog<D> {
+        // A restore replaces only the snapshot, and the spare log would undo it. In a copy of the
+        // whole volume, both files are new.
+        let is_restored = || {
+            let ids = self.inner.spare_file_ids.zip(spare_log::file_ids(disk));
+            ids.is_some_and(|(stored, found)| stored.0 != found.0 && stored.1 == found.1)
+        };
+        WithSpareLog::find(disk, last.filter(|_| self.lacks_logs && !is_restored()))
     }
 
     /// Returns what the files show to be wrong with a database that ends at `last`.
@@ -262,6 +280,9 @@ impl IdentityFiles {
         record.standalone_since.take_if(|_| facts.was_synchronized);
         record.conflict_at = facts.conflict_zxid.map(|zxid| zxid.0);
         record.stopped_at = facts.stopped_at.map(|zxid| zxid.0);
+        if record.stopped_at.is_some() {
+            record.spare_file_ids = spare_log::file_ids(&dirs.disk);
+        }
         let is_any_missing = || copies(dirs).any(|(disk, dir)| disk.is_missing(dir, IDENTITY_FILE));
         if self.last_succeeded == Some(true) && *record == before && !is_any_missing() {
             return;

@@ -22,7 +22,6 @@ use crate::data_state::{
 };
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::storage::salvage::{self, ReadMode};
-pub use crate::storage::spare_log::WithSpareLog;
 use crate::storage::{
     Dir, Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, purge,
 };

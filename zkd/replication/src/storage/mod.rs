@@ -55,6 +55,7 @@ pub use restore::rebuild_tree_at;
 pub use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
 pub use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
+pub use spare_log::WithSpareLog;
 pub use txn_log::{LogReader, LogRecord};
 
 use self::integrity::HistoryTrust;

@@ -30,6 +30,32 @@ fn newest_complete_snapshot(disk: &impl Disk) -> Option<Zxid> {
     Some(file.zxid)
 }
 
+/// Returns the name of the newest snapshot, and the last zxid and the name of its spare log.
+fn find_names(disk: &impl Disk) -> Option<(String, Zxid, String)> {
+    let base = newest_complete_snapshot(disk)?;
+    let snapshot = snapshot::list(disk)
+        .ok()?
+        .into_iter()
+        .find(|it| it.zxid == base)?;
+    let prefix = format!("{PREFIX}{:x}-", base.0);
+    disk.list(Dir::Snap).ok()?.into_iter().find_map(|name| {
+        let last = i64::from_str_radix(name.strip_prefix(&prefix)?, 16).ok()?;
+        Some((snapshot.name.clone(), Zxid(last), name))
+    })
+}
+
+/// Returns the [identities](DiskFile::identity) of the newest snapshot and of its spare log.
+pub(crate) fn file_ids(disk: &impl Disk) -> Option<(u64, u64)> {
+    let (snapshot, _, spare) = find_names(disk)?;
+    let id = |name: &str| disk.open(Dir::Snap, name).ok()?.identity().ok();
+    id(&snapshot).zip(id(&spare))
+}
+
+/// Returns the last zxid of the spare log that follows the newest snapshot.
+pub(crate) fn last_zxid(disk: &impl Disk) -> Option<Zxid> {
+    find_names(disk).map(|(_, last, _)| last)
+}
+
 /// Returns true if the transactions that a spare log would hold have more than `bytes_max`.
 pub(crate) fn would_exceed(disk: &impl Disk, bytes_max: u64) -> bool {
     let logs = newest_complete_snapshot(disk).map(|base| LogReader::new(disk, Zxid(base.0 + 1)));
@@ -47,7 +73,7 @@ pub(crate) fn would_exceed(disk: &impl Disk, bytes_max: u64) -> bool {
 pub(crate) fn clear(disk: &impl Disk) -> Option<Zxid> {
     let names = disk.list(Dir::Snap).into_iter().flatten();
     for name in names.filter(|name| name.starts_with(PREFIX)) {
-        // One that stays is never used, because the identity file no longer has its zxid.
+        // No start uses one that stays, because the identity file no longer has its zxid.
         let _ = disk.remove(Dir::Snap, &name);
     }
     newest_complete_snapshot(disk)
@@ -104,6 +130,12 @@ impl<D: Disk> WithSpareLog<D> {
         });
         let disk = disk.clone();
         Self { disk, names }
+    }
+
+    /// Uses the spare log of any earlier stop, if `disk` has no transaction logs.
+    pub fn unless_logged(disk: &D) -> Self {
+        let lacks_logs = super::log_names(disk).is_ok_and(|names| names.is_empty());
+        Self::find(disk, lacks_logs.then(|| last_zxid(disk)).flatten())
     }
 
     /// Durably makes the spare log a transaction log of `disk`, which is the same disk or a

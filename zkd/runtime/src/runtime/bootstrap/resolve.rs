@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use super::database::{data_dirs, inspect, read_only_dirs, start_settings};
 use crate::config::Config;
 use crate::data_state::{DataReason, has_no_client_changes};
-use crate::database::{self, IdentityFiles, SetAside, WithSpareLog, assess, replace_database};
+use crate::database::{self, IdentityFiles, SetAside, assess, replace_database};
 use crate::ids::Epoch;
 use crate::runtime::data_layout::{VERSION_DIR, find_database_elsewhere, find_logs_elsewhere};
 use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
 use crate::runtime::storage::set_aside::DiscardedDirs;
 use crate::storage::salvage::{self, ReadMode, ReadableData};
-use crate::storage::{ReadOnlyDisk, RealDisk, StorageError};
+use crate::storage::{ReadOnlyDisk, RealDisk, StorageError, WithSpareLog};
 
 /// The data of a stopped server, read completely.
 pub struct StoppedData {
@@ -50,7 +50,7 @@ impl StoppedData {
             |logs| ReadOnlyDisk::new(&snapshots, logs),
         );
         let files = IdentityFiles::read(&dirs, &settings);
-        let source = files.with_spare_log(&source);
+        let source = files.with_earlier_spare_log(&source);
         let mut data = salvage::read(&source, &settings.storage, ReadMode::Salvage)?;
         let misplaced = elsewhere.map(|dir| format!("the database is in {}", dir.display()));
         data.findings
