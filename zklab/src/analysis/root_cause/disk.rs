@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::path::Path;
 
 use zkd_proto::ids::{SessionId, Xid, Zxid};
@@ -116,13 +115,10 @@ impl SavedDisks {
         gaps.filter(|(missing, _)| !missing.is_empty()).collect()
     }
 
-    /// Returns true if this server has a snapshot in this range.
-    pub(crate) fn has_snapshot_in(&self, node: &str, range: Range<Zxid>) -> bool {
-        let mut snapshots = self
-            .state(node)
-            .into_iter()
-            .flat_map(|kept| &kept.snapshots);
-        snapshots.any(|zxid| range.contains(zxid))
+    /// Returns the zxids of this server's snapshots.
+    pub(crate) fn snapshots(&self, node: &str) -> impl Iterator<Item = Zxid> {
+        let state = self.state(node).into_iter();
+        state.flat_map(|kept| &kept.snapshots).copied()
     }
 
     /// Returns the nearest zxids before and after `zxid` in this server's transaction log.

@@ -30,21 +30,23 @@ fn explain_gap(
     missing: &[Zxid],
     next: Zxid,
 ) -> Option<Finding> {
-    let (first, last) = (*missing.first()?, *missing.last()?);
     let mut syncs = evidence.syncs.iter().filter(|sync| sync.learner == node);
-    // A learner may apply the transactions that follow a SNAP before it saves its own snapshot.
-    let is_saved = evidence.disks.has_snapshot_in(node, last..next);
-    let covers_gap =
-        |sync: &LearnerSync| sync.mode == SyncMode::Snap && (sync.to >= last || is_saved);
-    if syncs.clone().any(covers_gap) {
-        return None;
-    }
+    let snaps = syncs.clone().filter(|sync| sync.mode == SyncMode::Snap);
+    // Apache may save a snapshot of the transactions of a synchronization instead of logging them.
+    let saved = evidence.disks.snapshots(node).filter(|zxid| *zxid < next);
+    let covered = snaps.map(|sync| sync.to).chain(saved).max();
+    let missing = &missing[missing.partition_point(|zxid| Some(*zxid) <= covered)..];
+    let (first, last) = (*missing.first()?, *missing.last()?);
     let sync = syncs.rfind(|sync| sync.from < next)?;
     let (at, leader) = (format_time_since_start(sync.at_us), &sync.leader);
     let how = if sync.mode != SyncMode::Trunc && sync.from >= first {
         let restart = evidence.next_restart(node, sync.at_us)?;
         let loaded = restart.zxid.unwrap_or(Zxid(i64::MAX));
-        if evidence.disks.has_snapshot_in(node, last..loaded) {
+        if evidence
+            .disks
+            .snapshots(node)
+            .any(|zxid| (last..loaded).contains(&zxid))
+        {
             return None;
         }
         format!(

@@ -525,10 +525,8 @@ fn gap_that_a_received_snapshot_fills_is_no_violation() {
     let after_snap = |sent: i64, saved: i64| {
         let mut run = log_with_gap(vec![sync(500, "n3", "n1", "SNAP", &zx(1, 2), &zx(1, sent))]);
         run.disks[0].snapshots.push(Zxid(1 << 32 | saved));
-        run.violations().len()
+        run.violations()
     };
-    assert_eq!(
-        [after_snap(4, 4), after_snap(3, 4), after_snap(3, 3)],
-        [0, 0, 1]
-    );
+    assert!(after_snap(4, 4).is_empty() && after_snap(3, 4).is_empty());
+    assert_one_finding(&after_snap(3, 3), &["The log of n1 lacks 0x100000004."]);
 }

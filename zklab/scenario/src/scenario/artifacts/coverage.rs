@@ -90,7 +90,7 @@ impl RecoveryCoverage {
         let counts = [
             (self.elections, "election", ""),
             (self.majority_restarts, "restart", " of a majority"),
-            (self.power_cuts, "power cut", ""),
+            (self.power_cuts, "power cut", " of a server"),
         ];
         let counts = counts.map(|(count, noun, rest)| {
             format!("{count} {noun}{}{rest}", if count == 1 { "" } else { "s" })
@@ -195,7 +195,7 @@ mod tests {
             run.describe(),
             [
                 "reached 2 of 18 kinds of interrupted synchronization; 0 elections, 1 restart of a \
-                 majority, 0 power cuts",
+                 majority, 0 power cuts of a server",
                 "not reached: DIFF at any step; TRUNC at any step; SNAP at LEADERINFO, data, \
                  NEWLEADER, UPTODATE"
             ]
