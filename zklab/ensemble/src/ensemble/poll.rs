@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Ensemble;
@@ -74,6 +75,7 @@ impl Ensemble {
     pub(super) async fn poll_until_exit(self: Arc<Self>, id: NodeId, handle: ProcessHandle) {
         let mut history = PollHistory::default();
         let mut lab_events = self.journal.subscribe();
+        let mut seen = *lab_events.borrow();
         let factor = if self.spec.polls_slowly { 10 } else { 1 };
         let shortest = POLL_INTERVAL_MIN * factor;
         let mut interval = shortest;
@@ -95,13 +97,24 @@ impl Ensemble {
                 }
             }
             sleep(shortest).await;
-            interval = match timeout(interval.saturating_sub(shortest), lab_events.changed()).await
-            {
+            let next_event = self.next_change(&mut lab_events, &mut seen);
+            interval = match timeout(interval.saturating_sub(shortest), next_event).await {
                 Ok(_) => shortest,
                 Err(_) if is_urgent => shortest,
                 Err(_) if self.is_settled() => (interval * 2).min(POLL_INTERVAL_MAX),
                 Err(_) => (interval * 2).min(POLL_INTERVAL_UNSETTLED_MAX),
             };
+        }
+    }
+
+    /// Waits for an event after the one numbered `seen`. A stall of the host changes no server.
+    async fn next_change(&self, lab_events: &mut watch::Receiver<u64>, seen: &mut u64) {
+        while lab_events.changed().await.is_ok() {
+            let events = self.journal.after(*seen);
+            *seen = events.last().map_or(*seen, |event| event.seq);
+            if events.iter().any(|event| event.src != EventSource::Host) {
+                return;
+            }
         }
     }
 
