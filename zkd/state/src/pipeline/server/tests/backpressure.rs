@@ -332,14 +332,15 @@ fn batch_encodes_one_turn_or_without_free_memory_one_allowance() {
 }
 
 #[test]
-fn requests_wait_behind_256_kib_of_output() {
+fn requests_wait_behind_256_kib_of_responses_but_not_behind_events() {
     for (bytes, interest) in [
         ((256 << 10) - 1, ReadInterest::Read),
         (256 << 10, ReadInterest::Hold),
     ] {
         let mut s = TestServer::new();
         let c = s.connect();
-        c.cnxn.state_mut().output.push_event(&vec![0; bytes]);
+        c.cnxn.state_mut().output.bytes.resize(bytes, 0);
+        c.cnxn.state_mut().output.push_event(&vec![0; 1 << 20]);
         assert_eq!(s.send(&c, &read_root()), interest);
     }
 }
