@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::harness::{Ensemble, Node};
-use crate::identity::{copy, stop, used_ensemble};
+use crate::identity::{await_id, copy, stop, used_ensemble};
 use crate::membership_safety::{create, has, start};
 
 /// Runs a command on the node's configuration, checks its exit status, and returns its output.
@@ -201,6 +201,30 @@ fn an_unused_server_of_a_later_epoch_yields() {
         nodes[2].start();
         assert!(has(&nodes[2], "/kept"));
     }
+}
+
+/// A server that joins late gets a snapshot at the start of the epoch, which a TRUNC can return to.
+#[test]
+fn data_is_not_truncated_to_the_epoch_start_of_an_unused_server() {
+    let [mut unused, mut used] = [0, 2].map(|late| {
+        let mut nodes = Ensemble::new(3, "").nodes;
+        nodes.swap(0, late);
+        start(&mut nodes[1..]);
+        nodes[0].start();
+        nodes.swap(0, late);
+        nodes
+    });
+    create(&used[2], "/kept");
+    await_id(&mut used);
+    stop(&mut used);
+    stop(&mut unused);
+    for name in ["acceptedEpoch", "currentEpoch"] {
+        fs::write(unused[0].version_dir().join(name), "30").unwrap();
+    }
+    copy(&unused[0].data_dir(), &used[0].data_dir());
+    used[2].spawn();
+    used[0].start();
+    assert!(has(&used[0], "/kept"));
 }
 
 /// A purge by age leaves only the log of the last epoch.

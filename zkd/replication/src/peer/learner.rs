@@ -196,6 +196,10 @@ impl LearnerRole {
                 if !core.conflicts.admit_packet(&packet) {
                     return self.zab.reject_unrelated_leader();
                 }
+                if core.conflicts.requires_snap_instead_of(&packet) {
+                    let reason = "the leader may have no data; asking for its snapshot";
+                    return self.zab.leave_for_snapshot(reason.to_owned());
+                }
                 self.zab.step(now, LearnerInput::Packet(packet));
             }
             Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
