@@ -11,7 +11,7 @@ use crate::harness::{ENSEMBLE_TIMEOUTS, Ensemble, Node};
 use crate::membership_safety::{create, has, kill, start, wipe};
 
 /// Waits until each server logs that it has adopted an id, and returns that id.
-fn await_id(nodes: &mut [Node]) -> String {
+pub(crate) fn await_id(nodes: &mut [Node]) -> String {
     let mut ids = nodes.iter_mut().map(|node| {
         let line = node.await_log("belongs to the ensemble with the id");
         line.rsplit(' ').next().unwrap().to_owned()
@@ -336,6 +336,20 @@ fn the_spare_log_survives_a_copy_of_the_volume_but_does_not_undo_a_restore() {
         node.start();
         assert_eq!(has(&node, "/spare"), !is_restore);
     }
+}
+
+#[test]
+fn a_start_after_a_restore_removes_the_spare_log() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = container_with_spare_log(logs.path());
+    let (dir, log_dir) = (node.version_dir(), logs.path().join("version-2"));
+    fs::create_dir(&log_dir).unwrap();
+    fs::copy(dir.join("identity"), log_dir.join("identity")).unwrap();
+    fs::copy(dir.join("snapshot.0"), dir.join("copy")).unwrap();
+    fs::rename(dir.join("copy"), dir.join("snapshot.0")).unwrap();
+    node.spawn();
+    node.await_log("data state");
+    assert!(node.files("spare.").is_empty());
 }
 
 #[test]

@@ -154,13 +154,24 @@ impl IdentityFiles {
     }
 
     fn with_spare_log_up_to<D: Disk>(&self, disk: &D, last: Option<Zxid>) -> WithSpareLog<D> {
-        // A restore replaces only the snapshot, and the spare log would undo it. In a copy of the
-        // whole volume, both files are new.
-        let is_restored = || {
-            let ids = self.inner.spare_file_ids.zip(spare_log::file_ids(disk));
-            ids.is_some_and(|(stored, found)| stored.0 != found.0 && stored.1 == found.1)
-        };
-        WithSpareLog::find(disk, last.filter(|_| self.lacks_logs && !is_restored()))
+        WithSpareLog::find(
+            disk,
+            last.filter(|_| self.lacks_logs && !self.is_restored(disk)),
+        )
+    }
+
+    /// Returns true if the snapshot of the last stop was replaced, but not its spare log, which would
+    /// undo that restore. In a copy of the whole volume, both files are new.
+    fn is_restored(&self, disk: &impl Disk) -> bool {
+        let ids = self.inner.spare_file_ids.zip(spare_log::file_ids(disk));
+        ids.is_some_and(|(stored, found)| stored.0 != found.0 && stored.1 == found.1)
+    }
+
+    /// Removes the spare log of a history that the server is about to leave.
+    pub(super) fn remove_spare_log_after_restore(&self, disk: &impl Disk) {
+        if !self.lacks_logs && self.is_restored(disk) {
+            spare_log::clear(disk);
+        }
     }
 
     /// Returns what the files show to be wrong with a database that ends at `last`.

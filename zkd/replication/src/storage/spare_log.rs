@@ -156,7 +156,7 @@ impl<D: Disk> WithSpareLog<D> {
         })?;
         let path = disk.path(Dir::Snap, spare);
         zkd_proto::log::info!(
-            "dataLogDir is empty; restored {log} from {}",
+            "dataLogDir is empty; restored {log} from {}. Remove that file when you restore a backup",
             path.display()
         );
         Ok(())
