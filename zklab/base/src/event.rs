@@ -255,8 +255,9 @@ pub struct WireMessageDetails {
     pub fate: DeliveryStatus,
 }
 
-/// Serialized names of all variants of [`LabEventKind`].
-pub const KINDS: [&str; 34] = [
+/// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`]. The
+/// length is part of a released type.
+pub const KINDS: [&str; 33] = [
     "node.added",
     "node.removed",
     "node.spawned",
@@ -272,7 +273,6 @@ pub const KINDS: [&str; 34] = [
     "election.started",
     "election.vote",
     "election.ended",
-    "election.result",
     "epoch.proposed",
     "epoch.acked",
     "epoch.bumped",

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Context, hangup};
 use crate::cli::EventsArgs;
 use crate::error::{Exit, LabError, closest_match};
-use crate::event::election::CatchUp;
+use crate::event::election::{CatchUp, RESULT_KIND};
 use crate::event::{
     DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent, LabEventKind, WireMessageDetails,
 };
@@ -167,7 +167,7 @@ fn matches_kind(kind: &str, filter: &str) -> bool {
 }
 
 fn check_kind(filter: &str) -> Result<(), LabError> {
-    let known = || KINDS.into_iter().chain(["all"]);
+    let known = || KINDS.into_iter().chain([RESULT_KIND, "all"]);
     if known().any(|kind| matches_kind(kind, filter)) {
         return Ok(());
     }
