@@ -13,7 +13,7 @@ use crate::id::NodeId;
 use crate::node::process::ProcessHandle;
 use crate::probe::{ProbeResult, four_letter};
 
-/// Interval between two polls after an event. It doubles while nothing happens.
+/// Interval between two polls after an event. It grows while nothing happens.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Longest interval while a fault is active or a node does not serve.
 const POLL_INTERVAL_UNSETTLED_MAX: Duration = Duration::from_millis(160);
@@ -101,7 +101,7 @@ impl Ensemble {
             interval = match timeout(interval.saturating_sub(shortest), next_event).await {
                 Ok(_) => shortest,
                 Err(_) if is_urgent => shortest,
-                Err(_) if self.is_settled() => (interval * 2).min(POLL_INTERVAL_MAX),
+                Err(_) if self.is_settled() => (interval * 8).min(POLL_INTERVAL_MAX),
                 Err(_) => (interval * 2).min(POLL_INTERVAL_UNSETTLED_MAX),
             };
         }
