@@ -292,9 +292,35 @@ fn container_with_spare_log(logs: &Path) -> Node {
     node.environment = vec![("ZOO_DATA_LOG_DIR", logs.into())];
     node.start();
     create(&node, "/spare");
+    // Directories in the place of its temporary file make the stop's snapshot fail.
+    let name = |zxid| format!("snapshot.{zxid}.background.tmp");
+    let obstacles = Vec::from_iter((1..9).map(|zxid| node.version_dir().join(name(zxid))));
+    obstacles.iter().try_for_each(fs::create_dir).unwrap();
     node.stop();
+    obstacles.iter().try_for_each(fs::remove_dir).unwrap();
+    assert_eq!(node.files("spare.0-").len(), 1);
     fs::remove_dir_all(logs.join("version-2")).unwrap();
     node
+}
+
+#[test]
+fn a_stopped_container_needs_only_its_snapshots() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
+    node.start();
+    create(&node, "/kept");
+    node.stop();
+    // Apache ZooKeeper and earlier releases read nothing else.
+    fs::remove_dir_all(logs.path().join("version-2")).unwrap();
+    for entry in fs::read_dir(node.version_dir()).unwrap().map(Result::unwrap) {
+        if !entry.file_name().to_string_lossy().starts_with("snapshot.") {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    fs::remove_file(node.data_dir().join("identity")).unwrap();
+    node.start();
+    assert!(has(&node, "/kept"));
 }
 
 #[test]
@@ -415,6 +441,27 @@ fn a_log_volume_that_missed_a_run_is_not_trusted() {
     assert_eq!(code, Some(3));
     assert!(log.contains("has run without the volume"), "{log}");
     swap(&mounted, &unmounted);
+    node.start();
+    assert!(has(&node, "/later"));
+}
+
+#[test]
+fn a_log_volume_that_missed_a_run_does_not_displace_the_snapshot_of_the_stop() {
+    let logs = tempfile::tempdir().unwrap();
+    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
+    let (mounted, unmounted) = (logs.path().join("version-2"), logs.path().join("away"));
+    node.start();
+    create(&node, "/first");
+    node.stop();
+    fs::rename(&mounted, &unmounted).unwrap();
+    node.start();
+    create(&node, "/later");
+    node.stop();
+    fs::remove_dir_all(&mounted).unwrap();
+    fs::rename(&unmounted, &mounted).unwrap();
+    assert_eq!(node.run_to_exit().0, Some(3));
+    fs::remove_dir_all(&mounted).unwrap();
     node.start();
     assert!(has(&node, "/later"));
 }

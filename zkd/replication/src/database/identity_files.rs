@@ -13,13 +13,13 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use zkd_proto::log::warn;
 
-use super::{DataDirs, StartSettings};
+use super::{DataDirs, SetAside, StartSettings};
 use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::is_ensemble_id;
 use crate::ids::Zxid;
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::spare_log::{self, WithSpareLog};
-use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError};
+use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError, spare_snapshot};
 
 /// Size in bytes above which a file is invalid. A record has one path and a few short names.
 const RECORD_BYTES_MAX: u64 = 64 << 10;
@@ -172,6 +172,25 @@ impl IdentityFiles {
         if !self.lacks_logs && self.is_restored(disk) {
             spare_log::clear(disk);
         }
+    }
+
+    /// Moves the snapshot of the last stop aside if an operator has put older logs back since.
+    pub(super) fn set_spare_snapshot_aside<D: Disk>(
+        &self,
+        disk: &D,
+        aside: &mut impl SetAside<D>,
+    ) -> Result<(), StorageError> {
+        // A volume that has missed a run has older logs too, but is a reason not to start.
+        let is_current = find_replaced_logs(&self.log_copy, [&self.inner, &self.outer]).is_none();
+        if let Some(name) = spare_snapshot::find_ahead_of_logs(disk).filter(|_| is_current) {
+            aside.move_file(disk, Dir::Snap, &name)?;
+            warn!(
+                "the transaction logs end before {name} of the last stop, as after a restore; \
+                 starting without that snapshot; {}",
+                aside.describe().unwrap_or_default()
+            );
+        }
+        Ok(())
     }
 
     /// Returns what the files show to be wrong with a database that ends at `last`.
@@ -345,4 +364,23 @@ fn find_replaced_logs(log_copy: &IdentityRecord, others: [&IdentityRecord; 2]) -
 fn has_file(disk: &impl Disk, dir: Dir, prefix: &str) -> bool {
     let mut names = disk.list(dir).into_iter().flatten();
     names.any(|name| name.starts_with(prefix) && !name.ends_with(".tmp"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::faulty_disk::FaultyDisk;
+
+    #[test]
+    fn file_is_invalid_above_its_size_limit() {
+        for excess in [0, 1] {
+            let disk = FaultyDisk::default();
+            let text = " ".repeat(RECORD_BYTES_MAX as usize - 2 + excess) + "{}";
+            write_atomically(&disk, Dir::Snap, IDENTITY_FILE, |file| {
+                file.write_at(0, text.as_bytes())
+            })
+            .unwrap();
+            assert_eq!(IdentityRecord::read(&disk, Dir::Snap).is_some(), excess == 0);
+        }
+    }
 }

@@ -16,7 +16,7 @@ use crate::storage::offline::list_snapshots;
 use crate::storage::worker::FuzzySnapshot;
 use crate::storage::{
     Dir, Disk, DueAction, RETAIN_MIN, Storage, StorageError, StorageOptions, snapshot_bytes,
-    spare_log,
+    spare_log, spare_snapshot,
 };
 use crate::zab::Write;
 
@@ -27,7 +27,7 @@ pub const SNAPSHOT_RETRY_MS: u64 = 60_000;
 /// Maximum time in ms that a snapshot waits for [`SnapshotPlan::is_base_applied`].
 pub const COMMIT_WAIT_MAX_MS: u64 = 200;
 /// Size of the tree up to which a stopping server writes files that it does not need itself. More
-/// would noticeably delay every restart, and so would a longer spare log.
+/// would noticeably delay every restart.
 const OPTIONAL_WORK_BYTES_MAX: u64 = 64 << 20;
 
 /// What the driver's writer of snapshots is doing.
@@ -252,17 +252,19 @@ impl Upkeep {
             return;
         }
         let is_small = bytes <= OPTIONAL_WORK_BYTES_MAX;
+        let mut is_spare = false;
         if last_applied == Some(last) && reason == DataReason::Intact {
             replace_deleted_files(storage);
-            let has_long_spare_log = self.has_disposable_logs
-                && is_small
-                && spare_log::would_exceed(storage.disk(), OPTIONAL_WORK_BYTES_MAX);
             let wanted = match is_small {
-                true if has_long_spare_log => last,
                 true => storage.log_chain().base.max(self.leader_base),
                 false => storage.log_chain().base,
             };
-            if !self.has_snapshot_reaching(storage.disk(), wanted) {
+            let is_due = !self.has_snapshot_reaching(storage.disk(), wanted);
+            is_spare = !is_due
+                && is_small
+                && self.has_disposable_logs
+                && !self.has_snapshot_reaching(storage.disk(), last);
+            if is_due || is_spare {
                 write(SnapshotPlan {
                     is_final: true,
                     ..self.plan(storage)
@@ -275,6 +277,12 @@ impl Upkeep {
             && (base >= last || is_small && write_spare_log(storage.disk(), base, last))
         {
             server.metrics().data.facts().stopped_at = Some(last);
+            if is_spare
+                && base == last
+                && let Err(error) = spare_snapshot::mark(storage.disk(), last)
+            {
+                log::warn!("{error}; continuing without this file");
+            }
         }
     }
 

@@ -36,6 +36,7 @@ pub mod salvage;
 mod schedule;
 mod snapshot;
 pub(crate) mod spare_log;
+pub(crate) mod spare_snapshot;
 mod sync_marker;
 mod txn_log;
 pub mod worker;

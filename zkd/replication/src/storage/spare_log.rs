@@ -1,5 +1,6 @@
 //! A copy in `dataDir` of the transactions after the newest snapshot, for a server whose
-//! `dataLogDir` may not outlive a stop.
+//! `dataLogDir` may not outlive a stop. It is needed if the tree cannot serve as a
+//! [spare snapshot](super::spare_snapshot), because some logged transactions are not committed yet.
 //!
 //! `spare.<snapshot's zxid>-<last zxid>` has the format of a transaction log. Recovery does not read
 //! it under that name, so unlike a snapshot, it never hides files that an operator has put back.
@@ -14,10 +15,10 @@ use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
 
-/// Start of the names of spare logs.
+/// Start of the names of spare logs, and of the markers of spare snapshots.
 pub(super) const PREFIX: &str = "spare.";
 /// Number of bytes that are copied at a time.
-const CHUNK_BYTES: usize = 1 << 20;
+pub(super) const CHUNK_BYTES: usize = 1 << 20;
 
 fn file_name(base: Zxid, last: Zxid) -> String {
     format!("{PREFIX}{:x}-{:x}", base.0, last.0)
@@ -56,20 +57,8 @@ pub(crate) fn last_zxid(disk: &impl Disk) -> Option<Zxid> {
     find_names(disk).map(|(_, last, _)| last)
 }
 
-/// Returns true if the transactions that a spare log would hold have more than `bytes_max`.
-pub(crate) fn would_exceed(disk: &impl Disk, bytes_max: u64) -> bool {
-    let logs = newest_complete_snapshot(disk).map(|base| LogReader::new(disk, Zxid(base.0 + 1)));
-    let Some(Ok(mut logs)) = logs else {
-        return false;
-    };
-    let mut bytes = 0;
-    std::iter::from_fn(|| logs.next_record().ok()?).any(|record| {
-        bytes += record.txn.len() as u64;
-        bytes > bytes_max
-    })
-}
-
-/// Removes the spare logs of earlier stops. Returns the zxid of the snapshot that a new one follows.
+/// Removes the `spare.*` files of earlier stops. Returns the zxid of the snapshot that a new spare log
+/// follows.
 pub(crate) fn clear(disk: &impl Disk) -> Option<Zxid> {
     let names = disk.list(Dir::Snap).into_iter().flatten();
     for name in names.filter(|name| name.starts_with(PREFIX)) {
