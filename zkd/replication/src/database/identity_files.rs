@@ -380,7 +380,10 @@ mod tests {
                 file.write_at(0, text.as_bytes())
             })
             .unwrap();
-            assert_eq!(IdentityRecord::read(&disk, Dir::Snap).is_some(), excess == 0);
+            assert_eq!(
+                IdentityRecord::read(&disk, Dir::Snap).is_some(),
+                excess == 0
+            );
         }
     }
 }

@@ -53,11 +53,12 @@ impl Election {
     }
 
     /// Records what a notification shows about its sender's fitness. A vote for another candidate
-    /// shows nothing, unless that candidate is empty.
+    /// shows nothing, unless that candidate is empty. One for this server may be as old as the ensemble.
     pub(super) fn track_fitness(&mut self, from: ServerId, notification: &Notification) {
         let vote = notification.vote;
         if let Some(peer) = self.peers.get_mut(&from)
             && notification.state == ServerState::Looking
+            && vote.leader != self.config.my_id
             && (vote.leader == from || !vote.has_candidate_with_data())
         {
             peer.fitness = Some(vote.kind());

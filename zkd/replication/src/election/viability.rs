@@ -118,6 +118,15 @@ impl Election {
         !verifier.is_quorum(|sid| has_joined(sid) || self.may_still_join(sid))
     }
 
+    /// Returns true if the `joined` learners and the voters that this server can reach are too few.
+    /// Behind a firewall, it does not hear that the others wait for an election.
+    pub(crate) fn reaches_no_quorum(&self, joined: &BTreeSet<ServerId>) -> bool {
+        !self.config.verifier.is_quorum(|sid| {
+            let peer = self.peers.get(&sid);
+            joined.contains(&sid) || peer.is_none_or(|it| it.reach == Reachability::Reachable)
+        })
+    }
+
     /// Returns true if the voter has sent a LOOKING notification since the decision, for another
     /// candidate or round, or is itself a leader that this server could join.
     pub(crate) fn is_waiting_elsewhere(&self, sid: ServerId) -> bool {

@@ -173,6 +173,9 @@ impl PeerCore {
         if election.cannot_gather_quorum(&joined) {
             return Some("too many voters follow or vote for another server");
         }
+        if is_stuck && election.reaches_no_quorum(&joined) {
+            return Some("too many voters are unreachable");
+        }
         if is_stuck && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid)) {
             return Some("no quorum has joined in time, and other voters are waiting");
         }

@@ -58,6 +58,25 @@ fn leader_keeps_waiting_while_no_voter_looks_elsewhere() {
 }
 
 #[test]
+fn leader_reaches_a_quorum_only_through_a_reachable_or_joined_voter() {
+    let (mut election, none) = (elected(3), BTreeSet::new());
+    assert!(!election.reaches_no_quorum(&none));
+    let _ = unreachable(&mut election, 2);
+    assert!(election.reaches_no_quorum(&none));
+    assert!(!election.reaches_no_quorum(&[ServerId(2)].into()));
+}
+
+#[test]
+fn old_vote_for_this_server_does_not_mark_its_sender_as_empty() {
+    for (candidate, may_stand_back) in [(3, true), (2, false), (1, false)] {
+        let mut election = looking_election(3, 3);
+        election.look_for_leader(T0, Zxid::new(Epoch(1), 3), Epoch(1));
+        let _ = receive(&mut election, T0, 1, Looking, vote(candidate, 1, 0));
+        assert_eq!(election.may_stand_back(), may_stand_back, "{candidate}");
+    }
+}
+
+#[test]
 fn a_second_leader_waits_for_another_election() {
     let mut election = elected(3);
     let _ = receive(&mut election, DECIDED, 1, Leading, vote(1, 0, 0));
