@@ -37,6 +37,10 @@ pub enum CloseReason {
     /// The connection holds or needs memory (first field) that the budget for all clients (second
     /// field) cannot spare. Both are in bytes.
     Memory(usize, usize),
+    /// A response needs more than these bytes, which are all that the server can spare.
+    ResponseTooLarge(usize),
+    /// The children of a znode changed while their list was sent in parts.
+    ListChanged,
     /// All watches together exceed the memory limit (second field), and this connection's take the
     /// most (first field). Both are in bytes.
     Watches(usize, usize),
@@ -120,6 +124,15 @@ impl fmt::Display for CloseReason {
                 f,
                 "this connection exceeds its share of clientMemoryMaxBytes ({max}) with {bytes} \
                      bytes pending; check why the client is slow, or raise the limit"
+            ),
+            Self::ResponseTooLarge(max) => write!(
+                f,
+                "a response needs more than the {max} bytes of memory that this server can spare; \
+                 read less at a time, or give the server more memory"
+            ),
+            Self::ListChanged => f.write_str(
+                "a list of children was too large for this server's free memory, and changed while \
+                 it was sent in parts; repeat the request, or give the server more memory",
             ),
             Self::Watches(bytes, max) => write!(
                 f,

@@ -260,7 +260,10 @@ impl ServerCnxn {
             state.respond_ready(read_ctx, now.instant, stats);
         }
         let input_len = input.len();
-        let interest = self.serve_frames(&mut processor, &mut state, input);
+        let interest = match state.continue_long_list(&processor.read_ctx) {
+            Some(interest) => interest,
+            None => self.serve_frames(&mut processor, &mut state, input),
+        };
         state.submit_move_check(self.id(), processor.submit);
         let (requests, bytes) = (processor.stats.received, input_len - input.len());
         state.activity.record_input(requests, bytes, now.instant);

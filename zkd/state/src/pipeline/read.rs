@@ -10,6 +10,7 @@
 
 pub(super) mod cache;
 pub(super) mod keeper;
+mod list_cursor;
 mod size;
 
 use std::cell::Cell;
@@ -28,6 +29,7 @@ use crate::tree::{DataTree, EventKind, NodeRef};
 use crate::watch::{WatchManager, WatchMode, WatcherType};
 
 use self::cache::{PartKind, ResponseCache};
+pub(super) use self::list_cursor::ListCursor;
 use self::size::{PREFIX_LEN, acl_len, copied_len_max, data_len, is_long_list};
 use super::admission::budget::{ALLOWANCE_BYTES, TURN_BYTES};
 use super::keeper::{KeeperExtensions, RESPONSE_BYTES_CEILING};
@@ -45,6 +47,8 @@ pub(crate) struct ReadContext<'a> {
     pub(super) conn: ConnId,
     /// Bytes that this batch of reads has [encoded](size); `None` defers nothing.
     pub(super) spent: Cell<Option<usize>>,
+    /// True if the caller inserts the names into a list of children, with a [`ListCursor`].
+    pub(super) omits_child_names: bool,
 }
 
 /// Read request with the session and identities of its client.
@@ -295,14 +299,15 @@ impl ReadContext<'_> {
         Writer::new(&mut out.bytes).int(stat.num_children);
         let start = out.bytes.len();
         let end = start + copied_len_max(start);
-        let is_copied = !is_long_list(node)
-            && node.child_name_bytes().all(|name| {
-                let fits = out.bytes.len() + PREFIX_LEN + name.len() < end;
-                if fits {
-                    Writer::new(&mut out.bytes).buffer(Some(name));
-                }
-                fits
-            });
+        let is_copied = self.omits_child_names
+            || !is_long_list(node)
+                && node.child_name_bytes().all(|name| {
+                    let fits = out.bytes.len() + PREFIX_LEN + name.len() < end;
+                    if fits {
+                        Writer::new(&mut out.bytes).buffer(Some(name));
+                    }
+                    fits
+                });
         if is_copied {
             self.spend(out.bytes.len() - start)?;
         } else {

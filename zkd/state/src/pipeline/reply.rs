@@ -16,7 +16,7 @@ use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::{EventKind, TxnResult, TxnResultBody};
 
 /// Size in bytes of the length prefix and the reply header.
-const HEADER_LEN: usize = 4 + 16;
+pub(super) const HEADER_LEN: usize = 4 + 16;
 /// The `KeeperState` in a watch event. A server always sends `SyncConnected`.
 const STATE_CONNECTED: i32 = 3;
 
@@ -82,6 +82,12 @@ impl OpenReplyFrame {
     pub(super) fn body_len(&self, out: &Output) -> usize {
         out.len_from(self.start) - HEADER_LEN
     }
+}
+
+/// Adds `bytes` to the length prefix of `frame`.
+pub(super) fn lengthen_frame(frame: &mut [u8], bytes: usize) {
+    let prefix = frame.first_chunk_mut().expect("a frame has a prefix");
+    *prefix = (u32::from_be_bytes(*prefix) + bytes as u32).to_be_bytes();
 }
 
 /// Appends a response without a body.

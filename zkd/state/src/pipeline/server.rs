@@ -279,7 +279,13 @@ impl ZkServer {
             cache: &self.response_cache,
             conn,
             spent: Cell::new(Some(0)),
+            omits_child_names: false,
         }
+    }
+
+    /// Returns the number of requests that wait for a response.
+    pub fn outstanding_requests(&self) -> usize {
+        self.outstanding_tracker.outstanding()
     }
 
     /// Returns the number of local sessions.

@@ -159,9 +159,13 @@ impl Arena {
     }
 
     pub(super) fn child_names(&self, parent: NodeId) -> impl Iterator<Item = &[u8]> {
+        self.sibling_names(self.get(parent).first_child)
+    }
+
+    /// Returns the names of `first`, which may be [`NONE`], and of its later siblings.
+    pub(super) fn sibling_names(&self, first: NodeId) -> impl Iterator<Item = &[u8]> {
         let present = |id| (id != NONE).then_some(id);
-        let first = present(self.get(parent).first_child);
-        let children = std::iter::successors(first, move |&id| present(self.get(id).next));
+        let children = std::iter::successors(present(first), move |&id| present(self.get(id).next));
         children.map(|id| self.name_and_data(id).0)
     }
 

@@ -459,6 +459,15 @@ impl<'a> NodeRef<'a> {
         self.tree.arena.child_names(self.id)
     }
 
+    /// Works like [`Self::child_name_bytes`], and starts at the child `first`.
+    pub(crate) fn child_name_bytes_from(
+        self,
+        first: &[u8],
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let arena = &self.tree.arena;
+        arena.sibling_names(arena.child(self.id, first).unwrap_or(NONE))
+    }
+
     /// Returns the children with their names, in the order of [`Self::children`].
     pub fn child_nodes(self) -> impl Iterator<Item = (&'a str, Self)> {
         let tree = self.tree;

@@ -161,7 +161,8 @@ impl Default for ClientBudget {
 }
 
 impl ClientBudget {
-    pub(crate) fn limit(&self) -> usize {
+    /// Returns the size of the budget in bytes.
+    pub fn limit(&self) -> usize {
         self.limit.load(SeqCst)
     }
 
@@ -286,6 +287,12 @@ impl ClientBudget {
     /// Returns true if a connection waits for memory of this account.
     pub fn has_waiters(&self, account: Account) -> bool {
         self.queue(account).has_waiters.load(SeqCst)
+    }
+
+    /// Returns the number of requests and responses that wait for memory.
+    pub fn waiter_count(&self) -> usize {
+        let queues = [&self.request_queue, &self.response_queue];
+        queues.iter().map(|it| it.waiters.lock().len()).sum()
     }
 
     /// Returns true if a connection may exceed its allowance by up to [`TURN_BYTES`] at once.
@@ -470,6 +477,7 @@ mod tests {
                 }));
                 assert!(held.len() > before, "{bytes}");
                 tickets.push(ticket);
+                assert_eq!(budget.waiter_count(), tickets.len());
             }
         }
         assert!(budget.total() + budget.used(Account::Reserved) <= budget.limit());

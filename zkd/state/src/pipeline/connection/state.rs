@@ -30,6 +30,7 @@ mod counters;
 mod failover;
 mod keeper;
 mod large_read;
+mod long_list;
 mod queue;
 mod session;
 
@@ -44,6 +45,7 @@ use zkd_proto::log;
 
 use self::failover::FailoverState;
 use self::keeper::KeeperUsage;
+use self::long_list::LongList;
 use self::queue::{PendingQueue, is_completed_by};
 pub(crate) use self::queue::{PendingRequest, PreparedResponse};
 use self::session::ClientSession;
@@ -105,6 +107,8 @@ pub(crate) struct ConnectionState {
     pending: PendingQueue,
     /// Responses and watch events that the connection's task has not taken yet.
     pub(crate) output: Output,
+    /// The response that precedes `output`, if it is sent in parts.
+    long_list: Option<Box<LongList>>,
     pub(crate) flow: FlowControl,
     failover: FailoverState,
     pub(crate) keeper: KeeperUsage,
@@ -121,6 +125,7 @@ impl ConnectionState {
             session: ClientSession::new(ids),
             pending: PendingQueue::new(),
             output: Output::default(),
+            long_list: None,
             flow: FlowControl::default(),
             failover: FailoverState::default(),
             keeper: KeeperUsage::default(),
@@ -144,12 +149,17 @@ impl ConnectionState {
     ) {
         self.flow.is_woken = false;
         let mut released;
-        let output = match &mut self.failover.hold {
-            Some(hold) => {
+        let output = match (&mut self.long_list, &mut self.failover.hold) {
+            (Some(list), _) => {
+                released = std::mem::take(&mut list.part);
+                self.long_list.take_if(|list| list.cursor.is_finished());
+                &mut released
+            }
+            (None, Some(hold)) => {
                 released = hold.take_output(&mut self.output);
                 &mut released
             }
-            None => &mut self.output,
+            (None, None) => &mut self.output,
         };
         self.activity.record_output(output.len());
         output.update_charges(budget);
@@ -604,6 +614,10 @@ impl ConnectionState {
     /// what was held back during failover.
     pub(crate) fn shut_down(&mut self) {
         self.discard_held_output();
+        if self.long_list.take().is_some() {
+            // Nothing may follow an incomplete frame.
+            self.output = Output::default();
+        }
         self.phase = ConnectionPhase::Closing;
         self.pending.clear();
         self.flow.response_ticket = None;

@@ -23,7 +23,7 @@ pub(super) enum PartKind {
 }
 
 /// The fields of a znode's `Stat` that identify one version of a value.
-type PartVersion = (Zxid, i64, i32);
+pub(super) type PartVersion = (Zxid, i64, i32);
 
 struct Entry {
     version: PartVersion,
@@ -142,7 +142,7 @@ impl Entries {
     }
 }
 
-fn version_of(kind: PartKind, node: NodeRef<'_>) -> PartVersion {
+pub(super) fn version_of(kind: PartKind, node: NodeRef<'_>) -> PartVersion {
     let stat = node.stat();
     match kind {
         // `/zookeeper/config` can change without a new zxid.

@@ -265,6 +265,8 @@ impl ConnectionState {
         let is_affected = self.failover.hold.as_ref().is_some_and(|hold| {
             hold.has_fired || hold.pre_failover_output_len < self.output.bytes.len()
         });
+        // Another tree may have the same children in another order.
+        let is_affected = is_affected || self.long_list.is_some();
         if is_affected && !planted::is(Planted::KeptThroughTrunc) {
             self.close_with(CloseReason::Gap(
                 "the new leader lacks transactions that affect this connection",

@@ -42,7 +42,9 @@ impl ConnectionState {
         let budget = &read_ctx.cache.budget;
         let bytes = self.next_response_bytes(read_ctx);
         if bytes > budget.ceiling() {
-            self.abort(CloseReason::Memory(bytes, budget.limit()));
+            if !self.begin_long_list(read_ctx, now, stats) {
+                self.abort(CloseReason::ResponseTooLarge(budget.ceiling()));
+            }
             return Poll::Ready(());
         }
         let mut reservation = None;

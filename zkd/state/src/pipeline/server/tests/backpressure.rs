@@ -171,6 +171,56 @@ fn response_larger_than_the_budget_is_served_if_the_process_has_the_memory() {
     }
 }
 
+/// Returns a server with 200 children of `/a`, and a client that watches all znodes.
+fn server_with_long_list(ceiling: usize) -> (TestServer, Client) {
+    let mut s = TestServer::new();
+    let c = s.connect();
+    s.call(&c, OpCode::Create, &create("/a", 0, 0));
+    for n in 0..200 {
+        let path = format!("/a/{n:x<0$}", 900 + n);
+        s.call(&c, OpCode::Create, &create(&path, 0, 0));
+    }
+    s.call(&c, OpCode::AddWatch, b"\0\0\0\x01/\0\0\0\x01");
+    s.server.set_client_memory_max(100_000);
+    s.server.budget().set_ceiling(1 << 30, ceiling);
+    (s, c)
+}
+
+/// Requests the list and a small read, lets another client create `path` once the response has
+/// begun, and returns all output.
+fn list_during_create(s: &mut TestServer, c: &Client, op: OpCode, path: &str) -> Vec<u8> {
+    let (other, mut output) = (s.connect(), Vec::new());
+    s.send(c, &frame(op, &path_watch("/a", false)));
+    for turn in 0..100 {
+        s.send(c, &[]);
+        c.cnxn.take_output(&mut output);
+        if turn == 3 {
+            s.call(&other, OpCode::Create, &create(path, 0, 0));
+        }
+    }
+    output
+}
+
+#[test]
+fn list_above_the_ceiling_is_sent_in_parts_with_the_same_bytes() {
+    for op in [OpCode::GetChildren, OpCode::GetChildren2] {
+        let outputs = [300_000, 200_700, 200_699, 0].map(|ceiling| {
+            let (mut s, c) = server_with_long_list(ceiling);
+            let output = list_during_create(&mut s, &c, op, "/b");
+            assert!(!c.cnxn.is_aborted() && output.ends_with(b"/b"), "{ceiling}");
+            output
+        });
+        assert!(outputs[0].len() > 200_700 && outputs.iter().all(|it| *it == outputs[0]));
+    }
+}
+
+#[test]
+fn list_that_changes_between_its_parts_is_never_completed() {
+    let (mut s, c) = server_with_long_list(0);
+    let output = list_during_create(&mut s, &c, OpCode::GetChildren, "/a/b");
+    assert!(c.cnxn.is_aborted() && output.len() < 50_000);
+}
+
 #[test]
 fn client_that_waits_for_memory_gets_one_ping_response_per_interval() {
     let mut s = TestServer::new();
