@@ -325,6 +325,8 @@ struct BatchExecutorContext {
     fsync_warning_threshold: Duration,
     /// Duration of the last fsync that covered transactions.
     last_fsync_duration: Duration,
+    /// `Some` while the completions wait for the end of an [`InlineRun`](queue::InlineRun).
+    held_completions: Option<Vec<Input>>,
 }
 
 impl Host<RealDisk> for BatchExecutorContext {
@@ -337,10 +339,14 @@ impl Host<RealDisk> for BatchExecutorContext {
     }
 
     fn deliver_completion(&mut self, completion: Completion) {
-        self.driver.send_input(match completion {
+        let input = match completion {
             Completion::BatchDurable(mark) => Input::Wrote(mark),
             Completion::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
-        });
+        };
+        match &mut self.held_completions {
+            Some(held) => held.push(input),
+            None => self.driver.send_input(input),
+        }
     }
 
     fn fsync(&mut self, storage: &mut Storage<RealDisk>, txns: u64) -> Result<(), StorageError> {
@@ -409,6 +415,7 @@ impl Worker {
                 durable_zxid,
                 fsync_warning_threshold: slow_sync,
                 last_fsync_duration: Duration::ZERO,
+                held_completions: None,
             },
             snapshots: SnapshotThreads::default(),
             upkeep: Upkeep::default(),
@@ -421,6 +428,7 @@ impl Worker {
         &mut self,
         first: Job,
         jobs: &Receiver<Job>,
+        is_inline: bool,
     ) -> Result<bool, StorageError> {
         let mut next = Some(first);
         while let Some(job) = next {
@@ -432,6 +440,7 @@ impl Worker {
             self.execute(job)?;
             next = jobs.try_recv().ok();
         }
+        self.host.held_completions = is_inline.then(Vec::new);
         self.flush_and_snapshot_if_due().map(|()| true)
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle, Thread};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::backlog::DiskBacklog;
@@ -43,7 +43,7 @@ impl JobQueue {
                 loop {
                     // Drain the queue before parking, because a wait inside a round may have
                     // consumed the unpark token.
-                    while run_queued(&mut theirs.worker.lock()) {}
+                    while run_queued(&mut theirs.worker.lock(), false) {}
                     if theirs.worker.lock().is_none() {
                         return;
                     }
@@ -94,16 +94,32 @@ impl JobQueue {
     }
 
     /// Runs the queued jobs on the calling thread, unless the storage thread is already working.
-    pub(in crate::runtime) fn run_inline(&self) {
-        match self.shared.worker.try_lock() {
-            Some(mut worker) => drop(run_queued(&mut worker)),
-            None => self.thread.unpark(),
+    pub(in crate::runtime) fn run_inline(&self) -> Option<InlineRun<'_>> {
+        let Some(mut worker) = self.shared.worker.try_lock() else {
+            self.thread.unpark();
+            return None;
+        };
+        run_queued(&mut worker, true);
+        Some(InlineRun(worker))
+    }
+}
+
+/// Reports the last fsync of an inline run when it is dropped. Inside the runtime, that wakes the
+/// driver without a system call. The worker stays locked, so no later report can overtake it.
+pub(in crate::runtime) struct InlineRun<'a>(MutexGuard<'a, Option<(Worker, Receiver<Job>)>>);
+
+impl Drop for InlineRun<'_> {
+    fn drop(&mut self) {
+        if let Some((Worker { host, .. }, _)) = &mut *self.0 {
+            for input in host.held_completions.take().unwrap_or_default() {
+                host.driver.send_input(input);
+            }
         }
     }
 }
 
 /// Runs the queued jobs, and returns true if there were any.
-fn run_queued(slot: &mut Option<(Worker, Receiver<Job>)>) -> bool {
+fn run_queued(slot: &mut Option<(Worker, Receiver<Job>)>, is_inline: bool) -> bool {
     let Some((worker, jobs)) = slot else {
         return false;
     };
@@ -111,7 +127,7 @@ fn run_queued(slot: &mut Option<(Worker, Receiver<Job>)>) -> bool {
         return false;
     };
     let is_running = worker
-        .run_jobs_with_one_fsync(first, jobs)
+        .run_jobs_with_one_fsync(first, jobs, is_inline)
         .unwrap_or_else(|error| {
             worker.host.driver.storage_failed(error);
             false

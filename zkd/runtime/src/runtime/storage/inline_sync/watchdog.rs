@@ -28,15 +28,15 @@ struct BlockingCalls {
 }
 
 /// Runs the runtime until `main` finishes. Each time `trigger` is notified, lets the ready tasks
-/// run and then makes `blocking_call` outside the runtime.
+/// run and then makes `blocking_call` outside the runtime. Its result is dropped inside the runtime.
 ///
 /// # Errors
 /// If the watchdog thread cannot be created.
-pub(crate) fn run_with_watchdog<T>(
+pub(crate) fn run_with_watchdog<T, R>(
     runtime: Runtime,
     mut main: JoinHandle<T>,
     trigger: &Notify,
-    mut blocking_call: impl FnMut(),
+    mut blocking_call: impl FnMut() -> R,
 ) -> std::io::Result<T> {
     let shared = Arc::new((runtime, BlockingCalls::default()));
     let theirs = Arc::clone(&shared);
@@ -48,8 +48,10 @@ pub(crate) fn run_with_watchdog<T>(
         .spawn(move || run_watchdog(&theirs.0, &theirs.1))?;
     let (runtime, calls) = &*shared;
     let mut busy_poll = BusyPoll::default();
+    let mut result = None;
     loop {
         let ended = runtime.block_on(async {
+            drop(result.take());
             tokio::select! {
                 biased;
                 () = trigger.notified() => None,
@@ -63,7 +65,7 @@ pub(crate) fn run_with_watchdog<T>(
         calls.entry_exit_count.fetch_add(1, Ordering::SeqCst);
         watchdog.thread().unpark();
         let begin = Instant::now();
-        blocking_call();
+        result = Some(blocking_call());
         busy_poll.record_fsync(begin, Instant::now());
         calls.entry_exit_count.fetch_add(1, Ordering::SeqCst);
         calls.returned.notify_one();
