@@ -163,7 +163,8 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
 fn a_read_only_server_takes_no_snapshot_until_it_has_a_leader() {
     let mut ensemble = Ensemble::new(3, "readonlymode.enabled=true\n");
     let (node, others) = ensemble.nodes.split_first_mut().unwrap();
-    enable_admin(node, "admin.rateLimiterIntervalInMS=0\n");
+    // The failed request must not use up this interval.
+    enable_admin(node, "admin.rateLimiterIntervalInMS=600000\n");
     node.spawn();
     node.await_log("starting read-only mode");
     // The log line comes just before the change of mode.
@@ -178,6 +179,14 @@ fn a_read_only_server_takes_no_snapshot_until_it_has_a_leader() {
     others[0].start();
     node.await_serving();
     assert!(snapshot_of(node).starts_with(b"ZKSN"));
+    let again = http(
+        &node.address.host,
+        8080,
+        "GET /commands/snapshot",
+        SUPER,
+        b"",
+    );
+    assert_eq!(again.status, 429);
 }
 
 /// Regression test: the transaction log was read while its last record was being written, and was

@@ -213,5 +213,11 @@ fn the_soft_limit_and_its_metric_follow_the_limit_of_a_running_process() {
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
         let page = std::io::read_to_string(stream).unwrap();
         assert!(page.contains(&format!("\nzkd_memory_soft_limit_bytes {soft_limit}\n")));
+        let gauge = |name| {
+            let name = format!("zkd_client_memory_{name} ");
+            let value = page.lines().find_map(|line| line.strip_prefix(&name));
+            value.unwrap().parse::<u64>().unwrap()
+        };
+        assert!(gauge("limit_bytes") > 1 << 20 && gauge("used_bytes") + gauge("waiters") == 0);
     }
 }

@@ -78,7 +78,10 @@ pub(super) async fn handle_snapshot_command(
         .is_none_or(|value| value.eq_ignore_ascii_case("true"));
     let copy = match take_snapshot(server).await {
         Ok(copy) => copy,
-        Err(error) => return failed(StatusCode::INTERNAL_SERVER_ERROR, &error),
+        Err(error) => {
+            server.snapshot_rate.release();
+            return failed(StatusCode::INTERNAL_SERVER_ERROR, &error);
+        }
     };
     let (last_zxid, size) = (copy.last_zxid, copy.size);
     let mut response = if is_streaming {

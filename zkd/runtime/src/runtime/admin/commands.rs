@@ -73,6 +73,11 @@ impl RateLimiter {
         }
         is_allowed
     }
+
+    /// Ends the current interval, because its operation has failed.
+    pub(super) fn release(&self) {
+        *self.last_permitted_at.lock() = None;
+    }
 }
 
 impl Handler for AdminServer {

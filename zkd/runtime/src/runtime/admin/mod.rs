@@ -32,7 +32,7 @@ use super::error::ServeError;
 use super::event_log::EventLog;
 use super::net::PortListener;
 use super::os::clock;
-use super::os::memory_budget::MemoryBudget;
+use super::os::memory_budget::{MemoryBudget, format_client_metrics};
 use super::status_source::StatusSource;
 use super::storage::SnapshotHandle;
 use super::tls::{ReloadableTls, ReloadableTrust, expiry_metric};
@@ -152,7 +152,8 @@ impl Handler for MetricsHandler {
         let budget = MemoryBudget::from_config(&self.status.startup_config.load);
         let page = scrapes.render(&status, metrics, process.as_ref(), now)
             + &expiry_metric()
-            + &budget.format_metric();
+            + &budget.format_metric()
+            + &format_client_metrics(self.status.server.budget());
         http::response(
             StatusCode::OK,
             "text/plain; version=0.0.4; charset=utf-8",

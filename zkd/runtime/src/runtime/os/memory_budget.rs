@@ -5,6 +5,7 @@
 //! reserve; the rest is for buffers of constant size, requests in flight and the page cache.
 
 use crate::config::ThrottleConfig;
+use crate::pipeline::admission::budget::ClientBudget;
 use crate::zab::FlowLimits;
 
 use super::malloc_trim;
@@ -70,9 +71,8 @@ impl MemoryBudget {
         if self.configured == Some(0) {
             return String::new();
         }
-        let (name, bytes) = ("zkd_memory_soft_limit_bytes", self.soft_limit);
         let help = "Memory use above which creates are rejected";
-        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {bytes}\n")
+        format_gauge("zkd_memory_soft_limit_bytes", help, self.soft_limit)
     }
 
     /// Configures the allocator. Call it before any thread is started.
@@ -130,6 +130,35 @@ impl MemoryBudget {
     fn reserve_divided_by(self, divisor: u64) -> usize {
         usize::try_from(self.reserve_above_soft_limit / divisor).unwrap_or(usize::MAX)
     }
+}
+
+fn format_gauge(name: &str, help: &str, value: u64) -> String {
+    format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
+}
+
+/// Returns the state of the clients' budget as Prometheus gauges.
+pub(crate) fn format_client_metrics(budget: &ClientBudget) -> String {
+    let gauges = [
+        (
+            "limit_bytes",
+            "Budget for the buffers of all clients",
+            budget.limit(),
+        ),
+        (
+            "used_bytes",
+            "Buffered requests, responses and watch events",
+            budget.total(),
+        ),
+        (
+            "waiters",
+            "Requests and responses that wait for memory",
+            budget.waiter_count(),
+        ),
+    ];
+    let format = |(name, help, value): (&str, &str, usize)| {
+        format_gauge(&format!("zkd_client_memory_{name}"), help, value as u64)
+    };
+    gauges.map(format).concat()
 }
 
 /// Returns the default budget for client buffers: half of what `state` bytes of znodes and watches,
