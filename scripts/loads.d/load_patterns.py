@@ -266,4 +266,45 @@ async def many_writers(load: Load, root: str) -> None:
     await asyncio.gather(*(it.call(requests, depth) for it in await load.connect(count)))
 
 
-PATTERNS = [herd, upload, bulk_delete, reconnect, pipeline, batch_read, many_writers]
+async def lagging_watchers(load: Load, root: str) -> None:
+    """Clients that are megabytes behind their events read and write. The writes must not wait."""
+    count, changes, length, size = load.draw(
+        lambda count, n, length, size: (
+            count * n < 100_000
+            and 1 << 20 < n * length < min(load.data_max, load.traffic_max / count) / 2
+            and count * size < load.data_max / 4
+        ),
+        clients=(1, 100),
+        changes=(300, 20_000),
+        name=(100, 4000),
+        value=(10, 200_000),
+    )
+    names, value, done = make_names(1, length), b"v" * size, f"{root}-done"
+    writer, watchers = await load.fill(root, names), await load.connect(count)
+    path = f"{root}/{names[0]}"
+    await writer.call([create(done, value), add_watch(done, False)])
+    await asyncio.gather(*(it.call([add_watch(root, True)]) for it in watchers))
+    await writer.call(in_multis([set_data(path, b"")] * changes))
+    requests = [[get_data(done, value), create(f"{done}/{n}")] for n in range(count)]
+    for watcher, own in zip(watchers, requests, strict=True):
+        watcher.send(own)
+    await writer.expect_events([event(wire.CHILDREN, done)] * count)
+
+    async def catch_up(watcher: Client, own: list[Request]) -> None:
+        await watcher.expect_events([event(wire.CHANGED, path)] * changes)
+        for request in own:
+            await watcher.expect_response(request)
+
+    await asyncio.gather(*map(catch_up, watchers, requests))
+
+
+PATTERNS = [
+    herd,
+    upload,
+    bulk_delete,
+    reconnect,
+    pipeline,
+    batch_read,
+    many_writers,
+    lagging_watchers,
+]

@@ -313,7 +313,10 @@ fn a_stopped_container_needs_only_its_snapshots() {
     node.stop();
     // Apache ZooKeeper and earlier releases read nothing else.
     fs::remove_dir_all(logs.path().join("version-2")).unwrap();
-    for entry in fs::read_dir(node.version_dir()).unwrap().map(Result::unwrap) {
+    for entry in fs::read_dir(node.version_dir())
+        .unwrap()
+        .map(Result::unwrap)
+    {
         if !entry.file_name().to_string_lossy().starts_with("snapshot.") {
             fs::remove_file(entry.path()).unwrap();
         }

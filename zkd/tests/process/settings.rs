@@ -282,6 +282,44 @@ fn sessionless_connection_times_out() {
     assert!(metrics.lines().any(|line| line == expected), "{metrics}");
 }
 
+/// Returns how often the client threads of `node` have gone to sleep.
+fn client_thread_sleeps(node: &Node) -> u64 {
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
+    let read = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("status")).ok();
+    let statuses = tasks.filter_map(|task| read(task.ok()?));
+    let sleeps = |status: String| {
+        let (_, rest) = status.split_once("\nvoluntary_ctxt_switches:")?;
+        rest.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let statuses = statuses.filter(|status| status.starts_with("Name:\tclients"));
+    statuses.filter_map(sleeps).sum()
+}
+
+#[test]
+fn a_connection_leaves_the_client_threads_only_while_it_writes() {
+    let mut node = Node::standalone("nio.numSelectorThreads=2\nforceSync=no");
+    node.start();
+    let mut client = node.connect();
+    client.create("/n", b"");
+    for round in 0..20 {
+        let mut sleeps = [0; 2];
+        for (is_write, sleeps) in [true, false].into_iter().zip(&mut sleeps) {
+            for n in 0..200 {
+                if n == 100 {
+                    *sleeps = client_thread_sleeps(&node);
+                }
+                match is_write {
+                    true => assert_eq!(client.set("/n", &[round]).err, 0),
+                    false => assert_eq!(client.get("/n").unwrap().0, [round]),
+                }
+            }
+            *sleeps = client_thread_sleeps(&node) - *sleeps;
+        }
+        // Without a client, a thread wakes only for timers.
+        assert!(sleeps[0] < 10 && sleeps[1] > 0, "{sleeps:?}");
+    }
+}
+
 /// Clients are served the same way on the driver's thread and on separate client threads.
 #[test]
 fn serves_clients_with_any_number_of_selector_threads() {

@@ -1,6 +1,6 @@
 //! The client port, with one task per connection.
 //!
-//! The tasks run on the driver's thread, or on separate client threads if there are spare CPUs.
+//! The tasks run on the driver's thread, or on separate [client threads](threads) if there are spare CPUs.
 //! With two CPUs, the two context switches per request cost more than a second thread gains.
 //!
 //! [`connection`] implements the task, and [`super::os::memory_limit`] provides the basis for the
@@ -9,23 +9,26 @@
 mod connection;
 mod handshake;
 mod input;
+mod threads;
 mod turns;
 pub(crate) mod wakeup_limiter;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::MissedTickBehavior;
 use zkd_proto::log;
 
 use crate::ids::ConnId;
-use crate::pipeline::{Waker, ZkServer};
+use crate::pipeline::{ServerCnxn, Waker, ZkServer};
 
-use self::turns::TurnQueue;
+use self::connection::TaskEnd;
+use self::threads::{Place, TaskWaker};
 use self::wakeup_limiter::WakeupLimiter;
 use super::inbox::DriverSender;
 use super::kerberos::KerberosHelperHandle;
@@ -36,6 +39,7 @@ use super::status_source::StatusSource;
 use super::tls::TlsMode;
 
 pub(super) use self::handshake::ClientAcceptor;
+pub(super) use self::threads::ClientThreads;
 
 /// Interval between checks for connections that have timed out without a session.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,79 +57,14 @@ pub(super) struct ClientPort {
     pub(super) kerberos: Option<KerberosHelperHandle>,
 }
 
-/// Pool of threads that serve clients. If it is empty, clients run on the driver's thread.
-pub(super) struct ClientThreads {
-    threads: Vec<ClientThread>,
-    turns: TurnQueue,
-}
-
-struct ClientThread {
-    handle: tokio::runtime::Handle,
-    /// Number of connections that this thread serves.
-    connections: Arc<AtomicUsize>,
-}
-
-impl ClientThreads {
-    /// Starts `count` threads, which run until the process exits.
-    ///
-    /// # Errors
-    /// If a thread cannot be created.
-    pub(super) fn start(count: usize) -> std::io::Result<Self> {
-        let start = |number| {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            let handle = runtime.handle().clone();
-            std::thread::Builder::new()
-                .name("clients".to_owned())
-                .spawn(move || {
-                    crate::metrics::striped::select_stripe(number);
-                    runtime.block_on(std::future::pending::<()>());
-                })?;
-            Ok(ClientThread {
-                handle,
-                connections: Arc::default(),
-            })
-        };
-        let threads = (0..count).map(start).collect::<std::io::Result<_>>()?;
-        Ok(Self {
-            threads,
-            turns: TurnQueue::new(count.max(1)),
-        })
-    }
-
-    /// Spawns `serve(stream)` on the thread with the fewest connections.
-    fn spawn<F>(&self, stream: TcpStream, serve: impl FnOnce(TcpStream) -> F + Send + 'static)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let load = |thread: &&ClientThread| thread.connections.load(Ordering::Relaxed);
-        let Some(thread) = self.threads.iter().min_by_key(load) else {
-            tokio::spawn(serve(stream));
-            return;
-        };
-        let connections = Arc::clone(&thread.connections);
-        connections.fetch_add(1, Ordering::Relaxed);
-        thread.handle.spawn(async move {
-            // Re-register the socket with the runtime of the thread that will poll it.
-            match stream.into_std().and_then(TcpStream::from_std) {
-                Ok(stream) => serve(stream).await,
-                Err(error) => {
-                    log::warn!(%error, "failed to move a connection to a client thread")
-                }
-            }
-            connections.fetch_sub(1, Ordering::Relaxed);
-        });
-    }
-}
-
-/// Wakes the task of one connection.
-struct TaskWaker(Notify);
-
-impl Waker for TaskWaker {
-    fn wake(&self) {
-        self.0.notify_one();
-    }
+/// One registered connection, without its socket.
+struct Client {
+    port: Arc<ClientPort>,
+    cnxn: Arc<ServerCnxn>,
+    waker: Arc<TaskWaker>,
+    peer: SocketAddr,
+    /// The socket's share of the file descriptor budget.
+    _fd_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ClientPort {
@@ -164,7 +103,7 @@ impl ClientPort {
         fd_permit: Option<OwnedSemaphorePermit>,
     ) {
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
-        let waker = Arc::new(TaskWaker(Notify::new()));
+        let waker = Arc::<TaskWaker>::default();
         let opened = self.server.register_connection(
             conn,
             peer.ip(),
@@ -183,33 +122,57 @@ impl ClientPort {
         };
         let is_secure = tls_mode == Some(TlsMode::TlsOnly);
         self.status.register_client(conn, peer, is_secure);
-        let port = Arc::clone(self);
-        self.threads.spawn(stream, move |stream| async move {
-            let _fd_permit = fd_permit;
-            let accepted = port.acceptor.accept(stream, peer, tls_mode, &cnxn).await;
-            let stream = match accepted {
-                Ok(stream) => Some(connection::serve(&port, &cnxn, &waker, stream).await),
-                Err(error) => {
-                    net::log_rejected("client", peer, &error);
-                    None
+        let client = Client {
+            port: Arc::clone(self),
+            cnxn,
+            waker,
+            peer,
+            _fd_permit: fd_permit,
+        };
+        client.spawn(Place::ClientThread, stream, tls_mode);
+    }
+}
+
+impl Client {
+    /// Starts the connection's task at `place`.
+    fn spawn(self, place: Place, socket: TcpStream, tls_mode: Option<TlsMode>) {
+        let (port, waker) = (Arc::clone(&self.port), Arc::clone(&self.waker));
+        let serve = move |socket| self.run(place, socket, tls_mode);
+        port.threads.spawn(place, (socket, &waker), serve);
+    }
+
+    async fn run(self, place: Place, socket: io::Result<TcpStream>, tls_mode: Option<TlsMode>) {
+        let (port, cnxn, peer) = (&self.port, &self.cnxn, self.peer);
+        let socket = socket.inspect_err(
+            |error| log::warn!(%peer, %error, "failed to move a connection to another thread"),
+        );
+        let mut stream = None;
+        if let Ok(socket) = socket {
+            match port.acceptor.accept(socket, peer, tls_mode, cnxn).await {
+                Ok(accepted) => {
+                    match connection::serve(port, cnxn, &self.waker, accepted, place).await {
+                        TaskEnd::Move(place, socket) => return self.spawn(place, socket, None),
+                        TaskEnd::Close(ended) => stream = Some(ended),
+                    }
                 }
-            };
-            if let Some(fault) = cnxn.take_close_reason() {
-                if fault.is_ordinary() {
-                    log::info!(%peer, "client connection closed: {fault}");
-                } else {
-                    log::warn!(%peer, "client connection closed: {fault}");
-                }
+                Err(error) => net::log_rejected("client", peer, &error),
             }
-            port.server.unregister_connection(conn);
-            // Closing the socket is the expensive part, so it is rate-limited. The connection is
-            // already unregistered, so its client can reconnect meanwhile.
-            port.wakeup_limiter.wait_until_may_resume().await;
-            drop(stream);
-            while port.server.remove_stale_watch_batch() {
-                tokio::task::yield_now().await;
+        }
+        if let Some(fault) = cnxn.take_close_reason() {
+            if fault.is_ordinary() {
+                log::info!(%peer, "client connection closed: {fault}");
+            } else {
+                log::warn!(%peer, "client connection closed: {fault}");
             }
-            port.status.unregister_client(conn);
-        });
+        }
+        port.server.unregister_connection(cnxn.id());
+        // Closing the socket is the expensive part, so it is rate-limited. The connection is
+        // already unregistered, so its client can reconnect meanwhile.
+        port.wakeup_limiter.wait_until_may_resume().await;
+        drop(stream);
+        while port.server.remove_stale_watch_batch() {
+            tokio::task::yield_now().await;
+        }
+        port.status.unregister_client(cnxn.id());
     }
 }

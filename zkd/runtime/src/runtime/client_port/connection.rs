@@ -19,27 +19,38 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use super::super::inbox::DriverSender;
 use super::super::kerberos::{GssExchange, HelperResponse};
 use super::super::net::{Stream, congestion};
 use super::input::InputBuffer;
+use super::threads::{Place, PlaceChooser, TaskWaker};
 use super::wakeup_limiter::IDLE_MS;
-use super::{ClientPort, SWEEP_INTERVAL, TaskWaker, clock};
+use super::{ClientPort, SWEEP_INTERVAL, clock};
 use crate::config::FourLetterWord;
 use crate::pipeline::admission::budget::{Account, TURN_BYTES};
-use crate::pipeline::{OUTPUT_PAUSE_BYTES, Output, ReadInterest, ServerCnxn};
+use crate::pipeline::{DriverSubmission, OUTPUT_PAUSE_BYTES, Output, ReadInterest, ServerCnxn};
 
 /// Time without progress after which a client counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves one client until the connection ends, and returns the stream for the caller to close.
+/// What the caller of [`serve`] must do with the stream.
+pub(super) enum TaskEnd {
+    Close(Stream),
+    /// Serve it at another place. No input or output is buffered.
+    Move(Place, TcpStream),
+}
+
+/// Serves one client until the connection ends, or should leave its `place`.
 pub(super) async fn serve(
     port: &ClientPort,
     cnxn: &ServerCnxn,
     waker: &TaskWaker,
     stream: Stream,
-) -> Stream {
+    place: Place,
+) -> TaskEnd {
     let is_tls = usize::from(matches!(stream, Stream::Tls(_)));
     let tls_connections = &port.server.budget().tls_connections;
     tls_connections.fetch_add(is_tls, Ordering::Relaxed);
@@ -60,10 +71,16 @@ pub(super) async fn serve(
         has_sent_large: false,
         kerberos_exchange: None,
         last_active: clock::monotonic_instant(),
+        // Encryption is worth a thread of its own.
+        chooser: (is_tls == 0 && !port.threads.is_empty()).then(PlaceChooser::default),
+        chosen_place: place,
     };
-    task.run().await;
+    let next_place = task.run(place).await;
     tls_connections.fetch_sub(is_tls, Ordering::Relaxed);
-    task.stream
+    match (next_place, task.stream) {
+        (Some(place), Stream::Plain(socket)) => TaskEnd::Move(place, socket),
+        (_, stream) => TaskEnd::Close(stream),
+    }
 }
 
 struct ConnectionTask<'a> {
@@ -93,6 +110,22 @@ struct ConnectionTask<'a> {
     kerberos_exchange: Option<GssExchange>,
     /// When the task last had work to do.
     last_active: crate::time::Instant,
+    /// `None` if the connection stays where it is.
+    chooser: Option<PlaceChooser>,
+    chosen_place: Place,
+}
+
+/// The driver's input, which notes whether it was used.
+struct Submitter<'a> {
+    driver: &'a DriverSender,
+    is_used: bool,
+}
+
+impl Extend<DriverSubmission> for Submitter<'_> {
+    fn extend<T: IntoIterator<Item = DriverSubmission>>(&mut self, submits: T) {
+        self.is_used = true;
+        self.driver.extend(submits);
+    }
 }
 
 /// Progress of the client with the frames for which memory is reserved.
@@ -127,17 +160,24 @@ impl From<io::Error> for Disconnected {
 }
 
 impl ConnectionTask<'_> {
-    async fn run(&mut self) {
+    /// Returns the next place, or `None` once the connection has ended.
+    async fn run(&mut self, place: Place) -> Option<Place> {
         // A failed socket option costs latency, not correctness.
         let _ = self.stream.socket().set_nodelay(true);
         if self.port.server.options().load.client_keep_alive {
             let _ = SockRef::from(self.stream.socket()).set_keepalive(true);
         }
         let mut interest = ReadInterest::Read;
-        while let Ok(has_turn) = self.wait(interest).await {
-            match self.process(has_turn).await {
-                Ok(next) => interest = next,
-                Err(Disconnected) => return,
+        loop {
+            let has_turn = self.wait(interest).await.ok()?;
+            interest = self.process(has_turn).await.ok()?;
+            // With this interest, all output is sent, and the task waits for nothing but input.
+            if self.chosen_place != place
+                && interest == ReadInterest::Read
+                && self.input.bytes.is_empty()
+                && self.kerberos_exchange.is_none()
+            {
+                return Some(self.chosen_place);
             }
         }
     }
@@ -316,7 +356,7 @@ impl ConnectionTask<'_> {
     }
 
     async fn next_event(&mut self, should_read: bool) -> TaskEvent {
-        let mut woken = pin!(self.waker.0.notified());
+        let mut woken = pin!(self.waker.notify.notified());
         let (stream, input, turn) = (&mut self.stream, &mut self.input, &mut self.read_turn);
         let (has_output, last_active) = (self.unsent > 0, self.last_active);
         poll_fn(|cx| {
@@ -357,12 +397,12 @@ impl ConnectionTask<'_> {
                 if self.cnxn.is_aborted() {
                     return Err(Disconnected);
                 }
-                if self.cnxn.sending.lock().is_event_backlog() {
-                    // What else the requests need, such as a turn, is asked for again later.
-                    self.process_input(now);
+                if !self.cnxn.sending.lock().is_event_backlog() {
+                    self.read_turn = None;
+                    self.cnxn.stop_waiting_for_response_memory();
+                } else if self.process_input(now) == ReadInterest::Large {
+                    self.queue_for_read_turn();
                 }
-                self.read_turn = None;
-                self.cnxn.stop_waiting_for_response_memory();
                 return Ok(self.pause(now.instant));
             }
             let before = self.input.bytes.len();
@@ -400,8 +440,7 @@ impl ConnectionTask<'_> {
             }
             match interest {
                 ReadInterest::Large => {
-                    let turn = self.port.threads.turns.wait();
-                    self.read_turn.get_or_insert_with(|| Box::pin(turn));
+                    self.queue_for_read_turn();
                     return Ok(self.pause(now.instant));
                 }
                 ReadInterest::Prove => self.verify_gss_token().await,
@@ -418,14 +457,18 @@ impl ConnectionTask<'_> {
         if self.is_read_deferred {
             return ReadInterest::Large;
         }
-        let (before, mut driver) = (self.input.bytes.len(), &self.port.driver);
-        let interest =
-            (self.cnxn).on_bytes(&self.port.server, &mut self.input.bytes, now, &mut driver);
-        self.input.on_processed(
-            before - self.input.bytes.len(),
-            self.cnxn,
-            &self.port.server,
-        );
+        let (before, server) = (self.input.bytes.len(), &self.port.server);
+        let mut submitter = Submitter {
+            driver: &self.port.driver,
+            is_used: false,
+        };
+        let interest = (self.cnxn).on_bytes(server, &mut self.input.bytes, now, &mut submitter);
+        let processed = before - self.input.bytes.len();
+        self.input.on_processed(processed, self.cnxn, server);
+        if let Some(chooser) = self.chooser.as_mut().filter(|_| processed > 0) {
+            let outstanding = submitter.is_used.then(|| server.outstanding_requests());
+            self.chosen_place = chooser.record(outstanding).unwrap_or(self.chosen_place);
+        }
         self.is_read_deferred = interest == ReadInterest::Large;
         interest
     }
@@ -436,6 +479,11 @@ impl ConnectionTask<'_> {
         self.cnxn
             .touch_if_request_waiting(&self.port.server, bytes, scanned, now);
         ReadInterest::Hold
+    }
+
+    fn queue_for_read_turn(&mut self) {
+        let turn = self.port.threads.turns.wait();
+        self.read_turn.get_or_insert_with(|| Box::pin(turn));
     }
 
     async fn wait_for_turn(&mut self) {
