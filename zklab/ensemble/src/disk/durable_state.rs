@@ -7,9 +7,10 @@
 //! - Data whose fsync failed stays lost until it is rewritten, even if later fsyncs succeed,
 //!   because the kernel marks its pages clean.
 //! - Created, renamed and removed names become durable with the next fsync of their directory. In
-//!   addition, the first fsync of a new file makes its current name durable; all three file systems
-//!   do this, and Apache ZooKeeper relies on it for its logs. A file with a durable name but no
-//!   durable contents survives with 0 bytes.
+//!   addition, the first fsync of a new file makes its current name durable, and the earlier renames
+//!   of fsynced files beside it. All three file systems do this, and Apache ZooKeeper relies on it
+//!   for its logs and epoch files. A file with a durable name but no durable contents survives with
+//!   0 bytes.
 //!
 //! A transaction log is preallocated with zeros and every record ends with a non-zero byte, so its
 //! contents end after the last non-zero byte. An fsync examines only the appended part. Logs and
@@ -89,8 +90,8 @@ pub(super) enum SyncCapture {
 #[derive(Debug)]
 pub(super) struct FileCapture {
     inode: Inode,
-    /// The file's name, if it has no durable name yet.
-    name_if_not_durable: Option<PathBuf>,
+    /// The names that become durable with it, if the file has no durable name yet.
+    names: BTreeMap<PathBuf, Inode>,
     file: File,
     size: u64,
     end: u64,
@@ -228,7 +229,8 @@ impl DurableState {
         names.retain(|name, _| is_old(name));
         for capture in self.capture_all()? {
             match capture {
-                SyncCapture::File(file) => {
+                SyncCapture::File(mut file) => {
+                    file.names.clear();
                     let Some((name, _)) = names.iter().find(|(_, inode)| **inode == file.inode)
                     else {
                         continue;
@@ -344,9 +346,15 @@ impl DurableState {
         }
         let has_name = !self.has_durable_name(inode)
             && fs::metadata(self.root.join(name)).is_ok_and(|named| named.ino() == inode);
+        let mut names = BTreeMap::new();
+        if has_name {
+            names = self.capture_dir(name.parent().unwrap_or(name))?.names;
+            names.retain(|_, other| self.has_durable_name(*other));
+            names.insert(name.to_owned(), inode);
+        }
         Ok(FileCapture {
             inode,
-            name_if_not_durable: has_name.then(|| name.to_owned()),
+            names,
             file: file.try_clone()?,
             size,
             end,
@@ -371,9 +379,9 @@ impl DurableState {
     }
 
     fn record_file_fsync(&mut self, capture: FileCapture) {
-        if let Some(name) = capture.name_if_not_durable {
-            self.durable_names.insert(name, capture.inode);
-        }
+        let is_named = |inode: &Inode| capture.names.values().any(|it| it == inode);
+        self.durable_names.retain(|_, inode| !is_named(inode));
+        self.durable_names.extend(capture.names);
         let known = self.files.entry(capture.inode);
         let durable = known.or_insert_with(|| DurableFile::empty(capture.file));
         let unmodified = durable

@@ -360,10 +360,12 @@ mod tests {
     }
 
     #[test]
-    fn rename_is_durable_only_after_directory_fsync() {
+    fn rename_is_not_saved_by_the_fsync_of_an_older_file() {
         let mut disk = TestDisk::new();
         disk.write("currentEpoch", 0, b"1");
         disk.sync("currentEpoch");
+        disk.write("log.4", 0, b"");
+        disk.sync("log.4");
         // The directory is not fsynced after the rename, so the old file must reappear.
         disk.write("currentEpoch.tmp", 0, b"2");
         disk.sync("currentEpoch.tmp");
@@ -383,6 +385,32 @@ mod tests {
         disk.cut(false, 1);
         assert_eq!(fs::read(disk.path("currentEpoch")).unwrap(), b"2");
         assert!(!disk.path("currentEpoch.tmp").exists());
+    }
+
+    #[test]
+    fn first_fsync_of_a_new_file_saves_earlier_renames_but_no_other_change() {
+        let mut disk = TestDisk::new();
+        disk.write("deleted", 0, b"1");
+        disk.sync("deleted");
+        fs::remove_file(disk.path("deleted")).unwrap();
+        disk.write("created", 0, b"1");
+        for name in ["acceptedEpoch", "currentEpoch"] {
+            let temporary = format!("{name}.tmp");
+            disk.write(&temporary, 0, b"2");
+            disk.sync(&temporary);
+            fs::rename(disk.path(&temporary), disk.path(name)).unwrap();
+        }
+        disk.cut(false, 1);
+        for (name, exists) in [
+            ("acceptedEpoch", true),
+            ("acceptedEpoch.tmp", false),
+            ("currentEpoch", false),
+            ("currentEpoch.tmp", true),
+            ("deleted", true),
+            ("created", false),
+        ] {
+            assert_eq!(disk.path(name).exists(), exists, "{name}");
+        }
     }
 
     #[test]
