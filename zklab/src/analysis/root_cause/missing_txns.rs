@@ -42,11 +42,11 @@ fn explain_gap(
     let how = if sync.mode != SyncMode::Trunc && sync.from >= first {
         let restart = evidence.next_restart(node, sync.at_us)?;
         let loaded = restart.zxid.unwrap_or(Zxid(i64::MAX));
-        if evidence
-            .disks
-            .snapshots(node)
-            .any(|zxid| (last..loaded).contains(&zxid))
-        {
+        // A later snapshot may have saved them, unless the trees differ by one of them.
+        let mut snapshots = evidence.disks.snapshots(node);
+        let differs = evidence.check.rule == "digest"
+            && (evidence.write.as_ref()).is_some_and(|write| missing.contains(&write.zxid));
+        if !differs && snapshots.any(|zxid| (last..loaded).contains(&zxid)) {
             return None;
         }
         format!(
@@ -152,7 +152,7 @@ fn describe_unsaved(evidence: &Evidence<'_>, sync: &LearnerSync, zxid: Zxid) -> 
     sentence.unwrap_or_default()
 }
 
-/// Detects a learner that confirmed a synchronization and then restarted without the lost write,
+/// Detects a learner that confirmed a synchronization and was next seen without the lost write,
 /// which that synchronization included.
 fn lost_after_sync(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Finding> {
     let (write, learner) = (evidence.lost_write()?, &sync.learner);
@@ -162,14 +162,12 @@ fn lost_after_sync(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Findin
         .map(|(at_us, ..)| *at_us);
     let is_included = (sync.from < write.zxid && write.zxid <= sync.to)
         || acked_us.is_some_and(|at_us| at_us < sync.at_us);
-    let restart = evidence.next_restart(learner, sync.at_us)?;
-    let loaded = restart
-        .zxid
-        .filter(|zxid| is_included && *zxid < write.zxid)?;
+    let next = next_history(evidence, learner, sync.at_us);
+    let (seen_us, loaded, sighting) = next.filter(|it| is_included && it.1 < write.zxid)?;
     let is_ack =
         |message: &WireMessageDetails| message.msg == "ACK" && message.from.to_string() == *learner;
     let ack = evidence.run_dir.events.iter().find(|event| {
-        (sync.at_us..restart.at_us).contains(&event.t_us)
+        (sync.at_us..seen_us).contains(&event.t_us)
             && matches!(decode(event), Some(LabEventKind::WireMessage(message)) if is_ack(&message))
     })?;
     Some(Finding {
@@ -177,16 +175,41 @@ fn lost_after_sync(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Findin
         node: learner.clone(),
         text: format!(
             "{learner} lost the transactions after {loaded}, including {}. At {} it acknowledged \
-             NEWLEADER for a synchronization with {} ({}), but its restart at {} found none of them \
-             on its disk",
+             NEWLEADER for a synchronization with {} ({}), but {sighting}",
             write.zxid,
             format_time_since_start(ack.t_us),
             sync.leader,
             sync.describe(),
-            format_time_since_start(restart.at_us),
         ),
         is_violation: true,
     })
+}
+
+/// Returns when the end of a server's history is first known after `since_us`, that zxid, and words
+/// for what it shows about later transactions.
+fn next_history(evidence: &Evidence<'_>, node: &str, since_us: u64) -> Option<(u64, Zxid, String)> {
+    let restart = evidence.next_restart(node, since_us).and_then(|restart| {
+        let at = format_time_since_start(restart.at_us);
+        let sighting = format!("its restart at {at} found none of them on its disk");
+        Some((restart.at_us, restart.zxid?, sighting))
+    });
+    let mut later = evidence.syncs.iter().filter(|sync| sync.at_us > since_us);
+    let sync = later.find_map(|sync| {
+        let at = format_time_since_start(sync.at_us);
+        // Transactions may follow a TRUNC.
+        let is_end = sync.mode != SyncMode::Trunc || sync.txns == Some(0);
+        let (zxid, action) = match (sync.learner == node, sync.leader == node && is_end) {
+            (true, _) => (sync.from, format!("rejoined {}", sync.leader)),
+            (_, true) => (sync.to, format!("led {}", sync.learner)),
+            _ => return None,
+        };
+        Some((
+            sync.at_us,
+            zxid,
+            format!("at {at} it {action} without them"),
+        ))
+    });
+    restart.into_iter().chain(sync).min()
 }
 
 /// A start of a server that had run before.

@@ -530,3 +530,42 @@ fn gap_that_a_received_snapshot_fills_is_no_violation() {
     assert!(after_snap(4, 4).is_empty() && after_snap(3, 4).is_empty());
     assert_one_finding(&after_snap(3, 3), &["The log of n1 lacks 0x100000004."]);
 }
+
+#[test]
+fn gap_that_a_later_snapshot_covers_is_the_cause_if_the_trees_differ_by_it() {
+    for (differing, count) in [(3, 1), (5, 0)] {
+        let mut events = kill_and_restart("n1", 700);
+        events.insert(1, sync(500, "n3", "n1", "DIFF", &zx(1, 4), &zx(1, 4)));
+        let witness = json!([{"k": "znode", "node": "n1", "path": "/a", "z": zx(1, differing)}]);
+        let mut run = TestRun::new("digest", "/a differs", witness, events.clone());
+        run.disks = log_with_gap(events).disks;
+        run.disks[0].snapshots.push(Zxid(1 << 32 | 5));
+        let found = run.violations();
+        let gaps = found.iter().filter(|it| it.contains("only in memory"));
+        assert_eq!(gaps.count(), count, "{found:?}");
+    }
+}
+
+#[test]
+fn learner_that_forgets_an_acknowledged_synchronization_needs_no_restart() {
+    let ack = json!({"t_us": 460, "node": "n2", "src": "wire", "kind": "wire.message", "from": "n2",
+        "to": "n1", "msg": "ACK", "fate": "delivered"});
+    for (leader, learner, end, sighting) in [
+        ("n2", "n3", 8, Some("it led n3 without them")),
+        ("n3", "n2", 8, Some("it rejoined n3 without them")),
+        ("n2", "n3", 9, None),
+        ("n3", "n2", 9, None),
+    ] {
+        let run = lost_write(vec![
+            sync(450, "n1", "n2", "DIFF", &zx(1, 8), &zx(1, 9)),
+            ack.clone(),
+            sync(750, leader, learner, "DIFF", &zx(1, end), &zx(1, end)),
+        ]);
+        let mut found = run.violations();
+        found.retain(|text| text.starts_with("n2 lost"));
+        match sighting {
+            Some(sighting) => assert_one_finding(&found, &["acknowledged NEWLEADER", sighting]),
+            None => assert_eq!(found, [""; 0]),
+        }
+    }
+}
