@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
 
       - name: Install zkd and zklab
         working-directory: ${{ runner.temp }}
@@ -53,7 +53,7 @@ jobs:
       # To see why a run failed, open its report.html in a browser.
       - name: Keep the reports
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: zklab
           path: |

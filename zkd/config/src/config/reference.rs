@@ -69,7 +69,13 @@ fn reference_matches_settings_tables() {
         generated.push('\n');
     }
     let all = settings::all().map(|setting| setting.key);
-    let missing: Vec<&str> = all.filter(|key| !described.contains(key)).collect();
+    // A key for the servers' own connections needs a row only if it differs from that for clients.
+    let has_twin = |key: &str| {
+        let twin = settings::find(&key.replace("ssl.quorum.", "ssl."));
+        let row = |setting| row(setting, "").replace("ssl.quorum.", "ssl.");
+        twin.filter(|it| described.contains(it.key)).map(row) == settings::find(key).map(row)
+    };
+    let missing = Vec::from_iter(all.filter(|key| !described.contains(key) && !has_twin(key)));
     assert!(
         missing.is_empty(),
         "add a row \"| `KEY` | description |\" to configuration.md for {missing:?}"

@@ -230,8 +230,7 @@ pub(super) const ADMIN: &[Setting] = &[
         "metricsProvider.className",
         ZooCfgOnly,
         admin.metrics,
-        "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider, or omit the key for \
-         the default; Apache ZooKeeper also fails to start with an unknown class",
+        "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider or the default",
         MetricsProvider::parse
     ),
     setting!(
