@@ -4,6 +4,7 @@
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
+use super::disk::TxnPresence;
 use super::findings::{Finding, format_zxids};
 use super::servers::LearnerSync;
 use super::{Evidence, decode};
@@ -162,7 +163,7 @@ fn lost_after_sync(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Findin
         .map(|(at_us, ..)| *at_us);
     let is_included = (sync.from < write.zxid && write.zxid <= sync.to)
         || acked_us.is_some_and(|at_us| at_us < sync.at_us);
-    let next = next_history(evidence, learner, sync.at_us);
+    let next = next_history(evidence, learner, sync.at_us, write.zxid);
     let (seen_us, loaded, sighting) = next.filter(|it| is_included && it.1 < write.zxid)?;
     let is_ack =
         |message: &WireMessageDetails| message.msg == "ACK" && message.from.to_string() == *learner;
@@ -186,8 +187,13 @@ fn lost_after_sync(evidence: &Evidence<'_>, sync: &LearnerSync) -> Option<Findin
 }
 
 /// Returns when the end of a server's history is first known after `since_us`, that zxid, and words
-/// for what it shows about later transactions.
-fn next_history(evidence: &Evidence<'_>, node: &str, since_us: u64) -> Option<(u64, Zxid, String)> {
+/// for what it shows about later transactions, such as `write`.
+fn next_history(
+    evidence: &Evidence<'_>,
+    node: &str,
+    since_us: u64,
+    write: Zxid,
+) -> Option<(u64, Zxid, String)> {
     let restart = evidence.next_restart(node, since_us).and_then(|restart| {
         let at = format_time_since_start(restart.at_us);
         let sighting = format!("its restart at {at} found none of them on its disk");
@@ -209,6 +215,8 @@ fn next_history(evidence: &Evidence<'_>, node: &str, since_us: u64) -> Option<(u
             format!("at {at} it {action} without them"),
         ))
     });
+    // A server that has logged the write has not lost it, but has synchronized wrongly.
+    let sync = sync.filter(|_| evidence.disks.presence(node, write) != TxnPresence::Present);
     restart.into_iter().chain(sync).min()
 }
 

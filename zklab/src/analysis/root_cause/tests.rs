@@ -567,5 +567,7 @@ fn learner_that_forgets_an_acknowledged_synchronization_needs_no_restart() {
             Some(sighting) => assert_one_finding(&found, &["acknowledged NEWLEADER", sighting]),
             None => assert_eq!(found, [""; 0]),
         }
+        let found = run.with_log("n2", &[(1, 8), (1, 9)]).violations();
+        assert!(!found.concat().contains("n2 lost"), "{found:?}");
     }
 }
