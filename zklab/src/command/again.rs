@@ -105,12 +105,15 @@ pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabErro
         };
         assign_run_dirs(&mut cases, &args.runs, true, false)?;
         let round = run_cases(context, &cases, &options)?;
+        // If a lab does not start, further rounds would fail in the same way, and at once.
+        let mut records = round.cases.iter();
+        let cannot_run = records.any(|case| case.servers.is_empty() && !case.is_unsupported());
         all.cases.extend(round.cases);
         all.passed += round.passed;
         all.failed += round.failed;
         all.skipped += round.skipped;
-        if round.interrupted {
-            all.interrupted = true;
+        all.interrupted = round.interrupted;
+        if round.interrupted || cannot_run {
             break;
         }
     }

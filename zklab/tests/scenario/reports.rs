@@ -78,6 +78,17 @@ fn job_summary_has_chaos_rounds_and_single_cases_once() {
 }
 
 #[test]
+fn chaos_stops_when_its_lab_cannot_start() {
+    let lab = ScenarioFixture::new();
+    let chaos = "chaos --faults proc --net loopback --for 1h --server /bin/true";
+    let (code, text) = lab.run_line(chaos);
+    assert!(
+        code == 6 && text.matches("FAIL ").count() == 1,
+        "{code} {text}"
+    );
+}
+
+#[test]
 fn short_stall_does_not_excuse_a_long_outage() {
     // The first step suspends zklab, which is the parent of its shell.
     let lines = r#"step = [
