@@ -272,18 +272,31 @@ fn a_clean_stop_makes_a_containers_log_volume_dispensable() {
 }
 
 #[test]
-fn a_clean_stop_of_a_container_does_not_hide_a_backup() {
-    let (logs, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
-    node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
-    node.start();
-    create(&node, "/backed-up");
-    copy(&logs.path().join("version-2"), &backup.path().join("logs"));
-    create(&node, "/later");
-    node.stop();
-    copy(&backup.path().join("logs"), &logs.path().join("version-2"));
-    node.start();
-    assert!(has(&node, "/backed-up") && !has(&node, "/later"));
+fn a_containers_last_snapshot_gives_way_to_a_whole_backup_but_not_to_older_logs() {
+    for is_whole in [true, false] {
+        let (logs, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut node = Node::standalone(&format!("dataLogDir={}", logs.path().display()));
+        node.environment = vec![("ZOO_DATA_LOG_DIR", logs.path().into())];
+        let identity = node.version_dir().join("identity");
+        node.start();
+        create(&node, "/backed-up");
+        node.stop();
+        copy(&logs.path().join("version-2"), &backup.path().join("logs"));
+        let saved_identity = fs::read(&identity).unwrap();
+        node.start();
+        create(&node, "/later");
+        node.stop();
+        copy(&backup.path().join("logs"), &logs.path().join("version-2"));
+        if is_whole {
+            fs::write(&identity, saved_identity).unwrap();
+        }
+        node.start();
+        node.await_log("the transaction logs end before");
+        // The first start decides.
+        node.kill();
+        node.start();
+        assert!(has(&node, "/backed-up") && has(&node, "/later") != is_whole);
+    }
 }
 
 /// Returns a stopped container that has lost `logs`, and has `/spare` only in its spare log.

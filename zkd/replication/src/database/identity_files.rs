@@ -174,23 +174,33 @@ impl IdentityFiles {
         }
     }
 
-    /// Moves the snapshot of the last stop aside if an operator has put older logs back since.
-    pub(super) fn set_spare_snapshot_aside<D: Disk>(
+    /// Moves the snapshot of the last stop aside if an operator has copied a backup over both
+    /// directories since. Older logs alone may be a mistake, and must not cost the latest writes.
+    pub(super) fn settle_spare_snapshot<D: Disk>(
         &self,
         disk: &D,
         aside: &mut impl SetAside<D>,
     ) -> Result<(), StorageError> {
-        // A volume that has missed a run has older logs too, but is a reason not to start.
-        let is_current = find_replaced_logs(&self.log_copy, [&self.inner, &self.outer]).is_none();
-        if let Some(name) = spare_snapshot::find_ahead_of_logs(disk).filter(|_| is_current) {
-            aside.move_file(disk, Dir::Snap, &name)?;
-            warn!(
-                "the transaction logs end before {name} of the last stop, as after a restore; \
-                 starting without that snapshot; {}",
-                aside.describe().unwrap_or_default()
-            );
+        let Some((zxid, name)) = spare_snapshot::find(disk) else {
+            return Ok(());
+        };
+        if spare_snapshot::hides_older_files(disk, zxid) {
+            let path = disk.path(Dir::Snap, &name);
+            let finding = format!("the transaction logs end before {}", path.display());
+            if self.inner.stopped_at == Some(zxid.0) {
+                warn!(
+                    "{finding}; starting from that snapshot of the last stop. To restore a backup \
+                     instead, stop the server and remove all logs and snapshots before you copy it"
+                );
+            } else {
+                aside.move_file(disk, Dir::Snap, &name)?;
+                let place = aside.describe().unwrap_or_default();
+                warn!(
+                    "{finding}, because a backup was restored; starting from the backup; {place}"
+                );
+            }
         }
-        Ok(())
+        spare_snapshot::unmark(disk, zxid)
     }
 
     /// Returns what the files show to be wrong with a database that ends at `last`.

@@ -112,7 +112,7 @@ impl<D: Disk> Database<D> {
         let (disk, is_member) = (&dirs.disk, settings.storage.distributed);
         let mut files = IdentityFiles::read(dirs, settings);
         files.record.stateful_set = settings.stateful_set.clone();
-        files.set_spare_snapshot_aside(disk, aside)?;
+        files.settle_spare_snapshot(disk, aside)?;
         files.remove_spare_log_after_restore(disk);
         files.with_spare_log(disk).put_back(disk)?;
         let stored_epoch = salvage::stored_epochs(disk).1;

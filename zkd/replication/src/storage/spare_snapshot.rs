@@ -18,15 +18,25 @@ pub(crate) fn mark(disk: &impl Disk, zxid: Zxid) -> Result<(), StorageError> {
     write_atomically(disk, Dir::Snap, &marker_name(zxid), |_| Ok(()))
 }
 
-/// Returns the name of the newest snapshot if it is marked, and there are logs that end before it.
-pub(crate) fn find_ahead_of_logs(disk: &impl Disk) -> Option<String> {
-    let snapshots = snapshot::list(disk).ok()?;
-    let newest = snapshots.first()?;
-    let is_spare = snapshots.len() > 1 && disk.open(Dir::Snap, &marker_name(newest.zxid)).is_ok();
-    let (last_log_start, _) = txn_log::list(disk).ok()?.pop()?;
-    let is_unlogged = || {
-        let record = LogReader::new(disk, newest.zxid).and_then(|mut logs| logs.next_record());
-        matches!(record, Ok(None))
-    };
-    (is_spare && last_log_start <= newest.zxid && is_unlogged()).then(|| newest.name.clone())
+/// Returns the zxid and the name of the newest snapshot if it is marked.
+pub(crate) fn find(disk: &impl Disk) -> Option<(Zxid, String)> {
+    let newest = snapshot::list(disk).ok()?.into_iter().next()?;
+    disk.open(Dir::Snap, &marker_name(newest.zxid)).ok()?;
+    Some((newest.zxid, newest.name))
+}
+
+/// Makes the snapshot at `zxid` an ordinary one.
+pub(crate) fn unmark(disk: &impl Disk, zxid: Zxid) -> Result<(), StorageError> {
+    let name = marker_name(zxid);
+    (disk.remove(Dir::Snap, &name))
+        .map_err(|error| StorageError::io("remove", &disk.path(Dir::Snap, &name), error))
+}
+
+/// Returns true if there are older snapshots, and logs that end before the snapshot at `zxid`.
+pub(crate) fn hides_older_files(disk: &impl Disk, zxid: Zxid) -> bool {
+    let last_log = txn_log::list(disk).unwrap_or_default().pop();
+    let first_record = || LogReader::new(disk, zxid).and_then(|mut logs| logs.next_record());
+    snapshot::list(disk).is_ok_and(|snapshots| snapshots.len() > 1)
+        && last_log.is_some_and(|(start, _)| start <= zxid)
+        && matches!(first_record(), Ok(None))
 }

@@ -63,7 +63,12 @@ fn only_a_marked_snapshot_after_the_end_of_the_logs_gives_way() {
             spare_snapshot::mark(&disk, Zxid(zxid)).unwrap();
         }
         disk.remove_files(|name| name.starts_with(removed));
-        let found = spare_snapshot::find_ahead_of_logs(&disk);
-        assert_eq!(found, gives_way.then_some(name), "{zxid} {removed}");
+        let found = spare_snapshot::find(&disk);
+        let found = found.filter(|it| spare_snapshot::hides_older_files(&disk, it.0));
+        assert_eq!(
+            found,
+            gives_way.then_some((Zxid(zxid), name)),
+            "{zxid} {removed}"
+        );
     }
 }
