@@ -132,7 +132,7 @@ impl fmt::Display for CloseReason {
             ),
             Self::ListChanged => f.write_str(
                 "a list of children was too large for this server's free memory, and changed while \
-                 it was sent in parts; repeat the request, or give the server more memory",
+                 it was sent in parts; stop the clients that change it, or give the server more memory",
             ),
             Self::Watches(bytes, max) => write!(
                 f,

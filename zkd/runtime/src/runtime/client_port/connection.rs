@@ -515,16 +515,16 @@ impl ConnectionTask<'_> {
         if self.unsent == 0 {
             return Ok(());
         }
-        if self.unsent > TURN_BYTES {
-            if !std::mem::replace(&mut self.has_sent_large, true) {
-                let socket = SockRef::from(self.stream.socket());
-                // By default the kernel would copy megabytes for each client, and a slow client
-                // would appear stalled until it has read a third. It wakes the task at half of this.
-                let _ = socket.set_tcp_notsent_lowat(2 * TURN_BYTES as u32);
-            }
-            if !has_turn {
-                self.wait_for_turn().await;
-            }
+        let is_large = self.unsent > TURN_BYTES;
+        if (is_large || self.is_read_deferred) && !std::mem::replace(&mut self.has_sent_large, true)
+        {
+            let socket = SockRef::from(self.stream.socket());
+            // By default the kernel would copy megabytes for each client, and a slow client
+            // would appear stalled until it has read a third. It wakes the task at half of this.
+            let _ = socket.set_tcp_notsent_lowat(2 * TURN_BYTES as u32);
+        }
+        if is_large && !has_turn {
+            self.wait_for_turn().await;
         }
         let mut out = self.cnxn.sending.lock();
         if out.is_empty() {

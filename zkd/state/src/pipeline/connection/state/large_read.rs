@@ -40,10 +40,12 @@ impl ConnectionState {
         stats: &mut BatchStats<'_>,
     ) -> Poll<()> {
         let budget = &read_ctx.cache.budget;
-        let bytes = self.next_response_bytes(read_ctx);
-        if bytes > budget.ceiling() {
+        // Another thread may change the ceiling during the measurement.
+        let ceiling = budget.ceiling();
+        let bytes = self.next_response_bytes(read_ctx, ceiling);
+        if bytes > ceiling {
             if !self.begin_long_list(read_ctx, now, stats) {
-                self.abort(CloseReason::ResponseTooLarge(budget.ceiling()));
+                self.abort(CloseReason::ResponseTooLarge(ceiling));
             }
             return Poll::Ready(());
         }
@@ -79,7 +81,7 @@ impl ConnectionState {
         // All reservations fit into the spare share, even beside a response that fills the budget.
         let max = (budget.ceiling()).saturating_add(budget.spare_share(Account::Responses));
         while self.has_ready_response() {
-            let bytes = self.next_response_bytes(&read_ctx);
+            let bytes = self.next_response_bytes(&read_ctx, max);
             let backlog = self.output.len() + bytes;
             if backlog > ALLOWANCE_BYTES && budget.used(Account::Responses) + bytes > max {
                 return self.abort(CloseReason::Memory(backlog, budget.limit()));
@@ -89,10 +91,10 @@ impl ConnectionState {
         }
     }
 
-    /// Returns the bytes of new memory that the first queued request needs.
-    fn next_response_bytes(&self, read_ctx: &ReadContext<'_>) -> usize {
+    /// Returns the bytes of new memory that the first queued request needs. Counting stops above
+    /// `limit`, so a greater result must not be reserved.
+    fn next_response_bytes(&self, read_ctx: &ReadContext<'_>, limit: usize) -> usize {
         let measure = |code, body, max| read_ctx.measure(self.session.id, code, body, max).bytes;
-        let limit = read_ctx.cache.budget.ceiling();
         match self.pending.front() {
             // These take time, but a count or one step of setWatches has little output.
             Some(PendingRequest::Read {
