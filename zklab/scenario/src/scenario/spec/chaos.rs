@@ -123,7 +123,7 @@ impl ChaosRounds {
         Scenario::parse("chaos", &writer.finish(&settings))
     }
 
-    /// Returns a round of overlapping random faults and throttled links. With process faults, all
+    /// Returns a round of overlapping random faults and slow links. With process faults, all
     /// servers crash afterwards while clients write.
     fn random_round(&mut self, settings: &str) -> Result<Scenario, LabError> {
         let spec = &self.spec;
@@ -135,6 +135,8 @@ impl ChaosRounds {
                 let rate = self.prng.pick(&["64kbit", "256kbit", "1mbit"]);
                 script.sleep(self.prng.below(spec.round_us / 2 + 1));
                 script.run(&format!("throttle n{node} {rate} for 800ms"));
+                // Requests through this node now arrive after later ones through the others.
+                script.run(&format!("link n{node} delay 100ms for 1500ms"));
             }
         }
         if spec.allows("proc") && spec.nodes > 1 {
@@ -154,6 +156,8 @@ impl ChaosRounds {
         }
         let text = spec.toml(&format!(", set = {{ {settings} }}"))? + &script.into_toml();
         let mut scenario = Scenario::parse("chaos", &text)?;
+        // A session's move matters on slow links, which the episodes do not have.
+        scenario.load.mix = scenario.load.mix.replace("move=1", "move=6");
         scenario.finale.then.push(super::FinalCondition::Reload);
         Ok(scenario)
     }

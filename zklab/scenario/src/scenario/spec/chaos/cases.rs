@@ -82,7 +82,7 @@ pub(super) fn draw_settings(prng: &mut Prng) -> String {
     // Frequent snapshots exercise recovery from fuzzy snapshots, but hide a gap in a log.
     let snap_count = prng.pick(&[100, 1_000, 100_000, 100_000, 100_000, 100_000]);
     // A server that compares digests can repair a fault before a check sees it.
-    let has_digests = prng.pick(&[true, false]);
+    let has_digests = prng.pick(&[true, false, false, false]);
     // Logs of this many KiB grow during a round.
     let preallocated = prng.pick(&[16, 1024]);
     // The default timeout of 5 s for an election connection suits a tick of 2 s.
