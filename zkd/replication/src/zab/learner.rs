@@ -175,6 +175,8 @@ pub struct Learner {
     request_encoder: ChunkEncoder,
     /// Size of the transactions that the next [`Self::ready`] delivers.
     pub(crate) undelivered_bytes: usize,
+    /// Transactions that are delivered once the batch of NEWLEADER is durable.
+    pub(super) commits_awaiting_snapshot: Vec<Proposal>,
     pub(super) now: Instant,
     /// The role ends if nothing arrives from the leader by this time.
     leader_silence_deadline: Instant,
@@ -219,6 +221,7 @@ impl Learner {
             out: LearnerReady::default(),
             request_encoder: ChunkEncoder::default(),
             undelivered_bytes: 0,
+            commits_awaiting_snapshot: Vec::new(),
             now,
             leader_silence_deadline: now + timeout_ms,
             packets_awaiting_disk: VecDeque::new(),
@@ -598,6 +601,7 @@ impl Learner {
             LearnerState::Truncating(wanted) if batch_id >= wanted => self.begin_diff(),
             LearnerState::StoringEpoch(wanted) if batch_id >= wanted => {
                 self.state = LearnerState::AwaitingUpToDate;
+                (self.out.committed).append(&mut self.commits_awaiting_snapshot);
             }
             _ => return,
         }

@@ -343,11 +343,14 @@ impl Learner {
             }
             self.deliver_committed_in_sync();
         } else {
-            // The snapshot covers the transactions delivered so far. Those delivered in the same
-            // `ready` may not be in the tree yet, so they are logged after it.
+            // The snapshot covers the transactions delivered so far, and the others are logged after
+            // it. They must stay out of it: a crash could keep them out of the log, and no later
+            // leader could then discard them.
             let applied = self.writes.last_delivered_zxid();
             self.writes.write(Write::Snapshot(applied));
-            for proposal in self.out.committed.iter().filter(|txn| txn.zxid > applied) {
+            let covered = self.out.committed.partition_point(|it| it.zxid <= applied);
+            self.commits_awaiting_snapshot = self.out.committed.split_off(covered);
+            for proposal in &self.commits_awaiting_snapshot {
                 self.writes.write(Write::Txn(proposal.clone()));
             }
         }

@@ -308,11 +308,15 @@ fn txns_batched_with_newleader_are_logged_after_the_snapshot() {
         Write::Txn(txn(z(1, 6))),
         Write::CurrentEpoch(Epoch(2)),
     ];
-    assert_eq!(
-        send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0))).write,
-        expected
-    );
+    let ready = send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0)));
+    assert_eq!(ready.write, expected);
     assert_eq!(learner.last_committed(), z(1, 6));
+    assert!(
+        !ready.committed.contains(&txn(z(1, 6))),
+        "the snapshot would contain it"
+    );
+    learner.step(NOW, LearnerInput::Wrote(ready.mark.unwrap()));
+    assert_eq!(learner.ready().committed, [txn(z(1, 6))]);
 }
 
 #[test]
