@@ -135,8 +135,6 @@ impl ChaosRounds {
                 let rate = self.prng.pick(&["64kbit", "256kbit", "1mbit"]);
                 script.sleep(self.prng.below(spec.round_us / 2 + 1));
                 script.run(&format!("throttle n{node} {rate} for 800ms"));
-                // Requests through this node now arrive after later ones through the others.
-                script.run(&format!("link n{node} delay 100ms for 1500ms"));
             }
         }
         if spec.allows("proc") && spec.nodes > 1 {
@@ -144,6 +142,11 @@ impl ChaosRounds {
             script.sleep_until(spec.round_us);
             script.run("heal");
             script.await_writes(20);
+            if spec.allows("net") {
+                // Writes through this server now arrive after later ones through the others.
+                script.run("link follower[0] delay 100ms for 3s");
+                script.sleep(3_000_000);
+            }
             let mut kill = "kill all";
             if spec.allows("disk") {
                 script.run("disk all write-back");
