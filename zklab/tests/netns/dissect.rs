@@ -144,6 +144,16 @@ pub(super) fn held_proposal_is_not_committed() {
     let data = Path::new(up["data_dir"].as_str().unwrap()).to_owned();
     let (first, others) = followers.split_first().unwrap();
     for run in 0..RUNS {
+        // The rule would also catch the end of the last session on its way to a slow follower.
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let status = lab.json("status");
+            let nodes = status["nodes"].as_array().unwrap();
+            if nodes.iter().all(|node| node["zxid"] == nodes[0]["zxid"]) {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{status}");
+        }
         let hold = format!(
             "--json hold PROPOSAL --from leader --to {} --count 3 --wait",
             others.join(",")
