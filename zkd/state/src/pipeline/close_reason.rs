@@ -77,24 +77,29 @@ impl CloseReason {
     }
 }
 
+/// Describes an invalid length prefix, which may be the start of another protocol.
+fn write_invalid_length(f: &mut fmt::Formatter<'_>, length: i32, max: usize) -> fmt::Result {
+    match length {
+        // These are the first bytes of a TLS handshake.
+        0x1603_0000..=0x1603_ffff => f.write_str(
+            "the client started a TLS handshake on a plaintext port; use secureClientPort or set \
+             client.portUnification",
+        ),
+        _ if HTTP_PREFIXES.contains(&&length.to_be_bytes()) => f.write_str(
+            "the client sent an HTTP request to the client port; HTTP is served on \
+             admin.serverPort and metricsProvider.httpPort",
+        ),
+        _ => write!(
+            f,
+            "Len error: invalid frame length {length}; jute.maxbuffer allows 0 to {max}"
+        ),
+    }
+}
+
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // These are the first bytes of a TLS handshake.
-            Self::Length(0x1603_0000..=0x1603_ffff, _) => write!(
-                f,
-                "the client started a TLS handshake on a plaintext port; use secureClientPort or \
-                 set client.portUnification"
-            ),
-            Self::Length(length, _) if HTTP_PREFIXES.contains(&&length.to_be_bytes()) => write!(
-                f,
-                "the client sent an HTTP request to the client port; HTTP is served on \
-                 admin.serverPort and metricsProvider.httpPort"
-            ),
-            Self::Length(length, max) => write!(
-                f,
-                "Len error: invalid frame length {length}; jute.maxbuffer allows 0 to {max}"
-            ),
+            Self::Length(length, max) => write_invalid_length(f, *length, *max),
             Self::FirstFrame(error) => write!(f, "invalid connect request: {error}"),
             Self::Short(length) => write!(
                 f,
