@@ -144,7 +144,7 @@ pub(super) fn held_proposal_is_not_committed() {
     let data = Path::new(up["data_dir"].as_str().unwrap()).to_owned();
     let (first, others) = followers.split_first().unwrap();
     for run in 0..RUNS {
-        // The rule would also catch the end of the last session on its way to a slow follower.
+        // The previous closeSession may still be in flight to a slow follower, and would be held.
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let status = lab.json("status");

@@ -3,7 +3,7 @@
 //! [spare snapshot](super::spare_snapshot), because some logged transactions are not committed yet.
 //!
 //! `spare.<snapshot's zxid>-<last zxid>` has the format of a transaction log. Recovery does not read
-//! it under that name, so unlike a snapshot, it never hides files that an operator has put back.
+//! it under that name, and a start uses it only if `dataLogDir` has no logs.
 
 use std::io;
 use std::path::PathBuf;
