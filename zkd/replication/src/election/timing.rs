@@ -9,8 +9,8 @@ pub(crate) const HEARTBEAT_SLOW_INTERVAL_MS: u64 = 500;
 /// Time in ms that the main connection may outlast a closed heartbeat link. Its last packets may
 /// designate the next leader.
 pub(crate) const HEARTBEAT_CLOSE_GRACE_MS: u64 = 500;
-/// Time in ms for which a notification counts against the leader.
-pub(super) const SUSPICION_VALID_MS: u64 = 300;
+/// Time in ms for which a notification counts against the leader, and a heartbeat for its sender.
+pub(crate) const SUSPICION_VALID_MS: u64 = 300;
 /// Time in ms after which an unfinished write makes a server unfit to lead.
 pub(crate) const DISK_SLOW_MS: u64 = 1_000;
 /// Time in ms after which an unfinished write is reported as a stalled disk.

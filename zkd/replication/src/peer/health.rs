@@ -1,7 +1,7 @@
 //! Watches this server's disk and, on the leader, the learners. Names partial failures in the
 //! server log and the metrics, and decides whether this server is fit to lead.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use zkd_proto::log::{info, warn};
 
@@ -29,6 +29,8 @@ pub(super) struct Health {
     /// How long the fastest follower took to log a batch, in ms, when that was last seen.
     follower_wait_ms: u64,
     probe_at: Instant,
+    /// The learners that have not been silent since their ports were last tried.
+    probed: BTreeSet<ServerId>,
     /// The current problems of this server and, on the leader, of its learners.
     problems: Vec<(Problem, ServerId)>,
     /// Attempts to lead or to reach a leader that have failed since this server last served.
@@ -143,11 +145,15 @@ impl PeerCore {
             let is_disk_stalled = heartbeat.is_some_and(|it| it.is_disk_stalled);
             self.report(Problem::DiskStalled, sid, is_disk_stalled, None);
             self.report(Problem::Lagging, sid, learner.is_lagging, None);
-            if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
+            if learner.is_silent {
+                self.health.probed.remove(&sid);
+                self.forget_problems(|problem, it| (problem, it) == (Problem::Unreachable, sid));
+            } else if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
+                self.health.probed.insert(sid);
                 self.out.control.push(DriverCommand::ProbePorts(sid));
             }
         }
-        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
+        self.forget_problems(|_, sid| sid != me && learners.iter().all(|it| it.sid != sid));
         self.server
             .leases()
             .set_grace_ms(leader.common_grace().ms().into());
@@ -155,6 +161,14 @@ impl PeerCore {
         leader.unreachable_learners = problems
             .filter_map(|&(problem, sid)| (problem == Problem::Unreachable).then_some(sid))
             .collect();
+    }
+
+    /// Records the result of a probe. If the learner fell silent meanwhile, the whole link was
+    /// down, and a failure says nothing about its ports.
+    pub(super) fn on_ports_probed(&mut self, sid: ServerId, error: Option<String>) {
+        if self.health.probed.contains(&sid) {
+            self.report(Problem::Unreachable, sid, error.is_some(), error);
+        }
     }
 
     /// Returns why this server should give up a leadership that is not established yet. Apache
@@ -259,10 +273,10 @@ impl PeerCore {
         }
     }
 
-    /// Drops the problems of the servers that this server can no longer observe.
-    pub(super) fn forget_problems(&mut self, is_out_of_sight: impl Fn(ServerId) -> bool) {
+    /// Drops the problems that this server can no longer observe.
+    pub(super) fn forget_problems(&mut self, is_out_of_sight: impl Fn(Problem, ServerId) -> bool) {
         let problems = &mut self.health.problems;
-        for (problem, sid) in problems.extract_if(.., |(_, sid)| is_out_of_sight(*sid)) {
+        for (problem, sid) in problems.extract_if(.., |it| is_out_of_sight(it.0, it.1)) {
             self.server.metrics().problems.set(problem, sid, false);
         }
     }

@@ -134,9 +134,7 @@ impl Leading {
             }
             Input::Flushed(link) => self.zab.step(now, LeaderInput::Flushed(link)),
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
-            Input::PortsProbed(sid, error) => {
-                core.report(Problem::Unreachable, sid, error.is_some(), error)
-            }
+            Input::PortsProbed(sid, error) => core.on_ports_probed(sid, error),
             Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
             Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
             Input::Request(request) if self.serving => {
