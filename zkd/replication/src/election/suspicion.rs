@@ -133,7 +133,8 @@ impl Election {
     }
 
     /// Returns true if this server suspects its leader, and forms a quorum with the voters that do
-    /// so too or have left it. A leader that has restarted is one of them.
+    /// so too or have left it. A leader that has restarted is one of them, even if it has since been
+    /// elected again on an old vote, and so sends no further notifications.
     pub(crate) fn is_leader_opposed(
         &self,
         now: Instant,
@@ -141,6 +142,10 @@ impl Election {
         silence: &LeaderSilence,
     ) -> bool {
         let leader = self.winning_vote.leader;
+        let has_restarted = silence.outlasts_outage_of(leader)
+            && self
+                .last_of(leader)
+                .is_some_and(|last| last.is_looking() && !last.notification.vote.is_abstention());
         silence.is_suspicious()
             && !self.is_early_election_unsafe(silence)
             && rule.is_quorum(|sid| {
@@ -155,7 +160,7 @@ impl Election {
                         _ => last.notification.is_suspicion() && silence.outlasts_outage_of(sid),
                     }
                 });
-                sid == self.config.my_id || opposes
+                sid == self.config.my_id || opposes || sid == leader && has_restarted
             })
     }
 }

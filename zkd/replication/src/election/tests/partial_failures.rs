@@ -123,6 +123,15 @@ fn a_leader_that_has_restarted_counts_against_itself() {
     assert!(!election.is_leader_opposed(T0, &rule, &silence(0, 1_400)));
     let _ = receive(&mut election, T0, 3, Looking, vote(3, 1, 0));
     assert!(election.is_leader_opposed(T0, &rule, &silence(0, 1_400)));
+
+    // An old notification counts only if it arrived during this silence.
+    assert!(!election.is_leader_opposed(T0 + 1_000, &rule, &silence(0, 1_400)));
+    let mut since_restart = silence(0, 400);
+    since_restart.record_contact(ServerId(3));
+    since_restart.duration_ms = 1_400;
+    assert!(election.is_leader_opposed(T0 + 1_000, &rule, &since_restart));
+    let _ = receive(&mut election, T0, 3, Leading, vote(3, 1, 0));
+    assert!(!election.is_leader_opposed(T0 + 1_000, &rule, &since_restart));
 }
 
 /// Returns the election of one of three servers, which has joined `leader` in round 1.
