@@ -63,6 +63,19 @@ impl IdentityRecord {
         record
     }
 
+    /// Records that an empty `dataLogDir` replaces a lost one, before the leader's data arrives.
+    /// Otherwise a crash before the next update would make that data look incomplete.
+    pub(super) fn adopt_new_log_dir(disk: &impl Disk) {
+        if disk.is_missing(Dir::Log, IDENTITY_FILE)
+            && let Some(mut record) = Self::read(disk, Dir::Snap).filter(|it| it.log_dir.is_some())
+        {
+            record.log_generation += 1;
+            if let Err(error) = record.store(disk, Dir::Log) {
+                warn!("{error}; continuing without this file");
+            }
+        }
+    }
+
     fn store(&self, disk: &impl Disk, dir: Dir) -> Result<(), StorageError> {
         let text = serde_json::to_string(self).expect("strings can be serialized") + "\n";
         if read_bytes(disk, dir).is_ok_and(|stored| stored == text.as_bytes()) {
@@ -328,6 +341,9 @@ impl IdentityFiles {
             return;
         }
         let result = self.store(dirs);
+        if result.is_ok() && self.record.ensemble.is_some() {
+            status.facts().is_id_unstored = false;
+        }
         if self.last_succeeded.replace(result.is_ok()) != Some(false)
             && let Err(error) = result
         {
@@ -394,6 +410,33 @@ mod tests {
                 IdentityRecord::read(&disk, Dir::Snap).is_some(),
                 excess == 0
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::faulty_disk::FaultyDisk;
+
+    #[test]
+    fn a_replaced_log_directory_is_lost_only_until_the_leaders_data_arrives() {
+        let dirs = DataDirs {
+            disk: FaultyDisk::default(),
+            parents: FaultyDisk::default(),
+            separate_log_dir: Some("log".to_owned()),
+        };
+        let read = || IdentityFiles::read(&dirs, &StartSettings::default());
+        let is_lost = || read().find_lost_logs(&dirs.disk, Zxid(1)).is_some();
+        read().store(&dirs).unwrap();
+        write_atomically(&dirs.disk, Dir::Snap, "snapshot.1", |_| Ok(())).unwrap();
+        for generation in 1..3 {
+            dirs.disk.lose_directory(Dir::Log);
+            assert!(is_lost());
+            IdentityRecord::adopt_new_log_dir(&dirs.disk);
+            assert!(!is_lost());
+            assert_eq!(read().record.log_generation, generation);
+            read().store(&dirs).unwrap();
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use zkd_proto::log;
 
-use super::StartSettings;
 use super::set_aside::{SetAside, move_database, outlasts_database};
+use super::{IdentityRecord, StartSettings};
 use crate::data_state::{DataReason, DataState};
 use crate::event::ServerState;
 use crate::ids::{Epoch, Zxid};
@@ -228,6 +228,7 @@ impl Upkeep {
     ) -> Result<(), StorageError> {
         self.preserves_files = false;
         move_database(disk, aside, outlasts_database)?;
+        IdentityRecord::adopt_new_log_dir(disk);
         if let Some(place) = aside.describe() {
             log::warn!("copying the leader's data; {place}");
         }

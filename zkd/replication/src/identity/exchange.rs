@@ -10,8 +10,10 @@
 //! - every voter is connected, or
 //! - the first change was made under this leader.
 //!
-//! An ensemble with an Apache ZooKeeper server therefore gets no new id. A server that is removed
-//! before any other has stored its id may later conflict with theirs, and must then be wiped.
+//! An ensemble with an Apache ZooKeeper server therefore gets no new id. The leader does not wait
+//! for servers without a vote, so these choose no id, and adopt only one that its sender has stored.
+//! A voter that is removed before any other has stored its id may later conflict with theirs, and
+//! must then be wiped.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +43,9 @@ pub enum IdentityAction {
 pub struct IdentityExchange {
     own: SharedIdentity,
     has_ensemble_id: bool,
+    is_voter: bool,
+    /// True until the reporters have heard that this server has stored its new id.
+    is_storing_id: bool,
     /// The links of the learners that have sent an identity packet.
     reporters: BTreeSet<LinkId>,
     /// True from the start of a role with an unchanged data tree until a client changes the tree.
@@ -53,6 +58,8 @@ impl IdentityExchange {
     pub fn new(own: SharedIdentity) -> Self {
         Self {
             has_ensemble_id: own.get().ensemble.is_some(),
+            is_voter: false,
+            is_storing_id: false,
             own,
             reporters: BTreeSet::new(),
             began_unused: false,
@@ -129,7 +136,9 @@ impl IdentityExchange {
                 self.reporters.insert(link);
             }
             match (own.ensemble, theirs.ensemble) {
-                (None, Some(id)) => self.adopt_ensemble_id(id),
+                (None, Some(id)) if self.is_voter || !theirs.is_unstored => {
+                    self.adopt_ensemble_id(id)
+                }
                 (Some(_), None) => self.send_identity(link),
                 _ => {}
             }
@@ -156,8 +165,13 @@ impl IdentityExchange {
         random: impl FnOnce() -> Option<u64>,
     ) {
         let voters = peer.view().verifier().voters();
+        self.spread_id_if_stored();
+        if self.has_ensemble_id {
+            return;
+        }
+        self.is_voter = voters.contains(&server.options().server_id);
         let may_lack_voters = self.began_unused;
-        if self.has_ensemble_id
+        if !self.is_voter
             || !may_lack_voters && self.reporters.len() + 1 < voters.len()
             || peer.zab_phase() != ZabPhase::Broadcast
         {
@@ -182,9 +196,23 @@ impl IdentityExchange {
 
     fn adopt_ensemble_id(&mut self, id: String) {
         log::info!("this server belongs to the ensemble with the id {id}");
-        self.has_ensemble_id = true;
-        self.own.status.facts().ensemble_id = Some(id);
+        (self.has_ensemble_id, self.is_storing_id) = (true, true);
+        let mut facts = self.own.status.facts();
+        (facts.ensemble_id, facts.is_id_unstored) = (Some(id), true);
+        drop(facts);
         self.actions.push(IdentityAction::Record);
+        self.spread_id();
+    }
+
+    #[inline]
+    fn spread_id_if_stored(&mut self) {
+        if self.is_storing_id && !self.own.status.facts().is_id_unstored {
+            self.is_storing_id = false;
+            self.spread_id();
+        }
+    }
+
+    fn spread_id(&mut self) {
         for link in self.reporters.clone() {
             self.send_identity(link);
         }
@@ -203,4 +231,35 @@ fn may_have_trailer(packet: &QuorumPacket) -> bool {
         packet.kind,
         packet::FOLLOWERINFO | packet::OBSERVERINFO | packet::REVALIDATE
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Passes the packets that `leader` has to send on to `learner`, and returns that server's id.
+    fn deliver(leader: &mut IdentityExchange, learner: &mut IdentityExchange) -> Option<String> {
+        for action in leader.take_actions() {
+            if let IdentityAction::Send(link, packet) = action {
+                learner.screen(&Input::LeaderPacket(link, packet));
+            }
+        }
+        learner.own.get().ensemble
+    }
+
+    #[test]
+    fn a_server_without_a_vote_adopts_an_id_only_once_its_sender_has_stored_it() {
+        for is_voter in [false, true] {
+            let [mut leader, mut learner] =
+                [(); 2].map(|()| IdentityExchange::new(SharedIdentity::default()));
+            learner.is_voter = is_voter;
+            leader.reporters.insert(LinkId(1));
+            leader.adopt_ensemble_id("a1".to_owned());
+            leader.spread_id_if_stored();
+            assert_eq!(deliver(&mut leader, &mut learner).is_some(), is_voter);
+            leader.own.status.facts().is_id_unstored = false;
+            leader.spread_id_if_stored();
+            assert_eq!(deliver(&mut leader, &mut learner).as_deref(), Some("a1"));
+        }
+    }
 }

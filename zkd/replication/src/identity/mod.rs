@@ -33,6 +33,9 @@ struct Identity {
     /// The id that `zkd data keep --new-ensemble` has given up.
     #[serde(skip_serializing_if = "Option::is_none")]
     left: Option<String>,
+    /// True if a crash of the sender would lose its id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_unstored: bool,
 }
 
 impl Identity {
@@ -96,8 +99,10 @@ pub struct SharedIdentity {
 
 impl SharedIdentity {
     fn get(&self) -> Identity {
+        let facts = self.status.facts();
         Identity {
-            ensemble: self.status.facts().ensemble_id.clone(),
+            ensemble: facts.ensemble_id.clone(),
+            is_unstored: facts.is_id_unstored,
             stateful_set: self.stateful_set.clone(),
             left: self.left.clone(),
         }
@@ -150,7 +155,7 @@ mod tests {
         Identity {
             ensemble: ensemble.map(str::to_owned),
             stateful_set: stateful_set.map(str::to_owned),
-            left: None,
+            ..Identity::default()
         }
     }
 

@@ -123,6 +123,8 @@ impl fmt::Display for DataReport {
 pub struct DataFacts {
     pub reason: DataReason,
     pub ensemble_id: Option<String>,
+    /// True while the `identity` files do not have that id yet.
+    pub is_id_unstored: bool,
     /// True while the server is part of a serving quorum.
     pub is_synchronized: bool,
     /// True once it has been.
