@@ -7,13 +7,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::busy_poll::BusyPoll;
 use crate::runtime::os::memory_limit::MAIN_STACK_BYTES;
 
 /// Polling interval of the watchdog while inline calls are being made. Waking it for each call
@@ -47,7 +46,6 @@ pub(crate) fn run_with_watchdog<T, R>(
         .stack_size(MAIN_STACK_BYTES)
         .spawn(move || run_watchdog(&theirs.0, &theirs.1))?;
     let (runtime, calls) = &*shared;
-    let mut busy_poll = BusyPoll::default();
     let mut result = None;
     loop {
         let ended = runtime.block_on(async {
@@ -56,7 +54,6 @@ pub(crate) fn run_with_watchdog<T, R>(
                 biased;
                 () = trigger.notified() => None,
                 ended = &mut main => Some(ended),
-                never = busy_poll.poll_briefly() => never,
             }
         });
         if let Some(ended) = ended {
@@ -64,9 +61,7 @@ pub(crate) fn run_with_watchdog<T, R>(
         }
         calls.entry_exit_count.fetch_add(1, Ordering::SeqCst);
         watchdog.thread().unpark();
-        let begin = Instant::now();
         result = Some(blocking_call());
-        busy_poll.record_fsync(begin, Instant::now());
         calls.entry_exit_count.fetch_add(1, Ordering::SeqCst);
         calls.returned.notify_one();
     }
