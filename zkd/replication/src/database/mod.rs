@@ -143,6 +143,9 @@ impl<D: Disk> Database<D> {
         if report.is_fatal {
             return Err(StartError::Refused(report));
         }
+        if !report.is_access_denied {
+            storage.fsync_salvaged_epochs()?;
+        }
         if is_unused && report.reason == DataReason::Intact {
             (files.record.ensemble, report.ensemble_id) = (None, None);
         }
@@ -347,3 +350,6 @@ pub fn discard<D: Disk>(
     set_aside::move_database(&dirs.disk, aside, |_| false)?;
     files.store_as_empty(dirs)
 }
+
+#[cfg(test)]
+mod tests;

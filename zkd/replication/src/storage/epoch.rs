@@ -50,15 +50,25 @@ pub(super) fn store<D: Disk>(disk: &D, name: &str, epoch: Epoch) -> Result<(), S
         .map_err(|e| failed("fsync the directory of", name, e))
 }
 
-/// Makes both epoch files durable as they are. After a kill or a failed fsync, the values that a
-/// restarted server reads may exist only in the page cache.
-fn fsync_recovered_epochs<D: Disk>(disk: &D) -> io::Result<()> {
-    let open = |name| {
+/// Makes the epoch files `names` durable as they are. After a kill or a failed fsync, the values that
+/// a restarted server reads may exist only in the page cache.
+fn fsync_recovered_epochs<D: Disk>(disk: &D, names: &[&str]) -> Result<(), StorageError> {
+    let open = |name: &&str| {
         disk.own(Dir::Snap, name)?;
         let file = disk.open(Dir::Snap, name)?;
         recover::rewrite_to_dirty_pages(&file, 0, file.size()?).map(|()| file)
     };
-    disk.sync_with_dir(Dir::Snap, &[&open(ACCEPTED)?, &open(CURRENT)?])
+    let files: io::Result<Vec<_>> = names.iter().map(open).collect();
+    files
+        .and_then(|files| disk.sync_with_dir(Dir::Snap, &Vec::from_iter(&files)))
+        .map_err(|e| StorageError::io("fsync the epoch files in", &disk.path(Dir::Snap, ""), e))
+}
+
+/// Makes the epoch files durable that a server with an unreadable database can still read.
+pub(super) fn fsync_readable_epochs<D: Disk>(disk: &D) -> Result<(), StorageError> {
+    let mut names = vec![ACCEPTED, CURRENT];
+    names.retain(|name| load(disk, name).is_ok_and(|epoch| epoch.is_some()));
+    fsync_recovered_epochs(disk, &names)
 }
 
 /// Reads the epoch in the file `name`. Returns `None` if there is no such file.
@@ -110,8 +120,7 @@ pub(super) fn recover_epochs<D: Disk>(
             store(disk, name, epoch)?;
         }
     }
-    fsync_recovered_epochs(disk)
-        .map_err(|e| StorageError::io("fsync the epoch files in", &disk.path(Dir::Snap, ""), e))?;
+    fsync_recovered_epochs(disk, &[ACCEPTED, CURRENT])?;
     Ok((accepted, current))
 }
 

@@ -161,4 +161,12 @@ impl<D: Disk> Storage<D> {
             storage.finish_recovery(recover::ReplayedHistory::empty(), Zxid::NONE, Vec::new());
         (storage, recovered)
     }
+
+    /// Makes the epochs durable that [`Self::open_without_database`] has read.
+    pub(crate) fn fsync_salvaged_epochs(&self) -> Result<(), StorageError> {
+        match self.ignores_files {
+            true => epoch::fsync_readable_epochs(self.disk()),
+            false => Ok(()),
+        }
+    }
 }
