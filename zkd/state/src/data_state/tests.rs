@@ -248,3 +248,18 @@ fn the_most_severe_finding_decides_the_start() {
         (OtherServer, true)
     );
 }
+
+#[test]
+fn forbidden_files_get_the_advice_to_change_their_owner() {
+    for is_access_denied in [false, true] {
+        let report = DataReport {
+            reason: DataReason::Unreadable,
+            is_fatal: true,
+            is_access_denied,
+            ..DataReport::default()
+        };
+        let text = report.to_string();
+        assert_eq!(text.contains("`chown -R`"), is_access_denied);
+        assert_ne!(text.contains("`zkd data keep`"), is_access_denied);
+    }
+}

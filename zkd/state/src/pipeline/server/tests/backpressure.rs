@@ -215,6 +215,29 @@ fn list_above_the_ceiling_is_sent_in_parts_with_the_same_bytes() {
 }
 
 #[test]
+fn list_in_parts_is_whole_wherever_a_part_ends() {
+    // With its length field, each name takes 1,024 bytes, so that 8 of them fill a part exactly.
+    for (count, last_len) in (7..=9)
+        .chain(15..=17)
+        .flat_map(|n| [(n, 1_019), (n, 1_020)])
+    {
+        let outputs = [1 << 20, 0].map(|ceiling| {
+            let mut s = TestServer::new();
+            let c = s.connect();
+            s.call(&c, OpCode::Create, &create("/a", 0, 0));
+            for n in 10..42 + count {
+                let len = if n == 41 + count { last_len } else { 1_020 };
+                s.call(&c, OpCode::Create, &create(&format!("/a/{n:x<len$}"), 0, 0));
+            }
+            s.server.set_client_memory_max(20_000);
+            s.server.budget().set_ceiling(1 << 30, ceiling);
+            list_during_create(&mut s, &c, OpCode::GetChildren2, "/b")
+        });
+        assert!(outputs[0].len() > (32 + count) * 1_024 && outputs[0] == outputs[1]);
+    }
+}
+
+#[test]
 fn list_that_changes_between_its_parts_is_never_completed() {
     let (mut s, c) = server_with_long_list(0);
     let output = list_during_create(&mut s, &c, OpCode::GetChildren, "/a/b");
