@@ -140,12 +140,11 @@ impl<D: Disk> Database<D> {
             findings,
             is_unused,
         );
+        let synced = storage.fsync_salvaged_files(!report.is_fatal);
         if report.is_fatal {
             return Err(StartError::Refused(report));
         }
-        if !report.is_access_denied {
-            storage.fsync_salvaged_epochs()?;
-        }
+        synced?;
         if is_unused && report.reason == DataReason::Intact {
             (files.record.ensemble, report.ensemble_id) = (None, None);
         }

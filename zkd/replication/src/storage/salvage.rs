@@ -162,11 +162,24 @@ impl<D: Disk> Storage<D> {
         (storage, recovered)
     }
 
-    /// Makes the epochs durable that [`Self::open_without_database`] has read.
-    pub(crate) fn fsync_salvaged_epochs(&self) -> Result<(), StorageError> {
-        match self.ignores_files {
-            true => epoch::fsync_readable_epochs(self.disk()),
-            false => Ok(()),
+    /// Makes durable what [`Self::open_without_database`] has relied on: the sync markers that prove
+    /// the damage and, if the server `will_start`, its epochs. It has left no unsynced data in files
+    /// that it may not write.
+    pub(crate) fn fsync_salvaged_files(&self, will_start: bool) -> Result<(), StorageError> {
+        let unless_forbidden = |result| match result {
+            Err(StorageError::Io { source, .. })
+                if source.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
+                Ok(())
+            }
+            result => result,
+        };
+        if self.ignores_files {
+            unless_forbidden(sync_marker::fsync_all(self.disk()))?;
+            if will_start {
+                unless_forbidden(epoch::fsync_readable_epochs(self.disk()))?;
+            }
         }
+        Ok(())
     }
 }
