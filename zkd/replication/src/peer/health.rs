@@ -1,14 +1,14 @@
 //! Watches this server's disk and, on the leader, the learners. Names partial failures in the
 //! server log and the metrics, and decides whether this server is fit to lead.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use zkd_proto::log::{info, warn};
 
 use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
 use crate::election::timing::{
     ATTEMPT_LIMIT_MS, CHECK_INTERVAL_MS, DISK_SLOW_MS, DISK_STALL_MS, FAILED_ATTEMPT_MS,
-    PORT_PROBE_INTERVAL_MS, STAND_BACK_MS,
+    PORT_PROBE_INTERVAL_MS, STAND_BACK_MS, SUSPICION_VALID_MS,
 };
 use crate::ids::ServerId;
 use crate::metrics::Problem;
@@ -29,8 +29,9 @@ pub(super) struct Health {
     /// How long the fastest follower took to log a batch, in ms, when that was last seen.
     follower_wait_ms: u64,
     probe_at: Instant,
-    /// The learners that have not been silent since their ports were last tried.
-    probed: BTreeSet<ServerId>,
+    /// The unsettled probes of learners that have not been silent since, with the time and the
+    /// error of those that have failed.
+    probes: BTreeMap<ServerId, Option<(Instant, String)>>,
     /// The current problems of this server and, on the leader, of its learners.
     problems: Vec<(Problem, ServerId)>,
     /// Attempts to lead or to reach a leader that have failed since this server last served.
@@ -145,15 +146,13 @@ impl PeerCore {
             let is_disk_stalled = heartbeat.is_some_and(|it| it.is_disk_stalled);
             self.report(Problem::DiskStalled, sid, is_disk_stalled, None);
             self.report(Problem::Lagging, sid, learner.is_lagging, None);
-            if learner.is_silent {
-                self.health.probed.remove(&sid);
-                self.forget_problems(|problem, it| (problem, it) == (Problem::Unreachable, sid));
-            } else if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
-                self.health.probed.insert(sid);
+            if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
+                self.health.probes.entry(sid).or_default();
                 self.out.control.push(DriverCommand::ProbePorts(sid));
             }
         }
-        self.forget_problems(|_, sid| sid != me && learners.iter().all(|it| it.sid != sid));
+        self.settle_probes(|sid| learners.iter().any(|it| it.sid == sid && !it.is_silent));
+        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
         self.server
             .leases()
             .set_grace_ms(leader.common_grace().ms().into());
@@ -163,11 +162,29 @@ impl PeerCore {
             .collect();
     }
 
-    /// Records the result of a probe. If the learner fell silent meanwhile, the whole link was
-    /// down, and a failure says nothing about its ports.
+    /// Records the result of a probe. A failure must still be confirmed.
     pub(super) fn on_ports_probed(&mut self, sid: ServerId, error: Option<String>) {
-        if self.health.probed.contains(&sid) {
-            self.report(Problem::Unreachable, sid, error.is_some(), error);
+        match (error, self.health.probes.get_mut(&sid)) {
+            (Some(error), Some(probe)) => *probe = Some((self.now.instant, error)),
+            (Some(_), None) => {}
+            (None, _) => {
+                self.health.probes.remove(&sid);
+                self.report(Problem::Unreachable, sid, false, None);
+            }
+        }
+    }
+
+    /// Reports the failed probes that heartbeats have outlasted. If a learner fell silent instead,
+    /// its whole link was down, and the probe says nothing about its ports.
+    fn settle_probes(&mut self, is_heard: impl Fn(ServerId) -> bool) {
+        for (sid, probe) in std::mem::take(&mut self.health.probes) {
+            match probe {
+                _ if !is_heard(sid) => {}
+                Some((at, error)) if self.now.instant - at > SUSPICION_VALID_MS => {
+                    self.report(Problem::Unreachable, sid, true, Some(error));
+                }
+                _ => _ = self.health.probes.insert(sid, probe),
+            }
         }
     }
 
@@ -273,10 +290,10 @@ impl PeerCore {
         }
     }
 
-    /// Drops the problems that this server can no longer observe.
-    pub(super) fn forget_problems(&mut self, is_out_of_sight: impl Fn(Problem, ServerId) -> bool) {
+    /// Drops the problems of the servers that this server can no longer observe.
+    pub(super) fn forget_problems(&mut self, is_out_of_sight: impl Fn(ServerId) -> bool) {
         let problems = &mut self.health.problems;
-        for (problem, sid) in problems.extract_if(.., |it| is_out_of_sight(it.0, it.1)) {
+        for (problem, sid) in problems.extract_if(.., |(_, sid)| is_out_of_sight(*sid)) {
             self.server.metrics().problems.set(problem, sid, false);
         }
     }

@@ -245,7 +245,7 @@ impl PeerCore {
         });
         (self.out.serve, self.awaits_first_commit) = (None, false);
         let me = self.server.options().server_id;
-        self.forget_problems(|_, sid| sid != me);
+        self.forget_problems(|sid| sid != me);
         self.report_own(Problem::Lagging, false);
         if was_serving {
             self.health.failed_attempts = 0;

@@ -92,18 +92,22 @@ fn a_follower_with_a_stalled_disk_or_blocked_ports_stands_back() {
 #[test]
 fn a_probe_that_fails_during_a_cut_says_nothing_about_the_ports() {
     // Cuts that begin and end at any distance from a probe.
-    for before_ms in (0..5_000).step_by(100) {
-        let mut zk = Ensemble::new();
-        zk.run(before_ms);
-        zk.host(2).fails_port_probes = true;
-        zk.host(2).is_partitioned = true;
-        zk.run(600);
-        zk.host(2).fails_port_probes = false;
-        zk.host(2).is_partitioned = false;
-        zk.run(700);
-        assert!(zk.servers_with(Problem::Unreachable, 3).is_empty());
-        zk.disconnect(3);
-        assert!(!zk.host(2).has_stood_back, "{before_ms}");
+    for before_ms in (1_000..6_000).step_by(100) {
+        for is_blocked in [false, true] {
+            let mut zk = Ensemble::new();
+            zk.host(2).fails_port_probes = is_blocked;
+            zk.run(before_ms);
+            zk.host(2).fails_port_probes = true;
+            zk.host(2).is_partitioned = true;
+            zk.run(600);
+            zk.host(2).fails_port_probes = is_blocked;
+            zk.host(2).is_partitioned = false;
+            zk.run(700);
+            let reported = zk.servers_with(Problem::Unreachable, 3);
+            assert_eq!(reported == [2], is_blocked, "{before_ms}");
+            zk.disconnect(3);
+            assert_eq!(zk.host(2).has_stood_back, is_blocked, "{before_ms}");
+        }
     }
 }
 
