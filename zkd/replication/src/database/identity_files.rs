@@ -412,12 +412,6 @@ mod tests {
             );
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::storage::faulty_disk::FaultyDisk;
 
     #[test]
     fn a_replaced_log_directory_is_lost_only_until_the_leaders_data_arrives() {
