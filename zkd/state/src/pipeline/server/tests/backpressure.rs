@@ -225,15 +225,15 @@ fn list_in_parts_is_whole_wherever_a_part_ends() {
             let mut s = TestServer::new();
             let c = s.connect();
             s.call(&c, OpCode::Create, &create("/a", 0, 0));
-            for n in 10..42 + count {
-                let len = if n == 41 + count { last_len } else { 1_020 };
+            for n in 100..212 + count {
+                let len = if n == 211 + count { last_len } else { 1_020 };
                 s.call(&c, OpCode::Create, &create(&format!("/a/{n:x<len$}"), 0, 0));
             }
-            s.server.set_client_memory_max(20_000);
+            s.server.set_client_memory_max(100_000);
             s.server.budget().set_ceiling(1 << 30, ceiling);
             list_during_create(&mut s, &c, OpCode::GetChildren2, "/b")
         });
-        assert!(outputs[0].len() > (32 + count) * 1_024 && outputs[0] == outputs[1]);
+        assert!(outputs[0].len() > (112 + count) * 1_024 && outputs[0] == outputs[1]);
     }
 }
 
