@@ -151,7 +151,10 @@ impl PeerCore {
                 self.out.control.push(DriverCommand::ProbePorts(sid));
             }
         }
-        self.settle_probes(|sid| learners.iter().any(|it| it.sid == sid && !it.is_silent));
+        self.settle_probes(|sid| {
+            let mut learners = learners.iter();
+            learners.any(|it| it.sid == sid && it.silence_ms <= SUSPICION_VALID_MS)
+        });
         self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
         self.server
             .leases()

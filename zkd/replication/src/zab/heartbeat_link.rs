@@ -9,7 +9,6 @@ use super::feed::FeedStage;
 use super::leader::Leader;
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::{LearnerMessage, Outgoing};
-use crate::election::timing::SUSPICION_VALID_MS;
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::jute::{DecodeError, Reader, Writer};
 use crate::record::quorum::{QuorumPacket, packet};
@@ -63,8 +62,8 @@ pub(crate) struct LearnerHealth {
     /// The last heartbeat, if the learner has a heartbeat link.
     pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) is_lagging: bool,
-    /// True if its heartbeats have stopped.
-    pub(crate) is_silent: bool,
+    /// Time since its last heartbeat, in ms.
+    pub(crate) silence_ms: u64,
 }
 
 /// Content of a HEARTBEAT packet and of its echo.
@@ -141,7 +140,7 @@ impl Leader {
                 sid: link.sid,
                 heartbeat: link.heartbeat.map(|(_, last)| last),
                 is_lagging: link.is_lagging(self.now),
-                is_silent: self.now - link.heartbeat_at > SUSPICION_VALID_MS,
+                silence_ms: self.now - link.heartbeat_at,
             })
     }
 
