@@ -38,6 +38,8 @@ pub(super) struct Health {
     pub(super) failed_attempts: u32,
     /// When this server took its current role.
     pub(super) attempt_began_at: Instant,
+    /// By how many ms this leader's attempt has waited longer for its own disk than for its followers.
+    pub(super) own_disk_delay_ms: u64,
     /// True if this server's last role was a leadership that was never established.
     pub(super) has_failed_to_lead: bool,
 }
@@ -130,6 +132,12 @@ impl PeerCore {
             }
             if leader.is_established() {
                 self.transfer_if_disk_is_stalled(leader);
+            } else {
+                let delay_ms = &mut self.health.own_disk_delay_ms;
+                *delay_ms = match age_ms > 0 && leader.waits_only_for_own_disk() {
+                    true => *delay_ms + CHECK_INTERVAL_MS,
+                    false => delay_ms.saturating_sub(CHECK_INTERVAL_MS),
+                };
             }
         }
     }
@@ -213,10 +221,13 @@ impl PeerCore {
         if is_stuck && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid)) {
             return Some("no quorum has joined in time, and other voters are waiting");
         }
-        let is_too_slow = self.health.disk_wait_ms >= limit_ms && leader.waits_only_for_own_disk();
+        // An epoch takes two fsyncs. One of them may exceed the limit, or only their sum.
+        let is_too_slow = leader.waits_only_for_own_disk()
+            && (is_stuck && self.health.disk_wait_ms >= limit_ms
+                || self.health.own_disk_delay_ms >= limit_ms);
         let is_replaceable =
             !is_restoring && election.may_stand_back() && election.has_quorum_of_faster_disks();
-        (is_stuck && is_too_slow && is_replaceable)
+        (is_too_slow && is_replaceable)
             .then_some("this server's disk is too slow to establish the epoch")
     }
 

@@ -78,7 +78,7 @@ impl Leading {
         zab.limits = core.limits;
         zab.grace = core.grace();
         core.health.schedule_check(now);
-        core.health.attempt_began_at = now;
+        (core.health.attempt_began_at, core.health.own_disk_delay_ms) = (now, 0);
         zab.admit_learners_up_to_version(core.static_list_peer_version());
         zab.propose_epoch_above(core.conflicts.epoch_to_exceed);
         for (link, first) in waiting {

@@ -237,6 +237,25 @@ fn an_elected_leader_stays_if_its_disk_is_about_as_slow_as_the_others() {
 }
 
 #[test]
+fn two_slow_fsyncs_of_an_elected_leader_add_up_unless_its_followers_are_slow_too() {
+    for own_ms in [310, 410, 610, 910] {
+        for followers_ms in [0, own_ms] {
+            let mut zk = Ensemble::new();
+            (1..=3).for_each(|sid| zk.host(sid).stalls_after = Some(0));
+            zk.run(own_ms);
+            zk.host(3).stalls_after = Some(1);
+            zk.run(followers_ms);
+            (1..=2).for_each(|sid| zk.host(sid).stalls_after = None);
+            zk.run(own_ms);
+            zk.host(3).stalls_after = None;
+            zk.run(100);
+            let stays = 2 * own_ms - followers_ms < 1_000;
+            assert_eq!(zk.step_down_s().is_none(), stays, "{own_ms} {followers_ms}");
+        }
+    }
+}
+
+#[test]
 fn a_leader_that_reaches_only_a_minority_is_replaced() {
     for (cut_off, is_replaced) in [(&[2][..], false), (&[2, 3], true)] {
         let mut zk = Ensemble::with_five_voters();
