@@ -32,6 +32,9 @@ pub(crate) struct LeaderSilence {
     is_announced: bool,
     /// The voters that were not beyond the leader's epoch when it last responded.
     recent_voters: BTreeSet<ServerId>,
+    /// True if the leader has since said that it no longer leads. The election itself forgets a
+    /// notification with its connection.
+    pub(crate) has_leader_left: bool,
 }
 
 impl LeaderSilence {
@@ -82,6 +85,7 @@ impl Election {
     /// Records which voters can reach a later epoch only through Zab, and so with the history of the
     /// leader that has just responded.
     pub(crate) fn record_recent_voters(&self, silence: &mut LeaderSilence) {
+        silence.has_leader_left = false;
         for &sid in self.peers.keys() {
             let vote = self.last_of(sid).map(|last| last.notification.vote);
             let epoch = self.winning_vote.peer_epoch;
@@ -96,12 +100,9 @@ impl Election {
     /// may merely be paused. Apache ZooKeeper starts no election during such a pause either.
     fn is_early_election_unsafe(&self, silence: &LeaderSilence) -> bool {
         let (leader, epoch) = (self.winning_vote.leader, self.winning_vote.peer_epoch);
-        let has_leader_left = self.last_of(leader).is_some_and(|last| {
-            last.arrived_after_decision && last.notification.state != ServerState::Leading
-        });
         let ahead = self.voters_beyond_epoch(epoch, |_| false);
         let is_known = |sid: &ServerId| *sid == leader || silence.recent_voters.contains(sid);
-        !has_leader_left && !ahead.iter().all(is_known)
+        !silence.has_leader_left && !ahead.iter().all(is_known)
     }
 
     /// Sends the notifications that `silence` calls for. A single unmarked one precedes the

@@ -683,7 +683,7 @@ impl QuorumPeer {
             }
             self.compare_member_list_if_empty(*from, notification);
             if let Role::Learner(role) = &mut self.role {
-                role.record_contact(&self.core, *from);
+                role.record_contact(&self.core, *from, notification.state);
             }
             if notification.state == ServerState::Standalone {
                 return;

@@ -157,9 +157,7 @@ fn a_voter_of_a_later_epoch_replaces_a_silent_leader_only_if_it_was_seen_before(
         }
         election.record_recent_voters(&mut silence);
         let _ = receive(&mut election, T0, 1, Looking, vote(1, 1, 7));
-        if has_leader_left {
-            let _ = receive(&mut election, T0, 3, Looking, vote(3, 2, 0));
-        }
+        silence.has_leader_left = has_leader_left;
         assert_eq!(election.is_leader_opposed(T0, &rule, &silence), is_opposed);
     }
 }

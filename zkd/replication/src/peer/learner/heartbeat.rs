@@ -211,8 +211,22 @@ impl LearnerRole {
         self.heartbeat.as_ref().is_some_and(|it| it.link == link)
     }
 
-    /// Records that a notification of the server `from` has arrived.
-    pub(in crate::peer) fn record_contact(&mut self, core: &PeerCore, from: ServerId) {
+    /// Records that a notification has arrived from the server `from`, which is in `state`.
+    pub(in crate::peer) fn record_contact(
+        &mut self,
+        core: &PeerCore,
+        from: ServerId,
+        state: ServerState,
+    ) {
+        if from == self.leader {
+            let following = self.heartbeat.as_mut().map(|it| &mut it.silence);
+            for silence in following
+                .into_iter()
+                .chain([&mut self.silence_while_joining.1])
+            {
+                silence.has_leader_left = state != ServerState::Leading;
+            }
+        }
         if let Some(heartbeat) = &mut self.heartbeat
             && core.config.view.verifier().is_voter(from)
         {

@@ -90,6 +90,29 @@ fn a_recent_follower_starts_no_election_that_a_voter_with_other_data_would_win()
 }
 
 #[test]
+fn a_follower_remembers_that_its_leader_has_left_until_that_leader_responds_again() {
+    for (has_left, responds_again) in [(false, false), (true, false), (true, true)] {
+        let mut zk = Ensemble::new();
+        zk.host(1).is_partitioned = true;
+        zk.run(300);
+        let mut zk = zk.with_write(3);
+        if has_left {
+            zk.deliver_vote(3, 2, 3, (1, Zxid::ZERO));
+        }
+        if responds_again {
+            zk.run(300);
+        }
+        zk.host(3).is_partitioned = true;
+        let lost = election::Input::Unreachable(ServerId(3));
+        zk.step(2, Input::Election(lost));
+        zk.run(2_000);
+        zk.deliver_vote(1, 2, 1, (7, LATER_ZXID));
+        let leaves = has_left && !responds_again;
+        assert_eq!(zk.has_resigned_after(2, 200), leaves, "{has_left}");
+    }
+}
+
+#[test]
 fn a_replaced_leader_helps_to_replace_its_successor() {
     let mut zk = Ensemble::new().with_write(3);
     zk.host(3).is_partitioned = true;
