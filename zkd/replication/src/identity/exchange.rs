@@ -7,12 +7,12 @@
 //!
 //! So that one history does not get two ids, a leader chooses an id only once clients have changed
 //! the data tree and all its learners have reported that they have none, and only if
-//! - every voter is connected, or
+//! - every voter is connected, and no other server has announced an id in an election, or
 //! - the first change was made under this leader.
 //!
 //! An ensemble with an Apache ZooKeeper server therefore gets no new id. The leader does not wait
 //! for servers without a vote, so these choose no id, and adopt only one that its sender has stored.
-//! A voter that is removed before any other has stored its id may later conflict with theirs, and
+//! A voter that is removed before any other has heard of its id may later conflict with theirs, and
 //! must then be wiped.
 
 use std::collections::BTreeSet;
@@ -186,8 +186,9 @@ impl IdentityExchange {
         self.began_unused = false;
         let (learners, me) = (leader.learners(), server.options().server_id);
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
+        let holder = self.own.status.facts().server_with_id;
         if learners.iter().all(|it| self.reporters.contains(&it.link))
-            && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
+            && (may_lack_voters || voters.iter().chain(&holder).all(|sid| is_connected(*sid)))
             && let Some(id) = random()
         {
             self.adopt_ensemble_id(format!("{id:016x}"));

@@ -121,13 +121,18 @@ impl SharedIdentity {
         Some([&length.to_be_bytes()[..], &payload].concat())
     }
 
+    fn record_announcement(&self, sid: ServerId, has_id: bool) {
+        let holder = &mut self.status.facts().server_with_id;
+        *holder = has_id.then_some(sid).or(holder.filter(|it| *it != sid));
+    }
+
     /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
+    /// Otherwise records whether its sender has an id.
     pub fn rejects_frame(&self, payload: &[u8], sid: ServerId, peer: impl fmt::Display) -> bool {
-        let Some((message, theirs)) = Identity::split_from(payload) else {
-            return false;
-        };
+        let (message, theirs) = Identity::split_from(payload).unwrap_or_default();
         let own = self.get();
         if !own.conflicts_with(&theirs) {
+            self.record_announcement(sid, theirs.ensemble.is_some());
             return false;
         }
         // A notification starts with the sender's state, and 0 is LOOKING.
@@ -179,6 +184,21 @@ mod tests {
         }
         let invalid = identity(Some("not hex"), None).append_to(b"");
         assert_eq!(Identity::split_from(&invalid), None);
+    }
+
+    #[test]
+    fn a_server_counts_as_having_an_id_until_it_announces_none() {
+        let own = SharedIdentity::default();
+        let with_id = identity(Some("a1"), None).append_to(b"vote");
+        for (sid, payload, holder) in [
+            (1, &b"vote"[..], None),
+            (1, &with_id, Some(1)),
+            (2, b"vote", Some(1)),
+            (1, b"vote", None),
+        ] {
+            assert!(!own.rejects_frame(payload, ServerId(sid), "peer"));
+            assert_eq!(own.status.facts().server_with_id, holder.map(ServerId));
+        }
     }
 
     #[test]
