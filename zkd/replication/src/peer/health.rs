@@ -133,8 +133,10 @@ impl PeerCore {
             if leader.is_established() {
                 self.transfer_if_disk_is_stalled(leader);
             } else {
+                // Writes of the last role may hold up the followers just as long.
+                let is_storing_epoch = (1..=now - self.health.attempt_began_at).contains(&age_ms);
                 let delay_ms = &mut self.health.own_disk_delay_ms;
-                *delay_ms = match age_ms > 0 && leader.waits_only_for_own_disk() {
+                *delay_ms = match is_storing_epoch && leader.waits_only_for_own_disk() {
                     true => *delay_ms + CHECK_INTERVAL_MS,
                     false => delay_ms.saturating_sub(CHECK_INTERVAL_MS),
                 };

@@ -256,6 +256,19 @@ fn two_slow_fsyncs_of_an_elected_leader_add_up_unless_its_followers_are_slow_too
 }
 
 #[test]
+fn writes_of_the_last_role_do_not_add_to_the_fsyncs_of_an_elected_leader() {
+    let mut zk = Ensemble::new();
+    zk.run(0);
+    zk.host(2).stalls_after = Some(0);
+    zk.connect(1, 60_000);
+    zk.run(10);
+    zk.disconnect(3);
+    zk.run(800);
+    assert_eq!(zk.peer(2).state(), ServerState::Leading);
+    assert_eq!(zk.peer(2).core.health.own_disk_delay_ms, 0);
+}
+
+#[test]
 fn a_leader_that_reaches_only_a_minority_is_replaced() {
     for (cut_off, is_replaced) in [(&[2][..], false), (&[2, 3], true)] {
         let mut zk = Ensemble::with_five_voters();
