@@ -21,7 +21,7 @@ use zkd_proto::log;
 
 use super::{Identity, SharedIdentity};
 use crate::data_state::has_no_client_changes;
-use crate::ids::{LinkId, Zxid};
+use crate::ids::{LinkId, ServerId, Zxid};
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{Envelope, Input, QuorumPeer};
 use crate::pipeline::ZkServer;
@@ -48,6 +48,8 @@ pub struct IdentityExchange {
     is_storing_id: bool,
     /// The links of the learners that have sent an identity packet.
     reporters: BTreeSet<LinkId>,
+    /// The link on which a leader last sent its identity.
+    leader_link: Option<LinkId>,
     /// True from the start of a role with an unchanged data tree until a client changes the tree.
     began_unused: bool,
     actions: Vec<IdentityAction>,
@@ -62,6 +64,7 @@ impl IdentityExchange {
             is_storing_id: false,
             own,
             reporters: BTreeSet::new(),
+            leader_link: None,
             began_unused: false,
             actions: Vec::new(),
         }
@@ -108,6 +111,10 @@ impl IdentityExchange {
             Input::LearnerPacket(link, packet) if may_have_trailer(packet) => {
                 self.on_packet(*link, packet, false)
             }
+            Input::LeaderClosed(link, _) => {
+                self.leader_link.take_if(|it| it == link);
+                true
+            }
             Input::LearnerClosed(link) => {
                 self.reporters.remove(link);
                 true
@@ -132,12 +139,17 @@ impl IdentityExchange {
         }
         // A learner's first packet precedes its synchronization, so its id is not adopted yet.
         if packet.kind == packet::REVALIDATE {
-            if !is_from_leader {
-                self.reporters.insert(link);
+            match is_from_leader {
+                true => self.leader_link = Some(link),
+                false => _ = self.reporters.insert(link),
             }
             match (own.ensemble, theirs.ensemble) {
                 (None, Some(id)) if self.is_voter || !theirs.is_unstored => {
-                    self.adopt_ensemble_id(id)
+                    self.adopt_ensemble_id(id);
+                    // An observer master passes an observer's id on.
+                    if let Some(leader) = self.leader_link.filter(|it| *it != link) {
+                        self.send_identity(leader);
+                    }
                 }
                 (Some(_), None) => self.send_identity(link),
                 _ => {}
@@ -186,13 +198,22 @@ impl IdentityExchange {
         self.began_unused = false;
         let (learners, me) = (leader.learners(), server.options().server_id);
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
-        let holder = self.own.status.facts().server_with_id;
         if learners.iter().all(|it| self.reporters.contains(&it.link))
-            && (may_lack_voters || voters.iter().chain(&holder).all(|sid| is_connected(*sid)))
+            && (may_lack_voters || self.reaches_all_possible_holders(voters, is_connected))
             && let Some(id) = random()
         {
             self.adopt_ensemble_id(format!("{id:016x}"));
         }
+    }
+
+    /// Returns true if all servers are connected that may have an id.
+    fn reaches_all_possible_holders(
+        &self,
+        voters: &BTreeSet<ServerId>,
+        is_connected: impl Fn(ServerId) -> bool,
+    ) -> bool {
+        let holder = self.own.status.facts().server_with_id;
+        voters.iter().copied().chain(holder).all(is_connected)
     }
 
     fn adopt_ensemble_id(&mut self, id: String) {
@@ -246,6 +267,46 @@ mod tests {
             }
         }
         learner.own.get().ensemble
+    }
+
+    #[test]
+    fn a_leader_waits_for_a_server_with_an_id_until_it_is_wiped_or_in_conflict() {
+        let leader = IdentityExchange::new(SharedIdentity::default());
+        let voters = BTreeSet::from([ServerId(1)]);
+        for (sid, id, conflict_zxid, waits) in [
+            (2, None, None, false),
+            (2, Some("a1"), None, true),
+            (3, None, None, true),
+            (2, None, None, false),
+            (2, Some("a1"), None, true),
+            (2, Some("a1"), Some(Zxid(1)), false),
+        ] {
+            let sender = SharedIdentity::default();
+            sender.status.facts().ensemble_id = id.map(str::to_owned);
+            sender.status.facts().conflict_zxid = conflict_zxid;
+            let payload = sender.sign_payload(b"vote").unwrap_or(b"vote".to_vec());
+            assert!(!leader.own.rejects_frame(&payload, ServerId(sid), "peer"));
+            let is_connected = |sid| voters.contains(&sid);
+            let may_choose = leader.reaches_all_possible_holders(&voters, is_connected);
+            assert_eq!(may_choose, !waits, "{sid} {id:?}");
+        }
+    }
+
+    #[test]
+    fn an_observer_master_passes_the_id_of_an_observer_to_its_leader() {
+        let mut master = IdentityExchange::new(SharedIdentity::default());
+        let packet = |id: Option<&str>| {
+            let identity = Identity {
+                ensemble: id.map(str::to_owned),
+                ..Identity::default()
+            };
+            QuorumPacket::with_payload(packet::REVALIDATE, Zxid::NONE, identity.append_to(&[]))
+        };
+        master.screen(&Input::LeaderPacket(LinkId(1), packet(None)));
+        master.screen(&Input::LearnerPacket(LinkId(2), packet(Some("a1"))));
+        let is_sent_to_leader =
+            |action: &IdentityAction| matches!(action, IdentityAction::Send(LinkId(1), _));
+        assert!(master.take_actions().iter().any(is_sent_to_leader));
     }
 
     #[test]

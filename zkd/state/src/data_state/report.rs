@@ -125,7 +125,8 @@ pub struct DataFacts {
     pub ensemble_id: Option<String>,
     /// True while the `identity` files do not have that id yet.
     pub is_id_unstored: bool,
-    /// The server that last announced an ensemble id in an election, unless it has lost that id.
+    /// The server that last announced an ensemble id in an election, unless it has since lost
+    /// that id or come into conflict.
     pub server_with_id: Option<ServerId>,
     /// True while the server is part of a serving quorum.
     pub is_synchronized: bool,
