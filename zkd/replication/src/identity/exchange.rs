@@ -7,13 +7,14 @@
 //!
 //! So that one history does not get two ids, a leader chooses an id only once clients have changed
 //! the data tree and all its learners have reported that they have none, and only if
-//! - every voter is connected, and no other server has announced an id in an election, or
+//! - every voter is connected, or
 //! - the first change was made under this leader.
 //!
 //! An ensemble with an Apache ZooKeeper server therefore gets no new id. The leader does not wait
 //! for servers without a vote, so these choose no id, and adopt only one that its sender has stored.
-//! A voter that is removed before any other has heard of its id may later conflict with theirs, and
-//! must then be wiped.
+//! A voter that is removed before any other has stored its id may later conflict with theirs, and
+//! must then be wiped. The leader does not wait for such a server: it may have missed a restore, and
+//! only an id keeps it from winning the next election.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ use zkd_proto::log;
 
 use super::{Identity, SharedIdentity};
 use crate::data_state::has_no_client_changes;
-use crate::ids::{LinkId, ServerId, Zxid};
+use crate::ids::{LinkId, Zxid};
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{Envelope, Input, QuorumPeer};
 use crate::pipeline::ZkServer;
@@ -199,21 +200,11 @@ impl IdentityExchange {
         let (learners, me) = (leader.learners(), server.options().server_id);
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
         if learners.iter().all(|it| self.reporters.contains(&it.link))
-            && (may_lack_voters || self.reaches_all_possible_holders(voters, is_connected))
+            && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
             && let Some(id) = random()
         {
             self.adopt_ensemble_id(format!("{id:016x}"));
         }
-    }
-
-    /// Returns true if all servers are connected that may have an id.
-    fn reaches_all_possible_holders(
-        &self,
-        voters: &BTreeSet<ServerId>,
-        is_connected: impl Fn(ServerId) -> bool,
-    ) -> bool {
-        let holder = self.own.status.facts().server_with_id;
-        voters.iter().copied().chain(holder).all(is_connected)
     }
 
     fn adopt_ensemble_id(&mut self, id: String) {
@@ -267,29 +258,6 @@ mod tests {
             }
         }
         learner.own.get().ensemble
-    }
-
-    #[test]
-    fn a_leader_waits_for_a_server_with_an_id_until_it_is_wiped_or_in_conflict() {
-        let leader = IdentityExchange::new(SharedIdentity::default());
-        let voters = BTreeSet::from([ServerId(1)]);
-        for (sid, id, conflict_zxid, waits) in [
-            (2, None, None, false),
-            (2, Some("a1"), None, true),
-            (3, None, None, true),
-            (2, None, None, false),
-            (2, Some("a1"), None, true),
-            (2, Some("a1"), Some(Zxid(1)), false),
-        ] {
-            let sender = SharedIdentity::default();
-            sender.status.facts().ensemble_id = id.map(str::to_owned);
-            sender.status.facts().conflict_zxid = conflict_zxid;
-            let payload = sender.sign_payload(b"vote").unwrap_or(b"vote".to_vec());
-            assert!(!leader.own.rejects_frame(&payload, ServerId(sid), "peer"));
-            let is_connected = |sid| voters.contains(&sid);
-            let may_choose = leader.reaches_all_possible_holders(&voters, is_connected);
-            assert_eq!(may_choose, !waits, "{sid} {id:?}");
-        }
     }
 
     #[test]

@@ -36,9 +36,6 @@ struct Identity {
     /// True if a crash of the sender would lose its id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_unstored: bool,
-    /// True if the sender's id belongs to a history that a quorum does not share.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_in_conflict: bool,
 }
 
 impl Identity {
@@ -106,7 +103,6 @@ impl SharedIdentity {
         Identity {
             ensemble: facts.ensemble_id.clone(),
             is_unstored: facts.is_id_unstored,
-            is_in_conflict: facts.ensemble_id.is_some() && facts.conflict_zxid.is_some(),
             stateful_set: self.stateful_set.clone(),
             left: self.left.clone(),
         }
@@ -125,18 +121,13 @@ impl SharedIdentity {
         Some([&length.to_be_bytes()[..], &payload].concat())
     }
 
-    fn record_announcement(&self, sid: ServerId, has_id: bool) {
-        let holder = &mut self.status.facts().server_with_id;
-        *holder = has_id.then_some(sid).or(holder.filter(|it| *it != sid));
-    }
-
     /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
-    /// Otherwise records whether its sender has an id that may be this ensemble's.
     pub fn rejects_frame(&self, payload: &[u8], sid: ServerId, peer: impl fmt::Display) -> bool {
-        let (message, theirs) = Identity::split_from(payload).unwrap_or_default();
+        let Some((message, theirs)) = Identity::split_from(payload) else {
+            return false;
+        };
         let own = self.get();
         if !own.conflicts_with(&theirs) {
-            self.record_announcement(sid, theirs.ensemble.is_some() && !theirs.is_in_conflict);
             return false;
         }
         // A notification starts with the sender's state, and 0 is LOOKING.

@@ -6,7 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 use zkd_proto::log;
 
 use super::{DataReason, DataState};
-use crate::ids::{ServerId, Zxid};
+use crate::ids::Zxid;
 
 impl DataState {
     /// Returns the stable name, as metrics and the manual have it.
@@ -125,9 +125,6 @@ pub struct DataFacts {
     pub ensemble_id: Option<String>,
     /// True while the `identity` files do not have that id yet.
     pub is_id_unstored: bool,
-    /// The server that last announced an ensemble id in an election, unless it has since lost
-    /// that id or come into conflict.
-    pub server_with_id: Option<ServerId>,
     /// True while the server is part of a serving quorum.
     pub is_synchronized: bool,
     /// True once it has been.
