@@ -159,7 +159,6 @@ fn run_driver(runtime: Runtime, started: StartupResult) -> Result<(), ServeError
             return Err(error);
         }
     };
-    super::os::startup_pages::release();
     let queue = driver.storage.queue.clone();
     // Start the peer before any other task runs, so that a standalone server is already serving
     // when it accepts the first waiting client.

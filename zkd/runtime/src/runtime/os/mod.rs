@@ -10,5 +10,4 @@ pub(crate) mod memory_limit;
 pub(crate) mod memory_monitor;
 pub(crate) mod pause_monitor;
 pub(crate) mod process_stats;
-pub(crate) mod startup_pages;
 pub(crate) mod static_glibc;
