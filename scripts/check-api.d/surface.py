@@ -124,12 +124,17 @@ class Crate:
         self.root = self.items[document["roots"][name]]
 
     def children(self, module: Any) -> Iterator[tuple[str, str]]:
+        own = [self.items[child] for child in module["inner"]["module"]["items"]]
+        # A module's own submodule shadows one of the same name that a glob imports.
+        submodules = {item["name"] for item in own if "module" in item["inner"]}
         for child in module["inner"]["module"]["items"]:
             use = self.items[child]["inner"].get("use")
             if use is None:
                 yield self.items[child]["name"], child
             elif use["is_glob"]:
-                yield from self.children(self.items[use["id"]])
+                for name, id_ in self.children(self.items[use["id"]]):
+                    if name not in submodules or "module" not in self.items[id_]["inner"]:
+                        yield name, id_
             else:
                 yield use["name"], use["id"]
 

@@ -17,8 +17,10 @@
 //! from this documentation, and new programs should not depend on them. Names from earlier releases
 //! still resolve. ARCHITECTURE.md describes the crates that contain them.
 
+pub mod client;
+
 #[doc(inline)]
-pub use zkd_proto::{client, error, event, ids, jute, path, record, watch};
+pub use zkd_proto::{error, event, ids, jute, path, record, watch};
 
 #[doc(hidden)]
 pub use {

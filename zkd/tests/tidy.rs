@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 
 /// Each crate's directory, and its modules in dependency order. The crates of the protocol are
 /// first.
-const CRATES: [(&str, &str); 14] = [
+const CRATES: [(&str, &str); 15] = [
     (
         "zkd/proto",
-        "log ids time prng path error event planted jute record sasl watch client",
+        "log ids time prng path error event planted password limits jute record sasl watch client",
     ),
     ("zkd/config", "config"),
     (
@@ -27,7 +27,7 @@ const CRATES: [(&str, &str); 14] = [
     ),
     ("zkd/runtime", "status config_files runtime"),
     ("zkd/sim", "sim"),
-    ("zkd", "command cli main"),
+    ("zkd", "client command cli main"),
     ("zklab/base", "clock rlimit id event error"),
     ("zklab/net", "net probe relay traffic"),
     ("zklab/check", "history check"),
@@ -37,7 +37,8 @@ const CRATES: [(&str, &str); 14] = [
         "syscall clock_skew disk node ensemble load observe fault supervisor",
     ),
     ("zklab/scenario", "scenario sweep"),
-    ("zklab", "analysis report cli command testing main"),
+    ("zklab/testing", "select"),
+    ("zklab", "supported analysis report cli command main"),
 ];
 
 /// Number of entries at the start of `CRATES` that do no I/O.

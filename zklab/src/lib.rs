@@ -17,12 +17,11 @@
 //! hidden from this documentation, and new programs should not depend on them. Names from earlier
 //! releases still resolve. ARCHITECTURE.md describes the crates that contain them.
 
-pub mod testing;
-
 #[doc(inline)]
 pub use {
-    zklab_base::{error, id},
-    zklab_check::{check, history},
+    self::supported::{check, history, id},
+    zklab_base::error,
+    zklab_testing as testing,
 };
 
 mod analysis;
@@ -33,6 +32,7 @@ pub mod command;
 mod compat;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod report;
+mod supported;
 
 #[doc(hidden)]
 pub use {

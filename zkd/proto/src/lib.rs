@@ -8,7 +8,11 @@ pub mod error;
 pub mod event;
 pub mod ids;
 pub mod jute;
+#[doc(hidden)]
+pub mod limits;
 pub mod log;
+#[doc(hidden)]
+pub mod password;
 pub mod path;
 pub mod planted;
 pub mod prng;

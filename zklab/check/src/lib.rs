@@ -8,4 +8,3 @@ pub mod history;
 mod compat;
 
 use zklab_base::error;
-use zklab_net::probe;

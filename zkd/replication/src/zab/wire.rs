@@ -14,10 +14,7 @@ use crate::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet}
 
 #[doc(hidden)]
 pub use crate::compat::in_zab_wire::*;
-
-/// Default limit for a packet's payload in bytes: twice Apache's default `jute.maxbuffer`
-/// (0xfffff).
-pub const DEFAULT_PAYLOAD_MAX: usize = 2 * 0xf_ffff;
+pub use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
 
 /// Returns the length of the first packet in `bytes`, or `None` if it is incomplete. Payloads are
 /// limited to [`DEFAULT_PAYLOAD_MAX`].

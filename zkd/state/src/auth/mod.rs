@@ -10,7 +10,6 @@
 
 mod digest;
 mod ip;
-mod password;
 pub mod sasl;
 mod x509;
 
@@ -27,9 +26,9 @@ use crate::record::data::{Acl, Id, perms};
 use self::sasl::{Mechanism, SaslConfig};
 pub use digest::digest_id;
 pub use ip::canonical_address;
-pub use password::session_password;
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
+pub use zkd_proto::password::session_password;
 
 #[doc(hidden)]
 pub use crate::compat::in_auth::*;

@@ -1,29 +1,19 @@
-//! Reads the servers' data trees through the client protocol, computes their digests, and finds the
-//! first difference.
+//! Copies of the servers' data trees: their digests, and the first difference between two.
 //!
-//! Only getData and getChildren are needed, so this works for Apache ZooKeeper as well as zkd. The
-//! digest is computed as on the servers: the sum of one CRC-32 per znode over its path, data and
-//! `Stat`. A tree is consistent only if all responses have the same zxid, meaning that nothing was
-//! written during the read.
+//! The digest is computed as on the servers: the sum of one CRC-32 per znode over its path, data
+//! and `Stat`. A copy is consistent only if all responses have the same zxid, meaning that nothing
+//! was written during the read.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::task::JoinSet;
 use zkd_proto::ids::Zxid;
 use zkd_proto::record::data::{Stat, StatPersisted};
 use zkd_state::tree::digest::node_digest;
 
-use crate::probe::session::{Session, SessionError};
-
 #[doc(hidden)]
 pub use crate::compat::in_check_trees::*;
-
-/// The `NoNode` error code.
-const NO_NODE: i32 = -101;
 
 /// A znode as a client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,105 +176,6 @@ fn to_persisted(stat: &Stat) -> StatPersisted {
         ephemeral_owner: stat.ephemeral_owner.0,
         pzxid: stat.pzxid,
     }
-}
-
-/// One session per server, for reading the data trees.
-#[derive(Debug)]
-pub struct TreeReaders {
-    sessions: Vec<Session>,
-}
-
-impl TreeReaders {
-    /// Opens all sessions up front, because each one is a transaction that would disturb a read in
-    /// progress.
-    ///
-    /// # Errors
-    /// Fails with the index of a server that does not accept a session.
-    pub async fn open(
-        addresses: &[SocketAddr],
-        timeout: Duration,
-    ) -> Result<Self, (usize, SessionError)> {
-        let mut sessions = Vec::new();
-        for (index, address) in addresses.iter().enumerate() {
-            let opened = Session::open(*address, timeout, None, timeout).await;
-            sessions.push(opened.map_err(|error| (index, error))?);
-        }
-        Ok(Self { sessions })
-    }
-
-    /// Reads each server's tree after a `sync` request. The trees are read concurrently, because a
-    /// session that waited for its turn could expire.
-    ///
-    /// # Errors
-    /// Fails with the index of a server whose request failed.
-    pub async fn read(&mut self) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
-        self.read_subtree("/").await
-    }
-
-    /// Like [`Self::read`], but reads only `root` and its descendants.
-    #[doc(hidden)]
-    pub async fn read_subtree(
-        &mut self,
-        root: &str,
-    ) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
-        let mut reads = JoinSet::new();
-        for (index, mut session) in self.sessions.drain(..).enumerate() {
-            let root = root.to_owned();
-            reads.spawn(async move {
-                let tree = read_tree(&mut session, root).await;
-                (index, session, tree)
-            });
-        }
-        let mut results = reads.join_all().await;
-        results.sort_by_key(|(index, ..)| *index);
-        let mut trees = Vec::new();
-        for (index, session, tree) in results {
-            self.sessions.push(session);
-            trees.push(tree.map_err(|error| (index, error)));
-        }
-        trees.into_iter().collect()
-    }
-
-    /// Closes the sessions.
-    pub async fn close(self) {
-        for session in self.sessions {
-            // If the close fails, the session expires instead.
-            let _ = session.close().await;
-        }
-    }
-}
-
-async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, SessionError> {
-    session.sync("/").await?;
-    let mut znodes = BTreeMap::new();
-    let mut paths = vec![root];
-    let (mut from, mut to) = (None, Zxid::ZERO);
-    while let Some(path) = paths.pop() {
-        let (zxid, found) = match session.get_with_zxid(&path).await {
-            Ok(found) => found,
-            // The znode was deleted during the walk. The differing zxids will reveal that.
-            Err(SessionError::Refused(NO_NODE)) => continue,
-            Err(error) => return Err(error),
-        };
-        from.get_or_insert(zxid);
-        to = to.max(zxid);
-        if found.stat.num_children > 0 {
-            let (zxid, names) = session.children(&path).await?;
-            to = to.max(zxid);
-            let parent = if path == "/" { "" } else { &path };
-            paths.extend(names.iter().map(|name| format!("{parent}/{name}")));
-        }
-        let znode = Znode {
-            data: found.data,
-            stat: found.stat,
-        };
-        znodes.insert(path, znode);
-    }
-    Ok(TreeCopy {
-        from: from.unwrap_or(to),
-        to,
-        znodes,
-    })
 }
 
 #[cfg(test)]

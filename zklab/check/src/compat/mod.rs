@@ -33,5 +33,4 @@ pub(crate) mod in_check_logs {
 
 pub(crate) mod in_check_trees {
     pub use crate::check::trees::TreeCopy as Tree;
-    pub use crate::check::trees::TreeReaders as Readers;
 }

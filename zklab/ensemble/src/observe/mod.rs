@@ -4,6 +4,8 @@
 pub mod election_recorder;
 pub mod elections;
 pub mod stall;
+#[doc(hidden)]
+pub mod tree_readers;
 pub mod txn_trace;
 pub mod waterfall;
 

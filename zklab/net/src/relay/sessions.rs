@@ -11,9 +11,9 @@ use tokio::time::timeout;
 use zkd_proto::client::{SessionState, request};
 use zkd_proto::ids::{SessionId, Xid};
 use zkd_proto::jute::{Reader, Record};
+use zkd_proto::password::session_password;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
-use zkd_state::auth::session_password;
 
 use super::record::HexSessionId;
 use super::spec::is_glob_match;

@@ -1,8 +1,8 @@
 //! Decodes the quorum port: unframed consecutive packets, and the raw snapshot after a SNAP.
 //! Payloads are skipped, except for the sid and epoch in the discovery packets.
 
+use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
 use zkd_proto::record::quorum::packet;
-use zkd_replication::zab::wire::DEFAULT_PAYLOAD_MAX;
 
 use super::scan::{MessageHeader, ScanError, ScanItem, ScanStep, i32_at, i64_at};
 use super::snapshot;

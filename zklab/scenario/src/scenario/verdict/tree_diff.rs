@@ -8,9 +8,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::check::trees::{Difference, TreeCopy, TreeReaders};
+use crate::check::trees::{Difference, TreeCopy};
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
+use crate::observe::tree_readers::TreeReaders;
 
 /// Timeout for each request to a server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

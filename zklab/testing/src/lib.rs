@@ -4,8 +4,11 @@
 //! on the `PATH`. Its methods block, and each corresponds to the command of the same name. The lab
 //! is torn down when it is dropped, and also if the test process is killed.
 //!
+//! The crate `zklab-testing` has these items without the lab and the server, so it compiles much
+//! faster. `zklab::testing` is the same module.
+//!
 //! ```no_run
-//! use zklab::testing::{Select, TestLab};
+//! use zklab_testing::{Select, TestLab};
 //! # fn place_order(_hosts: &str) {}
 //!
 //! let lab = TestLab::start(&["--nodes", "3"])?;
@@ -13,7 +16,7 @@
 //! place_order(lab.hosts());
 //! // Fails if no request matched, because the test would then have proved nothing.
 //! lab.finish()?;
-//! # Ok::<(), zklab::error::LabError>(())
+//! # Ok::<(), zklab_base::error::LabError>(())
 //! ```
 
 mod select;
@@ -28,7 +31,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 pub use self::select::Select;
-use crate::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
 
 /// Ensemble that belongs to one test.
 ///

@@ -1,0 +1,68 @@
+//! The supported modules that have old names.
+//!
+//! When rustdoc inlines a module of another crate, it also shows that module's hidden old names.
+//! Each module here therefore lists its current names, and re-exports the rest as hidden.
+
+/// Node names: `n3` is the server with `myid` 3.
+pub mod id {
+    #[doc(hidden)]
+    pub use zklab_base::id::*;
+    #[doc(inline)]
+    pub use zklab_base::id::{NodeId, VotingRole};
+}
+
+/// Recorded requests and responses of clients.
+///
+/// [`zklab_check::history`] describes the format of `history.ndjson`.
+pub mod history {
+    #[doc(hidden)]
+    pub use zklab_check::history::*;
+    #[doc(inline)]
+    pub use zklab_check::history::{
+        EventLine, FinalLine, FinalZnode, History, HistoryLine, Op, OpIndex, OpKind, OpLine,
+        OpPart, Outcome, ParseError, PartLine, PathId, SessionIndex, SessionLine, WatchEvent,
+        WatchEventType,
+    };
+
+    /// Exports a history for linearizability checkers. See [`zklab_check::history::export`].
+    pub mod export {
+        #[doc(inline)]
+        pub use zklab_check::history::export::ExportedZnodeOp;
+        #[doc(hidden)]
+        pub use zklab_check::history::export::*;
+    }
+}
+
+/// Checks a history, the servers' transaction logs and their data trees.
+///
+/// [`zklab_check::check`] describes the method.
+pub mod check {
+    #[doc(hidden)]
+    pub use zklab_check::check::*;
+    #[doc(inline)]
+    pub use zklab_check::check::{Rule, RuleResult, Verdict, Violation, check_history};
+
+    /// Compares the servers' transaction logs. See [`zklab_check::check::logs`].
+    pub mod logs {
+        #[doc(hidden)]
+        pub use zklab_check::check::logs::*;
+        #[doc(inline)]
+        pub use zklab_check::check::logs::{
+            LogSpan, LoggedTxn, LogsVerdict, LogsViolation, OnDiskState, compare, read,
+        };
+    }
+
+    /// Reads the servers' data trees, computes their digests, and finds the first difference.
+    pub mod trees {
+        #[doc(hidden)]
+        pub use {
+            zklab_check::check::trees::*,
+            zklab_ensemble::observe::tree_readers::TreeReaders as Readers,
+        };
+        #[doc(inline)]
+        pub use {
+            zklab_check::check::trees::{Difference, TreeCopy, Znode},
+            zklab_ensemble::observe::tree_readers::TreeReaders,
+        };
+    }
+}
