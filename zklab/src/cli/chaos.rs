@@ -3,22 +3,27 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Command, Subcommand};
 
-use super::run::FirstSeed;
+use super::lab::UpArgs;
+use super::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
 use super::value::duration;
 use crate::net::NetKind;
+use crate::node::settings::parse_setting;
 
 /// Arguments of `zklab chaos`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Three rounds in four interrupt the synchronization of a server that has fallen \
         behind, and then change the leader. The fourth injects overlapping random faults. Each round \
-        uses a new lab, so a failing round is short and can be replayed.\n\n\
+        uses a new lab, so a failing round is short and can be replayed. A round is one case. The exit code is as for \
+        `zklab run`, and 4 if no round finished.\n\n\
         Example: zklab chaos -n 3 --faults net,proc,disk --server apache:3.9.3 --for 10m"
 )]
+#[command(mut_args(share_definition))]
 pub struct ChaosArgs {
-    /// Total duration
+    /// Time limit, at which the running round is cut short and does not count. A limit below
+    /// --round runs one whole round
     #[arg(long = "for", default_value = "1m", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
     /// Fault types to inject: net, proc, disk, clock
@@ -51,6 +56,39 @@ pub struct ChaosArgs {
     /// Directory for the results of rounds that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
+    /// Run only this round of the seed, counted from 1
+    #[arg(long, value_name = "N", requires = "seed", conflicts_with = "for_")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) only_round: Option<u32>,
+    // `share_definition` replaces the definitions of the remaining options.
+    #[arg(long)]
+    pub(crate) observers: u8,
+    #[arg(long, value_parser = parse_setting)]
+    pub(crate) set: Vec<(String, String)>,
+    #[arg(long)]
+    pub(crate) junit: Option<PathBuf>,
+    #[arg(long)]
+    pub(crate) keep: Option<KeepPolicy>,
+    #[arg(long)]
+    pub(crate) fail_fast: bool,
+    #[arg(long)]
+    pub(crate) inconclusive_as: Option<InconclusiveAs>,
+}
+
+/// Returns the definition that `up` or `run` has for an option that `chaos` shares with it, and any
+/// other option unchanged. The released argument structs cannot share a flattened field.
+fn share_definition(option: Arg) -> Arg {
+    let owner = match option.get_id().as_str() {
+        "observers" | "set" => UpArgs::augment_args,
+        "junit" | "keep" | "fail_fast" | "inconclusive_as" => RunArgs::augment_args,
+        _ => return option,
+    };
+    let owner = owner(Command::new("owner"));
+    let shared = owner
+        .get_arguments()
+        .find(|other| other.get_id() == option.get_id());
+    let shared = shared.expect("`up` or `run` defines the option").clone();
+    shared.display_order(option.get_display_order())
 }
 
 fn parse_fraction(text: &str) -> Result<f64, String> {

@@ -198,7 +198,7 @@ pub enum Command {
     Test(TestArgs),
     /// Benchmark a server, or compare two
     Bench(bench::BenchArgs),
-    /// Inject random faults in rounds and check consistency
+    /// Search for bugs in elections, synchronization and restarts
     Chaos(ChaosArgs),
     /// Repeat a recorded run
     Replay(ReplayArgs),

@@ -1,38 +1,29 @@
-//! The `chaos`, `replay` and `shrink` commands, which build on `run`.
+//! The `replay` and `shrink` commands, which build on `run`.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use zkd_proto::prng::Prng;
 
-use super::run::{
-    RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases, save_summary,
-};
-use super::{Context, target_lab};
-use crate::cli::run::{FirstSeed, KeepPolicy};
-use crate::cli::{ChaosArgs, ReplayArgs, ShrinkArgs};
-use crate::clock::{ms, now_us};
+use super::Context;
+use super::run::{RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases};
+use crate::cli::run::KeepPolicy;
+use crate::cli::{ReplayArgs, ShrinkArgs};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::fault::registry::StepOptions;
 use crate::net::NetKind;
-use crate::report::run::{
-    CaseEntry, InconclusiveMapping, RunIndex, RunJson, read_root_cause, write_index,
-};
 use crate::report::terminal::cases as report;
 use crate::report::terminal::progress::Progress;
-use crate::scenario::artifacts::record::{ScheduleLine, Summary};
+use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::PlannedStep;
 use crate::scenario::plan::shrink as smaller;
-use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
 use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict};
-use crate::supervisor::protocol::HexSeed;
 
 /// A longer host stall can excuse a missed expectation.
-const STALL_LIMIT_US: u64 = 100_000;
+pub(super) const STALL_LIMIT_US: u64 = 100_000;
 
-fn run_options(keep: KeepPolicy) -> RunOptions {
+pub(super) fn run_options(keep: KeepPolicy) -> RunOptions {
     RunOptions {
         jobs: 1,
         keep,
@@ -41,10 +32,11 @@ fn run_options(keep: KeepPolicy) -> RunOptions {
         html: None,
         deadline_us: None,
         cluster: None,
+        round: None,
     }
 }
 
-fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result<Case, LabError> {
+pub(super) fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result<Case, LabError> {
     Ok(Case {
         on: None,
         subject: None,
@@ -54,100 +46,6 @@ fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result<Case, LabE
         folder: PathBuf::new(),
         stall_limit_us: STALL_LIMIT_US,
     })
-}
-
-pub(super) fn chaos(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError> {
-    let new_lab_options = [
-        ("--server", args.server.is_some()),
-        ("--net", args.net != NetKind::Auto),
-    ];
-    let on = target_lab::select_existing_lab(context, &new_lab_options)?;
-    let spec = ChaosSpec {
-        nodes: args.nodes,
-        faults: args.faults.clone(),
-        intensity: args.intensity,
-        round_us: u64::try_from(args.round.as_micros()).unwrap_or(u64::MAX),
-    };
-    // A running lab has its own leader, settings and users, so it gets only the random faults.
-    let mut random_faults = spec.scenario()?;
-    let servers = match &on {
-        Some(existing) => {
-            existing.adapt_scenario(&mut random_faults);
-            existing.servers()
-        }
-        None => ServerSelection::find(args.server.as_deref())?,
-    };
-    let first = match args.seed {
-        FirstSeed::Given(seed) => seed.0,
-        FirstSeed::Random => Prng::new(now_us()).below(1 << 24),
-    };
-    let mut rounds = ChaosRounds::new(spec, first);
-    let begun = Instant::now();
-    let options = run_options(KeepPolicy::OnFail);
-    let mut all = Summary {
-        v: 1,
-        ..Summary::default()
-    };
-    for number in 0.. {
-        if number > 0 && begun.elapsed() >= args.for_ {
-            break;
-        }
-        let plan = |scenario: &Scenario| {
-            Plan::from_scenario(scenario, HexSeed(first.wrapping_add(number)))
-        };
-        let mut cases = match &on {
-            Some(existing) => [existing.case(plan(&random_faults)?, STALL_LIMIT_US)?],
-            None => [case(
-                plan(&rounds.next_scenario()?)?,
-                servers.clone(),
-                args.net,
-            )?],
-        };
-        assign_run_dirs(&mut cases, &args.runs, true, false)?;
-        let round = run_cases(context, &cases, &options)?;
-        // If a lab does not start, further rounds would fail in the same way, and at once.
-        let mut records = round.cases.iter();
-        let cannot_run = records.any(|case| case.servers.is_empty() && !case.is_unsupported());
-        all.cases.extend(round.cases);
-        all.passed += round.passed;
-        all.failed += round.failed;
-        all.skipped += round.skipped;
-        all.interrupted = round.interrupted;
-        if round.interrupted || cannot_run {
-            break;
-        }
-    }
-    all.ms = ms(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
-    report_rounds(context, &args.runs, &all)?;
-    Ok(exit_status(&all, &options))
-}
-
-/// Prints what the rounds have reached and their summary, and writes their HTML index.
-fn report_rounds(context: &Context, runs: &Path, all: &Summary) -> Result<(), LabError> {
-    let entry = |record: &RunRecord| {
-        let folder = Path::new(&record.folder);
-        let report = folder.join("report.html");
-        CaseEntry {
-            run: RunJson::from_json(&json!(record)),
-            report: report.is_file().then(|| report.display().to_string()),
-            cause: read_root_cause(folder),
-            doubt: InconclusiveMapping::default(),
-        }
-    };
-    let index = RunIndex {
-        cases: all.cases.iter().map(entry).collect(),
-        interrupted: all.interrupted,
-        ..RunIndex::default()
-    };
-    let page = write_index(&save_summary(runs, all)?, &index)?;
-    for line in index.coverage().describe() {
-        context.out.line(&context.out.wrap(&line, 2));
-    }
-    context
-        .out
-        .line(&format!("HTML report: {}", page.display()));
-    report::summary(&context.out, all, 1);
-    Ok(())
 }
 
 /// Reads the record and the plan of a finished run.

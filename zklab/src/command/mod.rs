@@ -3,6 +3,7 @@
 
 mod again;
 mod bench;
+mod chaos;
 mod check;
 mod check_servers;
 mod cli;
@@ -235,7 +236,7 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Run(args) => run::run(context, &args),
         Command::Test(args) => test::run(context, args),
         Command::Bench(args) => bench::run(context, &args),
-        Command::Chaos(args) => again::chaos(context, &args),
+        Command::Chaos(args) => chaos::run(context, &args),
         Command::Replay(args) => again::replay(context, &args),
         Command::Shrink(args) => again::shrink(context, &args),
         Command::Scenario { command } => scenario::run(context, command),

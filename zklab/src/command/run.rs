@@ -49,6 +49,16 @@ pub(super) struct RunOptions {
     pub(super) deadline_us: Option<u64>,
     /// The StatefulSet on which the cases run, instead of in labs.
     pub(super) cluster: Option<Arc<ClusterTarget>>,
+    /// Set if the case is a round of `zklab chaos`.
+    pub(super) round: Option<ChaosRound>,
+}
+
+/// Options of one round of `zklab chaos`.
+#[derive(Clone, Debug)]
+pub(super) struct ChaosRound {
+    pub(super) repeat_command: String,
+    /// Time on the monotonic clock at which the round is cut short. It then has no result.
+    pub(super) end_us: Option<u64>,
 }
 
 pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
@@ -200,6 +210,7 @@ fn run_options(context: &Context, args: &RunArgs, few: bool) -> RunOptions {
         html: args.html.clone(),
         deadline_us: args.for_at_most.map(until),
         cluster: None,
+        round: None,
     }
 }
 
@@ -269,7 +280,7 @@ pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<PathBuf, La
 
 /// Builds the entry of a case for the JUnit report and the index. Returns `None` if the case ran
 /// but has no run directory.
-fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<page::CaseEntry> {
+pub(super) fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<page::CaseEntry> {
     let case = &queued.case;
     if let Some(why) = &queued.unsupported {
         let record = skipped_record(case, why, options.cluster.as_deref());
@@ -482,7 +493,7 @@ pub(super) fn run_cases(
 }
 
 /// Like [`run_cases`], but calls `inspect` for every case before its run directory may be deleted.
-fn run_queue(
+pub(super) fn run_queue(
     context: &Context,
     queue: CaseQueue,
     options: &RunOptions,
@@ -554,6 +565,7 @@ struct SharedQueue {
     running: Mutex<BTreeMap<PathBuf, Case>>,
     /// When set, no more cases are started.
     stop: AtomicBool,
+    round: Option<ChaosRound>,
     cluster: Option<Arc<ClusterTarget>>,
 }
 
@@ -571,6 +583,7 @@ impl SharedQueue {
             queue: Mutex::new(queue),
             running: Mutex::default(),
             stop: AtomicBool::new(false),
+            round: options.round.clone(),
             cluster: options.cluster.clone(),
         });
         let (sender, results) = mpsc::sync_channel(options.jobs.into());
@@ -601,7 +614,9 @@ impl SharedQueue {
         while !self.stop.load(Ordering::Relaxed) {
             let next = lock(&self.queue).pop_case_within_deadline(now_us());
             let Some(next) = next else { break };
-            let done = next.and_then(|queued| self.run_case(queued));
+            let done =
+                next.and_then(|queued| Ok(self.run_case(&queued)?.map(|record| (queued, record))));
+            let Some(done) = done.transpose() else { break };
             let must_stop = done.as_ref().map_or(true, |(_, record)| {
                 fail_fast && !matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive)
             });
@@ -612,21 +627,25 @@ impl SharedQueue {
         }
     }
 
-    fn run_case(&self, queued: QueuedCase) -> CaseResult {
+    /// Runs a case. Returns `None` for a round that was cut short.
+    fn run_case(&self, queued: &QueuedCase) -> Result<Option<RunRecord>, LabError> {
         let case = &queued.case;
-        let record = if let Some(why) = &queued.unsupported {
-            skipped_record(case, why, self.cluster.as_deref())
-        } else {
-            lock(&self.running).insert(case.folder.clone(), case.clone());
-            let begun = now_us();
-            let record = match &self.cluster {
-                Some(cluster) => cluster.run(case)?,
-                None => crate::scenario::run(case)?,
-            };
-            lock(&self.queue).record_duration(&case.plan, now_us() - begun);
-            record
+        if let Some(why) = &queued.unsupported {
+            return Ok(Some(skipped_record(case, why, self.cluster.as_deref())));
+        }
+        lock(&self.running).insert(case.folder.clone(), case.clone());
+        let begun = now_us();
+        let record = match (&self.cluster, &self.round) {
+            (Some(cluster), _) => Some(cluster.run(case)?),
+            (None, Some(round)) => case.run_round(
+                &round.repeat_command,
+                round.end_us,
+                target_lab::delete_workload_znodes,
+            )?,
+            (None, None) => Some(crate::scenario::run(case)?),
         };
-        Ok((queued, record))
+        lock(&self.queue).record_duration(&case.plan, now_us() - begun);
+        Ok(record)
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! The labs use the loopback network, which is available on every host.
 
+mod chaos;
 mod exit_codes;
 #[path = "../fixture/mod.rs"]
 mod fixture;

@@ -10,7 +10,7 @@ fn assert_has_all(text: &str, wanted: &[&str]) {
 }
 
 impl ScenarioFixture {
-    fn run_line(&self, line: &str) -> (i32, String) {
+    pub(super) fn run_line(&self, line: &str) -> (i32, String) {
         self.run(&line.split(' ').collect::<Vec<_>>())
     }
 

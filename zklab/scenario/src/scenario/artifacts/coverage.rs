@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use zkd_proto::ids::Zxid;
 
-use crate::event::{DeliveryStatus, LabEvent, LabEventKind, WireMessageDetails};
+use crate::event::{DeliveryStatus, LabEvent, LabEventKind, Role, WireMessageDetails};
 use crate::fault::disk::DiskEffect;
 use crate::id::NodeId;
 
@@ -37,13 +37,29 @@ impl RecoveryCoverage {
     /// Counts the recoveries since `begin_us`.
     pub(crate) fn of_run(events: &[LabEvent], begin_us: u64) -> Self {
         let mut coverage = Self::default();
-        let nodes = BTreeSet::from_iter(events.iter().filter_map(|event| event.node));
+        let mut nodes = BTreeSet::from_iter(events.iter().filter_map(|event| event.node));
+        for event in events {
+            if let (
+                LabEventKind::NodeServing {
+                    role: Role::Observer,
+                    ..
+                },
+                Some(observer),
+            ) = (&event.kind, event.node)
+            {
+                nodes.remove(&observer);
+            }
+        }
         let mut down = BTreeSet::new();
         for (at, event) in events.iter().enumerate() {
             match &event.kind {
                 _ if event.t_us < begin_us => {}
                 LabEventKind::EpochBumped { .. } => coverage.elections += 1,
-                LabEventKind::NodeExited { .. } => drop(down.insert(event.node)),
+                LabEventKind::NodeExited { .. }
+                    if event.node.is_some_and(|id| nodes.contains(&id)) =>
+                {
+                    down.insert(event.node);
+                }
                 LabEventKind::NodeSpawned { .. } => {
                     let was_majority = down.len() * 2 > nodes.len();
                     down.remove(&event.node);

@@ -97,7 +97,8 @@ fn render_anchor(anchor: &StepTrigger) -> String {
     }
 }
 
-fn render_condition(condition: &WhenCondition) -> String {
+/// Renders a condition as the value of a step's `when` key.
+pub(crate) fn render_condition(condition: &WhenCondition) -> String {
     match condition {
         WhenCondition::Event { kind, node, nth } => {
             let node = node.map_or_else(String::new, |node| format!(", node = \"{node}\""));

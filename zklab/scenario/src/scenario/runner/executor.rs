@@ -24,6 +24,7 @@ use crate::id::NodeId;
 use crate::load::LoadHandle;
 use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::record::{ProgramResult, Sample, ScheduleLine};
+use crate::scenario::plan::to_toml::render_condition;
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::action;
 use crate::scenario::spec::condition::{ObservedLab, WhenCondition};
@@ -302,8 +303,8 @@ impl Executor {
             }
             Some(condition) => {
                 let holds = self.await_condition(condition);
-                self.limit_wait(round, "the \"when\" condition", holds)
-                    .await
+                let what = format!("the \"when\" condition {}", render_condition(condition));
+                self.limit_wait(round, &what, holds).await
             }
             None => Ok(()),
         }

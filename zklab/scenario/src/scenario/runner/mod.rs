@@ -17,6 +17,7 @@ pub(crate) mod message;
 mod placement;
 pub mod program;
 mod relay;
+mod round;
 pub mod service;
 pub mod test_options;
 pub(crate) mod user_command;
@@ -38,6 +39,7 @@ use self::existing_lab::ExistingLab;
 use self::host_monitor::{HostMonitor, HostReading, describe_host};
 use self::lab::Lab;
 use self::program::ProgramRunner;
+use self::round::RoundOptions;
 use self::test_options::TestOptions;
 use self::user_command::{ScratchDir, UserCommand, shell_join};
 use super::artifacts::record::{
@@ -218,6 +220,14 @@ pub fn run(case: &Case) -> Result<RunRecord, LabError> {
 
 /// Like [`run`], with the additional options of `zklab test`.
 pub fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<RunRecord, LabError> {
+    run_within(case, options, &RoundOptions::default())
+}
+
+fn run_within(
+    case: &Case,
+    options: Option<&TestOptions>,
+    round: &RoundOptions,
+) -> Result<RunRecord, LabError> {
     let run_dir = RunDir::create(&case.folder)?;
     run_dir.write("scenario.toml", &case.plan.to_toml())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -231,6 +241,7 @@ pub fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<RunRecord,
     let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
     let mut request = up_request(case, start_us);
     scratch.pass_to_apps(&mut request);
+    round.apply(&mut record, &mut request);
     let lab = match (&case.on, options) {
         (Some(guest), _) => Lab::attach(guest),
         (None, Some(options)) => Lab::up(options.apply(request)),
@@ -241,16 +252,20 @@ pub fn run_with(case: &Case, options: Option<&TestOptions>) -> Result<RunRecord,
             record.lab_start_us = lab.start_us;
             record.server.clone_from(&lab.server);
             record.net = lab.net.to_string();
-            runtime.block_on(run_on_lab(
-                case,
-                &options.cloned().unwrap_or_default(),
-                &scratch,
-                lab,
-                &run_dir,
-                &mut record,
-                || meter.reading_since(mark),
+            runtime.block_on(round.limit(
+                lab.own_name(),
+                run_on_lab(
+                    case,
+                    &options.cloned().unwrap_or_default(),
+                    &scratch,
+                    lab,
+                    &run_dir,
+                    &mut record,
+                    || meter.reading_since(mark),
+                ),
             ))?;
         }
+        Err(failure) if round.is_over() => return Err(failure),
         // The supervisor validates the user's lab options.
         Err(failure) if failure.exit == Exit::Usage && options.is_some() => return Err(failure),
         Err(failure) => {

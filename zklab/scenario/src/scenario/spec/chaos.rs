@@ -7,15 +7,19 @@ mod cases;
 mod episode;
 mod script;
 
+use std::collections::BTreeMap;
+
 use zkd_proto::prng::Prng;
 
 use self::cases::{CaseDeck, Episode};
 use self::episode::EpisodeWriter;
 use self::script::StepScript;
-use super::Scenario;
+use super::{DEFAULT_MIX, FinalCondition, FinalHeal, FinalModel, Scenario, faults};
 use crate::error::{LabError, closest_match};
-use crate::fault::amount::Unit;
+use crate::fault::amount::AmountDistribution;
 use crate::fault::registry::TABLE;
+use crate::id::NodeId;
+use crate::load::ClientKind;
 
 /// Parameters of a generated scenario with random faults.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,18 +41,40 @@ impl ChaosSpec {
     /// Builds the scenario with only the random faults, which never stop a majority.
     ///
     /// # Errors
-    /// Fails if a fault category is unknown.
+    /// Fails if a fault category is unknown, or the round is too short for a fault.
     pub fn scenario(&self) -> Result<Scenario, LabError> {
-        Scenario::parse("chaos", &self.toml("")?)
+        let mut scenario = self.declared_faults()?;
+        // The longest interval between two faults ranges from 1,500 ms down to 60 ms.
+        let calm = 1.0 - self.intensity.clamp(0.0, 1.0);
+        let slowest_ms = 60.0 + calm * 1_440.0;
+        let [low_us, high_us] = [slowest_ms / 3.0, slowest_ms].map(|ms| ms as u64 * 1000);
+        scenario.pace = AmountDistribution::Between(low_us, high_us);
+        scenario.duration = AmountDistribution::fixed(self.round_us);
+        if let Some((cause, _)) = faults::find_pace_problem(&scenario.duration, &scenario.pace) {
+            return Err(LabError::usage(cause).hint("change --round or --intensity"));
+        }
+        scenario.lab.nodes = AmountDistribution::fixed(self.nodes.into());
+        scenario.load.clients = AmountDistribution::One(vec![2, 8]);
+        scenario.load.rate = AmountDistribution::One(vec![200, 1000]);
+        scenario.finale = FinalModel {
+            heal: FinalHeal::RandomCore,
+            then: vec![
+                FinalCondition::CoreServes(RECOVERY_LIMIT_US),
+                FinalCondition::HealAll,
+                FinalCondition::DigestEqual(RECOVERY_LIMIT_US),
+            ],
+        };
+        Ok(scenario)
     }
 
     fn allows(&self, kind: &str) -> bool {
         self.faults.iter().any(|allowed| allowed == kind)
     }
 
-    /// Renders the scenario as TOML. `lab` holds further entries of the `lab` table.
-    fn toml(&self, lab: &str) -> Result<String, LabError> {
-        let mut faults = Vec::new();
+    /// Returns a scenario with the default settings, and the random faults that the fault table
+    /// declares for the allowed categories.
+    fn declared_faults(&self) -> Result<Scenario, LabError> {
+        let mut declared = String::new();
         for kind in &self.faults {
             let mut rows = TABLE.iter().filter(|row| row.sort == Some(kind)).peekable();
             if rows.peek().is_none() {
@@ -58,21 +84,12 @@ impl ChaosSpec {
                 let cause = format!("unknown fault type {kind:?}{guess}");
                 return Err(LabError::usage(cause).hint(format!("one of {}", KINDS.join(", "))));
             }
-            faults.extend(rows.map(|row| row.chaos));
+            declared.extend(rows.map(|row| row.chaos));
         }
-        // The longest interval between two faults ranges from 1,500 ms down to 60 ms.
-        let calm = 1.0 - self.intensity.clamp(0.0, 1.0);
-        let slowest = 60.0 + calm * 1_440.0;
-        let pace = format!("{}ms..{}ms", (slowest / 3.0) as u64, slowest as u64);
-        Ok(format!(
-            "name = \"chaos\"\nduration = \"{}\"\npace = \"{pace}\"\n\
-             lab = {{ nodes = {}{lab} }}\nload = {{ clients = [2, 8], rate = [200, 1000] }}\n\
-             fault = [\n{}]\n\
-             final = {{ heal = \"random core quorum\", then = [\"core serves within 10s\", \"heal all\", \"digest equal within 10s\"] }}\n",
-            Unit::Time.render(self.round_us),
-            self.nodes,
-            faults.concat(),
-        ))
+        Scenario::parse(
+            "chaos",
+            &format!("name = \"chaos\"\nfault = [\n{declared}]"),
+        )
     }
 }
 
@@ -80,52 +97,121 @@ impl ChaosSpec {
 #[derive(Debug)]
 pub struct ChaosRounds {
     spec: ChaosSpec,
+    observers: u8,
+    /// The user's `zoo.cfg` entries, which take precedence over those that a round draws.
+    settings: BTreeMap<String, String>,
+    /// The scenario with only the random faults, from which every round is derived.
+    base: Scenario,
     prng: Prng,
-    /// The cases of the first and of the second episode.
-    decks: [CaseDeck; 2],
+    /// The cases of each episode of a round, in order.
+    decks: Vec<CaseDeck>,
     drawn_rounds: u64,
 }
 
 /// One round in this many injects random faults.
 const RANDOM_ROUND_INTERVAL: u64 = 4;
+/// Time for the servers to recover from random faults, in microseconds.
+const RECOVERY_LIMIT_US: u64 = 10_000_000;
 
 impl ChaosRounds {
-    /// Creates the rounds that `seed` determines.
-    pub fn new(spec: ChaosSpec, seed: u64) -> Self {
-        let deck = |episode| CaseDeck::new(episode, |kind| spec.allows(kind));
-        Self {
-            decks: [Episode::First, Episode::Second].map(deck),
-            prng: Prng::new(seed),
-            drawn_rounds: 0,
+    /// Creates the rounds that `seed` determines, for a lab with these additional observers and
+    /// `zoo.cfg` entries.
+    ///
+    /// # Errors
+    /// Fails like [`ChaosSpec::scenario`].
+    pub fn new(
+        spec: ChaosSpec,
+        observers: u8,
+        settings: &[(String, String)],
+        seed: u64,
+    ) -> Result<Self, LabError> {
+        let mut base = spec.scenario()?;
+        base.lab.observers = AmountDistribution::fixed(observers.into());
+        let mut rounds = Self {
             spec,
-        }
+            observers,
+            settings: settings.iter().cloned().collect(),
+            base,
+            prng: Prng::new(seed),
+            decks: Vec::new(),
+            drawn_rounds: 0,
+        };
+        let episodes = (observers > 0).then_some(Episode::Observers).into_iter();
+        let deck = |episode| {
+            CaseDeck::new(
+                episode,
+                |kind| rounds.spec.allows(kind),
+                !rounds.has_quorum_tls(),
+            )
+        };
+        let decks = episodes
+            .chain([Episode::First, Episode::Second])
+            .map(deck)
+            .collect();
+        rounds.decks = decks;
+        Ok(rounds)
+    }
+
+    /// Returns true if the servers encrypt their messages, so that the lab cannot withhold one.
+    pub fn has_quorum_tls(&self) -> bool {
+        let value = self.settings.get("sslQuorum");
+        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Returns the scenario of the next round.
-    ///
-    /// # Errors
-    /// Fails if a fault category is unknown.
-    pub fn next_scenario(&mut self) -> Result<Scenario, LabError> {
+    pub fn next_scenario(&mut self) -> Scenario {
         self.drawn_rounds += 1;
-        let settings = cases::draw_settings(&mut self.prng);
-        let random = self.random_round(&settings)?;
+        let mut settings = cases::draw_settings(&mut self.prng);
+        // Every round draws the random faults' values, so that a released seed keeps its rounds.
+        let mut scenario = self.random_round();
         // An episode needs a quorum without the learner.
-        let has_episodes = self.spec.nodes >= 3 && !self.decks[1].is_empty();
-        if !has_episodes || self.drawn_rounds.is_multiple_of(RANDOM_ROUND_INTERVAL) {
-            return Ok(random);
+        let has_episodes =
+            self.spec.nodes >= 3 && self.decks.last().is_some_and(|deck| !deck.is_empty());
+        if has_episodes && !self.drawn_rounds.is_multiple_of(RANDOM_ROUND_INTERVAL) {
+            scenario = self.episode_round();
+            // The leader then chooses between DIFF and SNAP by the number of transactions alone.
+            settings.insert("snapshotSizeFactor".to_owned(), "-1".to_owned());
         }
-        let mut writer = EpisodeWriter::new(&self.spec, self.prng.fork());
+        for key in self.settings.keys() {
+            settings.remove(key.strip_prefix("zookeeper.").unwrap_or(key));
+        }
+        settings.extend(self.settings.clone());
+        scenario.lab.own.settings.config = settings.into_iter().collect();
+        scenario.finale.then.push(FinalCondition::Reload);
+        scenario
+    }
+
+    /// Returns a round with one episode from each deck.
+    fn episode_round(&mut self) -> Scenario {
+        let mut writer = EpisodeWriter::new(&self.spec, self.observers, self.prng.fork());
         for deck in &mut self.decks {
             if let Some(case) = deck.draw(&mut self.prng) {
                 writer.write(case);
             }
         }
-        Scenario::parse("chaos", &writer.finish(&settings))
+        let mut scenario = Scenario {
+            duration: AmountDistribution::fixed(0),
+            steps: writer.into_steps(),
+            faults: Vec::new(),
+            finale: FinalModel {
+                heal: FinalHeal::All,
+                then: Vec::new(),
+            },
+            ..self.base.clone()
+        };
+        scenario.lab.tick = AmountDistribution::fixed(500_000);
+        scenario.lab.own.leader = Some(NodeId(self.spec.nodes));
+        let load = &mut scenario.load;
+        load.clients = AmountDistribution::fixed(u64::from(self.spec.nodes + self.observers) * 3);
+        load.rate = AmountDistribution::fixed(600);
+        load.via = vec![ClientKind::Own];
+        load.session_timeout = AmountDistribution::fixed(10_000_000);
+        scenario
     }
 
     /// Returns a round of overlapping random faults and slow links. With process faults, all
     /// servers crash afterwards while clients write.
-    fn random_round(&mut self, settings: &str) -> Result<Scenario, LabError> {
+    fn random_round(&mut self) -> Scenario {
         let spec = &self.spec;
         let mut script = StepScript::default();
         if spec.allows("net") && spec.nodes > 1 {
@@ -157,12 +243,14 @@ impl ChaosRounds {
             script.run(kill);
             script.run("start all");
         }
-        let text = spec.toml(&format!(", set = {{ {settings} }}"))? + &script.into_toml();
-        let mut scenario = Scenario::parse("chaos", &text)?;
+        let mut scenario = Scenario {
+            steps: script.into_steps(),
+            ..self.base.clone()
+        };
         // A session's move matters on slow links, which the episodes do not have.
-        scenario.load.mix = scenario.load.mix.replace("move=1", "move=6");
-        scenario.finale.then.push(super::FinalCondition::Reload);
-        Ok(scenario)
+        let others = DEFAULT_MIX.split(',').filter(|op| !op.starts_with("move="));
+        scenario.load.mix = Vec::from_iter(others.chain(["move=6"])).join(",");
+        scenario
     }
 }
 
@@ -212,13 +300,10 @@ mod tests {
             nodes,
             ..chaos(faults, 0.5)
         };
-        let mut rounds = ChaosRounds::new(spec, seed);
-        let scenarios = (0..40).map(|_| rounds.next_scenario().unwrap());
+        let mut rounds = ChaosRounds::new(spec, 0, &[], seed).unwrap();
+        let scenarios = (0..40).map(|_| rounds.next_scenario());
         let steps = scenarios.flat_map(|scenario| {
-            assert_eq!(
-                scenario.finale.then.last(),
-                Some(&super::super::FinalCondition::Reload)
-            );
+            assert_eq!(scenario.finale.then.last(), Some(&FinalCondition::Reload));
             scenario.steps
         });
         steps.flat_map(|step| step.do_).collect()

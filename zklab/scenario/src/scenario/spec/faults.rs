@@ -155,23 +155,29 @@ pub(super) fn check_pace(
     if pace.smallest() < 1_000 {
         return Err(culprit()?.error("pace must be at least 1ms"));
     }
+    match find_pace_problem(duration, pace) {
+        Some((cause, hint)) => Err(culprit()?.error(cause).hint(hint)),
+        None => Ok(()),
+    }
+}
+
+/// Returns a cause and a hint if the duration and the pace give no random fault, or too many.
+pub(super) fn find_pace_problem(
+    duration: &AmountDistribution,
+    pace: &AmountDistribution,
+) -> Option<(String, &'static str)> {
     let (length, first) = (duration.largest(), pace.smallest());
     if length <= first {
         let (length, first) = (Unit::Time.render(length), Unit::Time.render(first));
         let cause = format!("the run ends after {length}, but no fault starts before {first}");
-        return Err(culprit()?
-            .error(cause)
-            .hint("use a longer duration or a shorter pace"));
+        return Some((cause, "use a longer duration or a shorter pace"));
     }
-    if length / first.midpoint(pace.largest()) > EXPECTED_RANDOM_FAULTS_MAX {
+    (length / first.midpoint(pace.largest()) > EXPECTED_RANDOM_FAULTS_MAX).then(|| {
         let cause = format!(
             "this duration and pace give more than {EXPECTED_RANDOM_FAULTS_MAX} faults in one run"
         );
-        return Err(culprit()?
-            .error(cause)
-            .hint("use a shorter duration and more seeds"));
-    }
-    Ok(())
+        (cause, "use a shorter duration and more seeds")
+    })
 }
 
 #[cfg(test)]

@@ -1,11 +1,15 @@
 //! The dimensions of an episode, and the order in which their combinations are drawn.
 
+use std::collections::BTreeMap;
+
 use zkd_proto::event::SyncMode;
 use zkd_proto::prng::Prng;
 
 /// Position of an episode in its round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Episode {
+    /// The observers are the learners. Only a lab with observers has this episode.
+    Observers,
     /// The learner joins a leader that has a quorum without it.
     First,
     /// The quorum depends on the learner, and the leader changes afterwards.
@@ -60,7 +64,14 @@ const STORING_STEPS: &[SyncStep] = &[AckEpoch, NewLeader, Ack, UpToDate, Serving
 
 /// The faults of each episode, the categories of which each needs one, and their steps. Every row
 /// is combined with DIFF, TRUNC and SNAP.
-const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 4] = [
+const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 6] = [
+    (Episode::Observers, Reset, &["net"], EARLY_STEPS),
+    (
+        Episode::Observers,
+        DiskFailure,
+        &["disk"],
+        &[NewLeader, Serving],
+    ),
     (Episode::First, Reset, &["net"], EARLY_STEPS),
     (
         Episode::First,
@@ -77,19 +88,22 @@ const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 4] = [
     (Episode::Second, QuorumCrash, &["proc"], STORING_STEPS),
 ];
 
-/// Draws the server settings of a round, as entries of a TOML table.
-pub(super) fn draw_settings(prng: &mut Prng) -> String {
+/// Draws the server settings of a round, by their keys in `zoo.cfg`.
+pub(super) fn draw_settings(prng: &mut Prng) -> BTreeMap<String, String> {
     // Frequent snapshots exercise recovery from fuzzy snapshots, but hide a gap in a log.
     let snap_count = prng.pick(&[100, 1_000, 100_000, 100_000, 100_000, 100_000]);
     // A server that compares digests can repair a fault before a check sees it.
     let has_digests = prng.pick(&[true, false, false, false]);
     // Logs of this many KiB grow during a round.
     let preallocated = prng.pick(&[16, 1024]);
-    // The default timeout of 5 s for an election connection suits a tick of 2 s.
-    format!(
-        "snapCount = {snap_count}, \"digest.enabled\" = {has_digests}, \
-         preAllocSize = {preallocated}, cnxTimeout = 1000"
-    )
+    let settings = [
+        ("snapCount", snap_count.to_string()),
+        ("digest.enabled", has_digests.to_string()),
+        ("preAllocSize", preallocated.to_string()),
+        // The default timeout of 5 s for an election connection suits a tick of 2 s.
+        ("cnxTimeout", 1000.to_string()),
+    ];
+    BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value)))
 }
 
 /// The cases of one episode, which are drawn without repetition until all have been used.
@@ -100,8 +114,13 @@ pub(super) struct CaseDeck {
 }
 
 impl CaseDeck {
-    /// Creates the deck of the cases that need only allowed fault categories.
-    pub(super) fn new(episode: Episode, allows: impl Fn(&str) -> bool) -> Self {
+    /// Creates the deck of the cases that need only allowed fault categories. Unless the lab
+    /// `sees_messages`, no case withholds one.
+    pub(super) fn new(
+        episode: Episode,
+        allows: impl Fn(&str) -> bool,
+        sees_messages: bool,
+    ) -> Self {
         let mut all = Vec::new();
         for (of, fault, categories, steps) in FAULTS {
             if of != episode || !categories.iter().any(|category| allows(category)) {
@@ -117,7 +136,11 @@ impl CaseDeck {
             }
         }
         // Withholding a message and isolating a leader are network faults.
-        all.retain(|case| allows("net") || case.step == Serving && case.sync != SyncMode::Trunc);
+        all.retain(|case| case.step == Serving || allows("net") && sees_messages);
+        // An observer receives only committed transactions, so it has none to truncate.
+        all.retain(|case| {
+            case.sync != SyncMode::Trunc || allows("net") && episode != Episode::Observers
+        });
         Self {
             all,
             drawn: Vec::new(),
@@ -158,7 +181,7 @@ mod tests {
     #[test]
     fn every_case_is_drawn_once_before_any_repeats() {
         for (episode, count) in [(Episode::First, 15), (Episode::Second, 30)] {
-            let (mut deck, mut prng) = (CaseDeck::new(episode, |_| true), Prng::new(1));
+            let (mut deck, mut prng) = (CaseDeck::new(episode, |_| true, true), Prng::new(1));
             for _ in 0..2 {
                 let drawn = Vec::from_iter((0..count).map(|_| deck.draw(&mut prng).unwrap()));
                 assert_eq!(deck.all.len(), count);
@@ -170,7 +193,10 @@ mod tests {
     #[test]
     fn first_half_of_the_cases_has_most_pairs_of_synchronization_and_step() {
         for seed in 0..50 {
-            let (mut deck, mut prng) = (CaseDeck::new(Episode::Second, |_| true), Prng::new(seed));
+            let (mut deck, mut prng) = (
+                CaseDeck::new(Episode::Second, |_| true, true),
+                Prng::new(seed),
+            );
             let cases = (0..15).map(|_| deck.draw(&mut prng).unwrap());
             let pairs = cases.map(|case| format!("{:?} {:?}", case.sync, case.step));
             assert!(

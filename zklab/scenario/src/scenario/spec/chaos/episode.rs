@@ -9,6 +9,9 @@ use zkd_proto::prng::Prng;
 use super::ChaosSpec;
 use super::cases::{Episode, EpisodeCase, Interruption, LATE_STEPS, SyncStep};
 use super::script::StepScript;
+use crate::id::NodeId;
+use crate::scenario::spec::UnresolvedStep;
+use crate::scenario::spec::condition::{MessageTrigger, WhenCondition};
 
 /// Number of writes that shows that a quorum serves, and by which a DIFF's learner falls behind.
 const FEW_WRITES: u64 = 15;
@@ -30,9 +33,10 @@ pub(super) struct EpisodeWriter<'a> {
     spec: &'a ChaosSpec,
     prng: Prng,
     script: StepScript,
-    leader: Vec<String>,
-    learners: Vec<String>,
-    others: Vec<String>,
+    leader: Vec<NodeId>,
+    learners: Vec<NodeId>,
+    others: Vec<NodeId>,
+    observers: Vec<NodeId>,
     /// The step that slows down the clients.
     client_delay: Option<String>,
     /// The steps that cut off the clients.
@@ -41,10 +45,9 @@ pub(super) struct EpisodeWriter<'a> {
 
 impl<'a> EpisodeWriter<'a> {
     /// Starts a round in which the voter with the highest id leads.
-    pub(super) fn new(spec: &'a ChaosSpec, mut prng: Prng) -> Self {
+    pub(super) fn new(spec: &'a ChaosSpec, observers: u8, mut prng: Prng) -> Self {
         let size = (spec.nodes - 1) / 2;
-        let part =
-            |first: u8, count: u8| (first..first + count).map(|id| format!("n{id}")).collect();
+        let part = |first: u8, count: u8| (first..first + count).map(NodeId).collect();
         // Of an even number of voters, n1 belongs to no part.
         let (low, high) = (spec.nodes - 2 * size, spec.nodes - size);
         let (learners, others) = *prng.pick(&[(low, high), (high, low)]);
@@ -55,28 +58,31 @@ impl<'a> EpisodeWriter<'a> {
             leader: part(spec.nodes, 1),
             learners: part(learners, size),
             others: part(others, size),
+            observers: part(spec.nodes + 1, observers),
             client_delay: None,
             client_cuts: Vec::new(),
         }
     }
 
-    /// Renders the round as a scenario. `settings` are entries of its `lab.set` table.
-    pub(super) fn finish(self, settings: &str) -> String {
-        format!(
-            "name = \"chaos\"\n\
-             lab = {{ nodes = {0}, tick = \"500ms\", leader = \"n{0}\", \
-             set = {{ {settings}, snapshotSizeFactor = -1 }} }}\n\
-             load = {{ clients = {1}, rate = 600, via = \"own\", session_timeout = \"10s\" }}\n\
-             final = {{ then = [\"reload all\"] }}\n{2}",
-            self.spec.nodes,
-            u32::from(self.spec.nodes) * 3,
-            self.script.into_toml(),
-        )
+    pub(super) fn into_steps(self) -> Vec<UnresolvedStep> {
+        self.script.into_steps()
     }
 
-    /// Adds an episode. The learners of one episode are the other followers of the next.
+    /// Adds an episode. The learners of the first episode are the other followers of the second.
     pub(super) fn write(&mut self, case: EpisodeCase) {
+        if case.episode == Episode::Observers {
+            let followers = std::mem::replace(&mut self.learners, self.observers.clone());
+            self.write_steps(case);
+            self.learners = followers;
+        } else {
+            self.write_steps(case);
+            std::mem::swap(&mut self.learners, &mut self.others);
+        }
+    }
+
+    fn write_steps(&mut self, case: EpisodeCase) {
         self.script.begin_group(match case.episode {
+            Episode::Observers => "observers",
             Episode::First => "first",
             Episode::Second => "second",
         });
@@ -90,7 +96,6 @@ impl<'a> EpisodeWriter<'a> {
             }
         }
         self.script.await_writes(FEW_WRITES);
-        std::mem::swap(&mut self.learners, &mut self.others);
     }
 
     /// Removes the learners, so that they will need this kind of synchronization.
@@ -101,18 +106,23 @@ impl<'a> EpisodeWriter<'a> {
             // decides who replaces it.
             cuts.push(
                 self.script
-                    .run(&format!("isolate {}", self.others.join(" "))),
+                    .run(&format!("isolate {}", join(&self.others, " "))),
             );
             self.script.await_writes(FEW_WRITES / 3);
             std::mem::swap(&mut self.leader[0], &mut self.learners[0]);
             // After a write in the next epoch, the new leader may send a SNAP instead.
-            for node in self.leader.iter().chain(&self.others) {
+            for node in self
+                .leader
+                .iter()
+                .chain(&self.others)
+                .chain(&self.observers)
+            {
                 self.client_cuts
                     .push(self.script.run(&format!("cut clients:{node}")));
             }
             cuts.push(
                 self.script
-                    .run(&format!("isolate {}", self.learners.join(" "))),
+                    .run(&format!("isolate {}", join(&self.learners, " "))),
             );
             self.script.sleep(SETTLE_US);
         }
@@ -124,7 +134,7 @@ impl<'a> EpisodeWriter<'a> {
             absence = self.isolate(&learners);
         }
         if restarts || !self.spec.allows("net") {
-            self.script.run(&format!("kill {}", learners.join(" ")));
+            self.script.run(&format!("kill {}", join(&learners, " ")));
             if let Absence::Isolated(step) = std::mem::replace(&mut absence, Absence::Killed) {
                 cuts.push(step);
             }
@@ -174,7 +184,7 @@ impl<'a> EpisodeWriter<'a> {
     }
 
     fn fail_disk(&mut self, case: EpisodeCase, absence: Absence) {
-        let learners = self.learners.join(" ");
+        let learners = join(&self.learners, " ");
         let rule = self.withhold("hold", case.sync, case.step);
         self.bring_back(&self.learners.clone(), absence);
         self.await_step(case.sync, case.step);
@@ -228,15 +238,15 @@ impl<'a> EpisodeWriter<'a> {
         self.await_state(&leader, "serving");
     }
 
-    fn isolate(&mut self, nodes: &[String]) -> Absence {
+    fn isolate(&mut self, nodes: &[NodeId]) -> Absence {
         Absence::Isolated(
             self.script
-                .run(&format!("isolate {} style reset", nodes.join(" "))),
+                .run(&format!("isolate {} style reset", join(nodes, " "))),
         )
     }
 
     /// Kills the nodes, or isolates them if process faults are not allowed.
-    fn fail(&mut self, nodes: &[String], cuts_power: bool) -> Absence {
+    fn fail(&mut self, nodes: &[NodeId], cuts_power: bool) -> Absence {
         if !self.spec.allows("proc") {
             return self.isolate(nodes);
         }
@@ -245,14 +255,15 @@ impl<'a> EpisodeWriter<'a> {
         } else {
             ""
         };
-        self.script.run(&format!("kill {}{power}", nodes.join(" ")));
+        self.script
+            .run(&format!("kill {}{power}", join(nodes, " ")));
         Absence::Killed
     }
 
-    fn bring_back(&mut self, nodes: &[String], absence: Absence) {
+    fn bring_back(&mut self, nodes: &[NodeId], absence: Absence) {
         match absence {
             // `start` returns only when the nodes serve, which a withheld message prevents.
-            Absence::Killed => drop(self.script.spawn(&format!("start {}", nodes.join(" ")))),
+            Absence::Killed => drop(self.script.spawn(&format!("start {}", join(nodes, " ")))),
             Absence::Isolated(step) => self.heal(&step),
         }
     }
@@ -270,7 +281,7 @@ impl<'a> EpisodeWriter<'a> {
     /// Arms a rule that withholds each learner's message of this step, and returns its step's id.
     fn withhold(&mut self, verb: &str, sync: SyncMode, step: SyncStep) -> Option<String> {
         let (message, direction) = message_of(sync, step)?;
-        let (learners, count) = (self.learners.join(","), self.learners.len());
+        let (learners, count) = (join(&self.learners, ","), self.learners.len());
         let action = format!("{verb} {message} {direction} {learners} count {count}");
         Some(self.script.run(&action))
     }
@@ -283,18 +294,29 @@ impl<'a> EpisodeWriter<'a> {
             return self.script.await_writes(FEW_WRITES);
         };
         for learner in &self.learners {
-            let condition = format!("wire = \"{message}\", {direction} = \"{learner}\"");
-            self.script.await_condition(&condition);
+            let learner_if = |end| (direction == end).then(|| learner.to_string());
+            self.script
+                .await_condition(WhenCondition::Wire(MessageTrigger {
+                    message: message.to_owned(),
+                    from: learner_if("from"),
+                    to: learner_if("to"),
+                    nth: 1,
+                }));
         }
         self.script.sleep(SETTLE_US);
     }
 
-    fn await_state(&mut self, nodes: &[String], state: &str) {
-        for node in nodes {
-            let condition = format!("state = \"{state}\", node = \"{node}\"");
-            self.script.await_condition(&condition);
+    fn await_state(&mut self, nodes: &[NodeId], state: &str) {
+        for &node in nodes {
+            let state = state.to_owned();
+            self.script
+                .await_condition(WhenCondition::State { node, state });
         }
     }
+}
+
+fn join(nodes: &[NodeId], separator: &str) -> String {
+    Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(separator)
 }
 
 /// Returns the message of a step, and whether it goes `to` or comes `from` the learner.

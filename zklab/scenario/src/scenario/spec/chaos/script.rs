@@ -1,22 +1,32 @@
-//! Writes a sequence of scenario steps, in which each step waits for the one before it.
+//! Builds a sequence of scenario steps, in which each step waits for the one before it.
 //!
 //! All steps are optional. A server may recover in another way than planned, and a step that then
 //! has no effect reduces the coverage but is no failure.
 
-use crate::fault::amount::Unit;
+use crate::fault::amount::AmountDistribution;
+use crate::scenario::spec::UnresolvedStep;
 use crate::scenario::spec::action::WAIT;
+use crate::scenario::spec::condition::{AfterTrigger, WhenCondition};
+
+/// What the next step waits for, in addition to the step before it.
+#[derive(Debug)]
+enum PendingWait {
+    /// This many microseconds after the step before it.
+    Delay(u64),
+    /// This time of the fault phase, in microseconds.
+    Until(u64),
+    Condition(WhenCondition),
+}
 
 /// Sequence of steps under construction.
 #[derive(Debug, Default)]
 pub(super) struct StepScript {
-    lines: Vec<String>,
+    steps: Vec<UnresolvedStep>,
     /// Prefix of the ids. `zklab shrink` first tries to remove whole groups.
     group: &'static str,
     /// Id of the step for which the next one waits.
     previous: Option<String>,
-    delay_us: u64,
-    /// The `when` or `at` entry of the next step.
-    trigger: Option<String>,
+    wait: Option<PendingWait>,
 }
 
 impl StepScript {
@@ -38,56 +48,70 @@ impl StepScript {
         id
     }
 
-    /// Delays the next step.
+    /// Delays the next step by whole milliseconds.
     pub(super) fn sleep(&mut self, us: u64) {
         self.flush();
-        self.delay_us = us / 1000 * 1000;
+        self.wait = (us >= 1000).then_some(PendingWait::Delay(us / 1000 * 1000));
     }
 
     /// Starts the next step no earlier than this time of the fault phase.
     pub(super) fn sleep_until(&mut self, us: u64) {
         self.flush();
-        self.trigger = Some(format!("at = \"{}\"", Unit::Time.render(us)));
+        self.wait = Some(PendingWait::Until(us));
     }
 
-    /// Makes the next step wait for a condition, given as the entries of a `when` table.
-    pub(super) fn await_condition(&mut self, condition: &str) {
+    /// Makes the next step wait for a condition.
+    pub(super) fn await_condition(&mut self, condition: WhenCondition) {
         self.flush();
-        self.trigger = Some(format!("when = {{ {condition} }}"));
+        self.wait = Some(PendingWait::Condition(condition));
     }
 
     /// Makes the next step wait for this many acknowledged writes.
     pub(super) fn await_writes(&mut self, count: u64) {
-        self.await_condition(&format!("new_writes = {count}"));
+        self.await_condition(WhenCondition::NewWrites(count));
     }
 
-    /// Renders the `step` key of a scenario.
-    pub(super) fn into_toml(mut self) -> String {
+    pub(super) fn into_steps(mut self) -> Vec<UnresolvedStep> {
         self.flush();
-        format!("step = [\n{}]\n", self.lines.concat())
+        self.steps
     }
 
     /// Adds a step for a wait that has no action yet.
     fn flush(&mut self) {
-        if self.trigger.is_some() || self.delay_us > 0 {
+        if self.wait.is_some() {
             self.run(WAIT);
         }
     }
 
     fn push(&mut self, action: &str) -> String {
-        let id = format!("{}-{}", self.group, self.lines.len() + 1);
-        let delay = Unit::Time.render(std::mem::take(&mut self.delay_us));
-        let mut entries = vec![format!("id = \"{id}\"")];
-        entries.push(match &self.previous {
-            Some(previous) => format!("after = \"{previous}+{delay}\""),
-            None if self.trigger.is_some() => String::new(),
-            None => format!("at = \"{delay}\""),
+        let id = format!("{}-{}", self.group, self.steps.len() + 1);
+        let is_first = self.previous.is_none();
+        let (delay_us, at_us, when) = match self.wait.take() {
+            None => (0, is_first.then_some(0), None),
+            Some(PendingWait::Delay(us)) => (us, is_first.then_some(us), None),
+            Some(PendingWait::Until(us)) => (0, Some(us), None),
+            Some(PendingWait::Condition(condition)) => (0, None, Some(condition)),
+        };
+        self.steps.push(UnresolvedStep {
+            id: id.clone(),
+            line: 0,
+            apps: Vec::new(),
+            do_: vec![action.to_owned()],
+            as_: Vec::new(),
+            style: Vec::new(),
+            for_: None,
+            restart_after: None,
+            within: None,
+            at: at_us.map(AmountDistribution::fixed),
+            after: self.previous.clone().map(|id| AfterTrigger::Step {
+                id,
+                later: AmountDistribution::fixed(delay_us),
+            }),
+            when,
+            repeat: AmountDistribution::fixed(1),
+            every: AmountDistribution::fixed(0),
+            optional: true,
         });
-        entries.extend(self.trigger.take());
-        entries.push(format!("do = \"{action}\", optional = true"));
-        entries.retain(|entry| !entry.is_empty());
-        self.lines
-            .push(format!("  {{ {} }},\n", entries.join(", ")));
         id
     }
 }

@@ -1,0 +1,300 @@
+//! `zklab chaos`: runs generated rounds until its time limit, and reports them like `zklab run`.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::json;
+use zkd_proto::prng::Prng;
+
+use super::again::{STALL_LIMIT_US, case, run_options};
+use super::queue::CaseQueue;
+use super::run::{
+    ChaosRound, RunOptions, assign_run_dirs, exit_status, report_entry, run_queue, save_summary,
+};
+use super::{Context, target_lab};
+use crate::cli::ChaosArgs;
+use crate::cli::run::{FirstSeed, KeepPolicy};
+use crate::clock::{ms, now_us};
+use crate::error::{Exit, LabError};
+use crate::fault::amount::Unit;
+use crate::net::NetKind;
+use crate::node::Settings;
+use crate::report::run::{self as page, CaseEntry, RunIndex};
+use crate::report::terminal::cases as report;
+use crate::scenario::artifacts::record::{ScheduleLine, Summary};
+use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
+use crate::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection, shell_join};
+use crate::supervisor::protocol::HexSeed;
+
+/// Maximum number of observers in a scenario, from which a round is replayed.
+const OBSERVERS_MAX: u8 = 25;
+
+/// Source of the scenarios of the rounds.
+enum RoundSource {
+    NewLabs(Box<ChaosRounds>, ServerSelection),
+    /// A running lab has its own leader, settings and users, so it gets only the random faults.
+    RunningLab(Box<ExistingLab>, Box<Scenario>),
+}
+
+/// State of one `zklab chaos` command.
+struct ChaosSearch<'a> {
+    context: &'a Context,
+    args: &'a ChaosArgs,
+    first_seed: HexSeed,
+    source: RoundSource,
+    summary: Summary,
+    /// The finished rounds, for the JUnit report and the HTML index.
+    entries: Vec<CaseEntry>,
+}
+
+pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError> {
+    let first_seed = match args.seed {
+        FirstSeed::Given(seed) => seed,
+        FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
+    };
+    let mut search = ChaosSearch {
+        context,
+        args,
+        first_seed,
+        source: RoundSource::new(context, args, first_seed)?,
+        summary: Summary {
+            v: 1,
+            ..Summary::default()
+        },
+        entries: Vec::new(),
+    };
+    // An unwritable path must not be noticed only at the end.
+    search.write_junit()?;
+    let mut only_round = args.only_round;
+    if only_round.is_none() && args.for_ < args.round {
+        (context.out).stderr_line("note: --for is shorter than --round, so one whole round runs");
+        only_round = Some(1);
+    }
+    let keep = only_round.map_or(KeepPolicy::OnFail, |_| KeepPolicy::All);
+    let mut options = RunOptions {
+        inconclusive_as: args.inconclusive_as,
+        ..run_options(args.keep.unwrap_or(keep))
+    };
+    let result = search.run_rounds(only_round, &mut options);
+    // An error must not lose the rounds before it.
+    if result.is_ok() || !search.summary.cases.is_empty() {
+        search.report()?;
+    }
+    result.map(|()| exit_status(&search.summary, &options))
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+impl RoundSource {
+    /// Validates the options, and selects the lab and the servers.
+    fn new(context: &Context, args: &ChaosArgs, seed: HexSeed) -> Result<Self, LabError> {
+        let new_lab_options = [
+            ("--server", args.server.is_some()),
+            ("--net", args.net != NetKind::Auto),
+            ("--observers", args.observers > 0),
+            ("--set", !args.set.is_empty()),
+        ];
+        let existing = target_lab::select_existing_lab(context, &new_lab_options)?;
+        let spec = ChaosSpec {
+            nodes: args.nodes,
+            faults: args.faults.clone(),
+            intensity: args.intensity,
+            round_us: micros(args.round),
+        };
+        if let Some(existing) = existing {
+            let mut scenario = spec.scenario()?;
+            existing.adapt_scenario(&mut scenario);
+            return Ok(Self::RunningLab(Box::new(existing), Box::new(scenario)));
+        }
+        if args.observers > OBSERVERS_MAX {
+            let cause = format!("--observers must be at most {OBSERVERS_MAX} for chaos");
+            return Err(LabError::usage(cause));
+        }
+        let rounds = ChaosRounds::new(spec, args.observers, &args.set, seed.0)?;
+        let servers = ServerSelection::find(args.server.as_deref())?;
+        if servers.server.has_feed() {
+            let settings = Settings {
+                config: args.set.clone(),
+                ..Settings::default()
+            };
+            for warning in settings.validate()? {
+                context.out.stderr_line(&format!("warning: {warning}"));
+            }
+        }
+        if rounds.has_quorum_tls() {
+            context.out.stderr_line(
+                "note: with sslQuorum the lab cannot see or withhold a message, so it interrupts a \
+                 learner only when the learner has started to serve",
+            );
+        }
+        Ok(Self::NewLabs(Box::new(rounds), servers))
+    }
+
+    fn skip_rounds(&mut self, count: u32) {
+        if let Self::NewLabs(rounds, _) = self {
+            (0..count).for_each(|_| drop(rounds.next_scenario()));
+        }
+    }
+
+    fn next_case(&mut self, seed: HexSeed, net: NetKind) -> Result<Case, LabError> {
+        match self {
+            Self::NewLabs(rounds, servers) => {
+                let plan = Plan::from_scenario(&rounds.next_scenario(), seed)?;
+                case(plan, servers.clone(), net)
+            }
+            Self::RunningLab(lab, scenario) => {
+                lab.case(Plan::from_scenario(scenario, seed)?, STALL_LIMIT_US)
+            }
+        }
+    }
+}
+
+impl ChaosSearch<'_> {
+    /// Runs `only_round` to its end, or else rounds until the time limit.
+    fn run_rounds(
+        &mut self,
+        only_round: Option<u32>,
+        options: &mut RunOptions,
+    ) -> Result<(), LabError> {
+        let limit_us = (self.context.started_us).saturating_add(micros(self.args.for_));
+        let end_us = only_round.is_none().then_some(limit_us);
+        let first = only_round.unwrap_or(1);
+        self.source.skip_rounds(first - 1);
+        for number in first..=only_round.unwrap_or(u32::MAX) {
+            options.round = Some(ChaosRound {
+                repeat_command: self.repeat_command(number),
+                end_us,
+            });
+            let round = self.run_round(number, options)?;
+            // If a lab does not start, further rounds would fail in the same way, and at once.
+            let cannot_run = round.cases.iter().any(|case| case.servers.is_empty());
+            let must_stop = round.cases.is_empty() || self.args.fail_fast && round.failed > 0;
+            let all = &mut self.summary;
+            all.cases.extend(round.cases);
+            all.passed += round.passed;
+            all.failed += round.failed;
+            all.skipped += round.skipped;
+            all.interrupted = round.interrupted;
+            if must_stop || cannot_run || all.interrupted || now_us() >= limit_us {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a round and prints its result. The summary has no case if the round did not finish.
+    fn run_round(&mut self, number: u32, options: &RunOptions) -> Result<Summary, LabError> {
+        let seed = HexSeed(self.first_seed.0.wrapping_add(u64::from(number - 1)));
+        let mut cases = [self.source.next_case(seed, self.args.net)?];
+        assign_run_dirs(&mut cases, &self.args.runs, true, false)?;
+        let mut ineffective = Vec::new();
+        let round = run_queue(
+            self.context,
+            CaseQueue::of(&cases, None),
+            options,
+            |queued| {
+                self.entries.extend(report_entry(queued, options));
+                ineffective = describe_ineffective_steps(&queued.case.folder);
+            },
+        )?;
+        let (out, repeat) = (&self.context.out, self.repeat_command(number));
+        let is_finished = !round.cases.is_empty();
+        out.json(&json!({
+            "v": 1, "kind": "round", "number": number, "seed": seed, "finished": is_finished,
+            "no_effect": ineffective, "repro": repeat,
+        }));
+        if !is_finished {
+            let cause = if round.interrupted {
+                "an interrupt"
+            } else {
+                "--for"
+            };
+            out.line(&format!(
+                "  chaos/{seed} was cut short by {cause}, and does not count"
+            ));
+        }
+        for step in &ineffective {
+            out.line(&format!("       no effect: {step}"));
+        }
+        out.line(&format!("       repeat: {repeat}"));
+        Ok(round)
+    }
+
+    /// Returns the command that runs only this round, with every option that determines it.
+    fn repeat_command(&self, number: u32) -> String {
+        let args = self.args;
+        let mut words = Vec::from(["zklab", "chaos"].map(OsString::from));
+        let mut add = |option: &str, value: String| {
+            // A separate value that starts with a hyphen would be read as an option.
+            if value.starts_with('-') {
+                words.push(format!("{option}={value}").into());
+            } else {
+                words.extend([option.into(), value.into()]);
+            }
+        };
+        match &self.source {
+            RoundSource::RunningLab(lab, _) => add("-L", lab.name.clone()),
+            RoundSource::NewLabs(..) => add("-n", args.nodes.to_string()),
+        }
+        if args.observers > 0 {
+            add("--observers", args.observers.to_string());
+        }
+        add("--faults", args.faults.join(","));
+        add("--intensity", args.intensity.to_string());
+        add("--round", Unit::Time.render(micros(args.round)));
+        if let Some(server) = &args.server {
+            add("--server", server.clone());
+        }
+        if args.net != NetKind::Auto {
+            add("--net", args.net.to_string());
+        }
+        for (key, value) in &args.set {
+            add("--set", format!("{key}={value}"));
+        }
+        add("--seed", self.first_seed.to_string());
+        add("--only-round", number.to_string());
+        shell_join(&words)
+    }
+
+    fn write_junit(&self) -> Result<(), LabError> {
+        let write = |name: &Path| page::write(name, &page::junit(&self.entries));
+        self.args.junit.as_deref().map_or(Ok(()), write)
+    }
+
+    /// Writes the JUnit report and the HTML index, and prints the coverage and the summary.
+    fn report(&mut self) -> Result<(), LabError> {
+        self.write_junit()?;
+        let (out, all) = (&self.context.out, &mut self.summary);
+        all.ms = ms(now_us().saturating_sub(self.context.started_us));
+        let index = RunIndex {
+            cases: std::mem::take(&mut self.entries),
+            interrupted: all.interrupted,
+            ..RunIndex::default()
+        };
+        let name = page::write_index(&save_summary(&self.args.runs, all)?, &index)?;
+        for line in index.coverage().describe() {
+            out.line(&out.wrap(&line, 2));
+        }
+        out.line(&format!("HTML report: {}", name.display()));
+        report::summary(out, all, 1);
+        if all.cases.is_empty() && !all.interrupted {
+            out.stderr_line("no round finished within the time limit; raise --for");
+        }
+        Ok(())
+    }
+}
+
+/// Describes each step of a finished round that had no effect: its id, its action and the reason.
+fn describe_ineffective_steps(run_dir: &Path) -> Vec<String> {
+    // A round whose lab did not start has no schedule.
+    let text = std::fs::read_to_string(run_dir.join("schedule.ndjson")).unwrap_or_default();
+    let lines = text.lines().flat_map(serde_json::from_str::<ScheduleLine>);
+    let describe = |line: ScheduleLine| {
+        let reason = line.text.trim_start_matches("no effect: ");
+        format!("{} ({}): {reason}", line.step, line.do_)
+    };
+    lines.filter(|line| !line.ok).map(describe).collect()
+}
