@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from servers import Ensemble, Server
+from wire import QUORUM_PORT
 
-QUORUM_PORT = 2888
 # Server N reaches another server's quorum port at RELAY_PORT + N of that server's address.
 RELAY_PORT = 2900
 

@@ -1,6 +1,6 @@
 """Real server processes: zkd and Apache ZooKeeper, alone or in ensembles, also mixed.
 
-Every server has a loopback address of its own and the standard ports on it. Readiness is asked for
+Every server has a loopback address of its own and the ports of `wire` on it. Readiness is asked for
 with the four-letter word `srvr`; nothing sleeps and hopes. Only processes started here are signalled.
 """
 
@@ -16,7 +16,7 @@ import struct
 import subprocess
 import tempfile
 
-from wire import OVERSLEEPING, eventually, four_letter
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, OVERSLEEPING, eventually, four_letter
 
 JAVA_DIR = "/usr/share/java"
 APACHE_JARS = ["zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-resolver.jar",
@@ -90,7 +90,7 @@ class Net:
                 fcntl.flock(self.lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except OSError:
                 continue
-            if all(_free(f"127.0.{n}.{i}", port) for i in range(1, 10) for port in (2181, 2888, 3888)):
+            if all(_free(f"127.0.{n}.{i}", port) for i in range(1, 10) for port in (CLIENT_PORT, QUORUM_PORT, ELECTION_PORT)):
                 self.prefix = f"127.0.{n}"
                 return
         raise SystemExit("no free block of loopback addresses between 127.0.41.* and 127.0.99.*")
@@ -142,7 +142,7 @@ class Server:
 
     @property
     def address(self):
-        return f"{self.host}:2181"
+        return f"{self.host}:{CLIENT_PORT}"
 
     def configure(self):
         keys = {k: v for k, v in {**BASE, **self.ensemble.keys}.items() if v is not None}
@@ -152,7 +152,7 @@ class Server:
         if self.kind == "apache":
             self.properties = [f"-D{k}={keys.pop(k)}" for k in BARE_PROPERTIES & keys.keys()]
         lines = [f"{k}={v}".replace("@host", self.host) for k, v in keys.items()]
-        lines += [f"dataDir={self.data}", "clientPort=2181", f"clientPortAddress={self.host}"]
+        lines += [f"dataDir={self.data}", f"clientPort={CLIENT_PORT}", f"clientPortAddress={self.host}"]
         lines += self.members() + self.extra_lines
         with open(self.cfg, "w") as f:
             f.write("\n".join(lines) + "\n")
@@ -283,7 +283,7 @@ class Ensemble:
     def membership(self):
         if self.standalone:
             return []
-        return [f"server.{s.sid}={s.host}:2888:3888" + (":observer" if s.sid in self.observers else "")
+        return [f"server.{s.sid}={s.host}:{QUORUM_PORT}:{ELECTION_PORT}" + (":observer" if s.sid in self.observers else "")
                 for s in self.servers]
 
     def __getitem__(self, sid):

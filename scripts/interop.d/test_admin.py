@@ -13,9 +13,10 @@ import urllib.request
 
 from harness import same, test
 from servers import SERVER_CLASSPATH
+from wire import ADMIN_PORT
 
 EXPECTED = os.path.join(os.path.dirname(os.path.abspath(__file__)), "admin.expected")
-KEYS = {"admin.enableServer": "true", "admin.serverAddress": "@host", "admin.serverPort": 8080}
+KEYS = {"admin.enableServer": "true", "admin.serverAddress": "@host", "admin.serverPort": ADMIN_PORT}
 # These change something, or ask for more than a GET.
 OTHERS = {"restore", "snapshot", "shed_connections", "set_trace_mask", "top", "end_session"}
 # Of the Java virtual machine, summaries of parts that only Apache's server has, and a secret.
@@ -36,7 +37,7 @@ def has_admin_server(kind):
 
 
 def get(server, path):
-    with urllib.request.urlopen(f"http://{server.host}:8080{path}", timeout=20) as page:
+    with urllib.request.urlopen(f"http://{server.host}:{ADMIN_PORT}{path}", timeout=20) as page:
         return page.read().decode()
 
 

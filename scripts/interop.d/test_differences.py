@@ -18,7 +18,7 @@ import harness
 import servers
 from harness import Case, same, test
 from servers import Ensemble
-from wire import Closed, Raw, buffer, eventually, i32, i64, ustring
+from wire import ELECTION_PORT, Closed, Raw, buffer, eventually, i32, i64, ustring
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/reference/differences.md"
@@ -198,9 +198,9 @@ def accepts(host, port):
 
 def as_peer(server, peer_sid, peer_host):
     """Connects to the server's election port as another server."""
-    eventually("the election port is open", lambda: accepts(server.host, 3888), 60)
-    peer = Raw(server.host, port=3888, handshake=False, source=peer_host)
-    peer.sock.sendall(i64(-65536) + i64(peer_sid) + ustring(f"{peer_host}:3888"))
+    eventually("the election port is open", lambda: accepts(server.host, ELECTION_PORT), 60)
+    peer = Raw(server.host, port=ELECTION_PORT, handshake=False, source=peer_host)
+    peer.sock.sendall(i64(-65536) + i64(peer_sid) + ustring(f"{peer_host}:{ELECTION_PORT}"))
     return peer
 
 

@@ -21,7 +21,7 @@ from test_differences import (
 )
 from test_modes import figure
 from test_sync import has_logged
-from wire import Reader, buffer, create_body, eventually, i32, i64, ustring
+from wire import QUORUM_PORT, Reader, buffer, create_body, eventually, i32, i64, ustring
 
 OBSERVER_MASTER_KEYS = {"observerMasterPort": 2191, "maxSessionTimeout": SESSION_MS}
 # No timeout ends a stall of the followers, or a session that waits for them.
@@ -120,7 +120,7 @@ def test_reused_xid_after_a_session_moves(t):
     other.pause()
     with paused(leader):
         old.send(wire.CREATE, create_body(first, bytes(5000)), xid=1)
-        eventually("the request is forwarded", lambda: unread_bytes(leader, 2888) > 5000)
+        eventually("the request is forwarded", lambda: unread_bytes(leader, QUORUM_PORT) > 5000)
         follower.pause()
     eventually("the request is proposed", lambda: has_logged(leader, first))
     new = connect(t.ensemble[4], handshake=False)

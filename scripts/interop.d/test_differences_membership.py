@@ -29,7 +29,7 @@ from test_differences import (
     znodes,
 )
 from test_sync import has_logged
-from wire import create_body, eventually, four_letter, i32, i64, ustring
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, create_body, eventually, four_letter, i32, i64, ustring
 
 ONE_VOTER = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
 
@@ -42,7 +42,7 @@ def reconfig(server, joining=None, leaving=None):
 
 def observer_line(t):
     host = f"{t.run.net.prefix}.5"
-    return f"server.5={host}:2888:3888:observer;{host}:2181"
+    return f"server.5={host}:{QUORUM_PORT}:{ELECTION_PORT}:observer;{host}:{CLIENT_PORT}"
 
 
 def member_ids(server):
@@ -95,7 +95,7 @@ def test_removed_server(t):
         mode = t.expected(zkd="observer", apache="follower")
         removed.wait_mode(mode)
     finally:
-        line = f"server.{removed.sid}={removed.host}:2888:3888:participant;{removed.address}"
+        line = f"server.{removed.sid}={removed.host}:{QUORUM_PORT}:{ELECTION_PORT}:participant;{removed.address}"
         eventually("it is added again", lambda: is_added(leader, line))
         removed.wait_mode("follower")
 
@@ -202,7 +202,7 @@ def test_versioned_list_joins_a_static_leader(t):
 def test_member_list_from_a_non_member(t):
     server = t.servers(3, keys={"reconfigEnabled": "true"})[1].start()
     hosts = {sid: f"{t.run.net.prefix}.{sid}" for sid in (6, 7)}
-    foreign = "".join(f"server.{sid}={host}:2888:3888:participant\n" for sid, host in hosts.items())
+    foreign = "".join(f"server.{sid}={host}:{QUORUM_PORT}:{ELECTION_PORT}:participant\n" for sid, host in hosts.items())
     vote = i32(0) + i64(7) + i64(0) + i64(1) + i64(0) + i32(2) + ustring(f"{foreign}version=500000000")
     peer = as_peer(server, 7, hosts[7])
     adopted = pathlib.Path(f"{server.cfg}.dynamic.500000000")
@@ -318,7 +318,7 @@ def random_member_list(rng):
         is_observer = sid > 2 and rng.random() < 0.4
         hosts = [f"127.0.{net}.{sid}" for net in rng.sample(range(3), rng.randint(1, 2))]
         role = ":observer" if is_observer else ""
-        lines.append(f"server.{sid}=" + "|".join(f"{host}:2888:3888{role}" for host in hosts))
+        lines.append(f"server.{sid}=" + "|".join(f"{host}:{QUORUM_PORT}:{ELECTION_PORT}{role}" for host in hosts))
         is_grouped = not is_observer or rng.random() < 0.7
         if is_grouped:
             groups.setdefault(rng.randint(1, 3), []).append(str(sid))
@@ -337,7 +337,7 @@ def test_apache_reads_random_member_lists_as_the_same_quorums(t):
         pathlib.Path(root, "myid").write_text("1")
         for index in range(60):
             written = random_member_list(rng)
-            config.write_text(f"dataDir={root}\nclientPort=2181\ninitLimit=5\nsyncLimit=5\nmultiAddress.enabled=true\n{written}")
+            config.write_text(f"dataDir={root}\nclientPort={CLIENT_PORT}\ninitLimit=5\nsyncLimit=5\nmultiAddress.enabled=true\n{written}")
             done = subprocess.run([t.run.zkd, "check", config], capture_output=True, text=True, check=False)
             if "allow no quorum" in done.stderr:
                 continue

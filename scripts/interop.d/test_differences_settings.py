@@ -19,7 +19,7 @@ from test_differences import (
 )
 from test_quorum_auth import MODULE
 from test_sync import has_logged
-from wire import buffer, eventually, four_letter, i32, i64, ustring
+from wire import ADMIN_PORT, ELECTION_PORT, buffer, eventually, four_letter, i32, i64, ustring
 
 NO_NODE, NOT_READ_ONLY, QUOTA_EXCEEDED = -101, -119, -125
 
@@ -117,10 +117,10 @@ def test_soft_memory_limit(t):
 
 @on_both("own")
 def test_admin_server_default(t):
-    server = t.standalone({"admin.enableServer": None, "admin.serverAddress": "@host"})
+    server = t.standalone({"admin.enableServer": None, "admin.serverAddress": "@host", "admin.serverPort": ADMIN_PORT})
     assert starts(server)
     # Debian builds Apache without the admin server; it then logs its attempt to load it.
-    is_on = accepts(server.host, 8080) or "JettyAdminServer" in log_of(server)
+    is_on = accepts(server.host, ADMIN_PORT) or "JettyAdminServer" in log_of(server)
     t.expect("the admin server is on", is_on, zkd=False, apache=True)
 
 
@@ -175,7 +175,7 @@ def test_jaas_module_that_is_not_installed(t):
 @on_both("own")
 def test_all_weights_zero(t):
     server = t.servers(3, keys={"group.1": "1:2:3", "weight.1": 0, "weight.2": 0, "weight.3": 0})[1].start()
-    eventually("it runs or exits", lambda: not server.alive() or accepts(server.host, 3888), 60)
+    eventually("it runs or exits", lambda: not server.alive() or accepts(server.host, ELECTION_PORT), 60)
     t.expect("the server runs", server.alive(), zkd=False, apache=True)
 
 

@@ -16,7 +16,7 @@ from servers import Ensemble
 from test_failover import Load
 from test_sasl import PROVIDER, refused
 from test_zkcli import Shell
-from wire import eventually
+from wire import CLIENT_PORT, eventually
 
 REALM = "ZKD.TEST"
 PORT = 8888
@@ -148,7 +148,7 @@ class User:
     """A session of kazoo that shows a ticket."""
 
     def __init__(self, host, name):
-        self.client = KazooClient(f"{host}:2181", sasl_options={"mechanism": "GSSAPI", "principal": f"{name}@{REALM}"})
+        self.client = KazooClient(f"{host}:{CLIENT_PORT}", sasl_options={"mechanism": "GSSAPI", "principal": f"{name}@{REALM}"})
 
     def __enter__(self):
         self.client.start(timeout=20)
@@ -206,7 +206,7 @@ def test_zkd_cli_with_tickets(t):
     flags = f"-Djava.security.krb5.conf={kdc.conf} -Dzookeeper.sasl.client.canonicalize.hostname=false"
     for keytab, status, expected in (("users", 0, f"bob@{REALM}"), ("nowhere", 4, f"keytab {kdc.at('nowhere')}")):
         jaas = kdc.write("zkd-client.conf", section("Client", kdc.at(keytab), "bob"))
-        found, output = zkd(t.run, "cli", "--jaas", jaas, "-server", f"{t.host}:2181", "whoami", CLIENT_JVMFLAGS=flags)
+        found, output = zkd(t.run, "cli", "--jaas", jaas, "-server", f"{t.host}:{CLIENT_PORT}", "whoami", CLIENT_JVMFLAGS=flags)
         assert (found, expected in output) == (status, True), f"{keytab}: status {found}: {output}"
 
 
@@ -218,7 +218,7 @@ def test_zkd_cli_tries_the_ticket_cache_before_the_keytab(t):
     for user, keytab, cache, status in (("carl", "nowhere", "cache", 0), ("bob", "users", "cache", 0),
                                         ("bob", "users", "nowhere", 0), ("bob", "nowhere", "cache", 4)):
         text = section("Client", kdc.at(keytab), user).replace("storeKey=true", f'useTicketCache=true ticketCache="{kdc.at(cache)}"')
-        found, output = zkd(t.run, "cli", "--jaas", kdc.write("both.conf", text), "-server", f"{t.host}:2181", "whoami",
+        found, output = zkd(t.run, "cli", "--jaas", kdc.write("both.conf", text), "-server", f"{t.host}:{CLIENT_PORT}", "whoami",
                             CLIENT_JVMFLAGS=flags, KRB5_CLIENT_KTNAME=kdc.at("nowhere"))
         assert found == status and ("ticket cache: " if status else f"{user}@{REALM}") in output, (user, keytab, cache, output)
 

@@ -15,7 +15,7 @@ def test_own_tests(t):
     zklab = os.path.join(os.path.dirname(t.run.zkd), "zklab")
     pytest = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", os.path.normpath(EXAMPLE)]
     done = subprocess.run(
-        [zklab, "test", "--every", "1s", "--runs", os.path.join(t.run.dir, "runs"), "--", *pytest],
+        [zklab, "test", "--seed", "8f21c0", "--every", "1s", "--runs", os.path.join(t.run.dir, "runs"), "--", *pytest],
         capture_output=True, text=True, timeout=300,
         env={**os.environ, "LEADERS": "10", "PYTHONDONTWRITEBYTECODE": "1", "ZKLAB_LAB": ""})
     same(f"exit code ({(done.stdout + done.stderr)[-800:]})", done.returncode, 0)

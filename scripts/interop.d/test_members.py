@@ -9,13 +9,13 @@ from kazoo.exceptions import BadArgumentsError, BadVersionError, ConnectionLoss,
 from servers import Ensemble
 from test_failover import Load, finish, kazoo
 from test_zkcli import Shell
-from wire import eventually, four_letter
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, eventually, four_letter
 
 KEYS = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
 SUPER = [("digest", "super:test")]
 
 
-def line(server, role="participant", ports="2888:3888", client=2181):
+def line(server, role="participant", ports=f"{QUORUM_PORT}:{ELECTION_PORT}", client=CLIENT_PORT):
     return f"server.{server.sid}={server.host}:{ports}:{role};{server.host}:{client}"
 
 
@@ -81,7 +81,7 @@ class Changing(Ensemble):
         asked = next(s for s in self.live() if s.mode())
         self.ask(asked, **{how: ",".join(map(str, what)) for how, what in change.items() if what})
         for server in self.live():
-            port = int(self.lines.get(server.sid, ":2181").rsplit(":", 1)[1])
+            port = int(self.lines.get(server.sid, f":{CLIENT_PORT}").rsplit(":", 1)[1])
             told = lambda: set(re.findall(r"^server\.\d.*", four_letter(server.host, "conf", port), re.M))
             eventually(f"{server} goes by {self.lines}", lambda: told() == set(self.lines.values()), 60)
         self.load.progress()
@@ -157,7 +157,7 @@ def test_refusals_change_nothing(t):
         for client, arguments, error in [
             (admin, (line(e[2]), None, None), NewConfigNoQuorumError),
             (admin, (None, "1", None), BadArgumentsError),
-            (admin, (f"server.2={e[2].host}:2888:3888", None, None), BadArgumentsError),
+            (admin, (f"server.2={e[2].host}:{QUORUM_PORT}:{ELECTION_PORT}", None, None), BadArgumentsError),
             (admin, (line(e[2], "observer"), None, None, 7), BadVersionError),
             (anybody, (line(e[2], "observer"), None, None), NoAuthError),
         ]:

@@ -8,7 +8,7 @@ from kazoo.security import make_acl
 
 from harness import same, test
 from test_zkcli import Shell
-from wire import eventually
+from wire import CLIENT_PORT, eventually
 
 PROVIDER = "org.apache.zookeeper.server.auth"
 KEYS = {
@@ -41,7 +41,7 @@ class User:
 
     def __init__(self, host, name, password):
         options = {"mechanism": "DIGEST-MD5", "username": name, "password": password}
-        self.client = KazooClient(f"{host}:2181", sasl_options=options)
+        self.client = KazooClient(f"{host}:{CLIENT_PORT}", sasl_options=options)
 
     def __enter__(self):
         self.client.start(timeout=20)

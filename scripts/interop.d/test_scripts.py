@@ -13,6 +13,7 @@ from pathlib import Path
 
 import servers
 from harness import same, test
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT
 
 OURS = Path(__file__).resolve().parents[2] / "configs/bin"
 DEBIANS = Path(os.environ.get("ZKD_TOOLS", "/"), "usr/share/zookeeper/bin")
@@ -27,7 +28,7 @@ class Installation:
         self.host = f"{case.run.net.prefix}.1"
         self.data = self.root / "the-data"
         self.pid_file = self.data / "zookeeper_server.pid"
-        self.found = f"Client port found: 2181. Client address: {self.host}. Client SSL: false.\n"
+        self.found = f"Client port found: {CLIENT_PORT}. Client address: {self.host}. Client SSL: false.\n"
         self.is_apache = case.run.mode == "apache"
         shutil.copytree(DEBIANS if self.is_apache else OURS, self.root / "bin")
         if self.is_apache:
@@ -41,7 +42,7 @@ class Installation:
         (self.root / "conf").mkdir()
         self.data.mkdir()
         (self.data / "myid").write_text("1\n")
-        keys = [f"dataDir={self.data}", "clientPort=2181", f"clientPortAddress={self.host}", "admin.enableServer=false"]
+        keys = [f"dataDir={self.data}", f"clientPort={CLIENT_PORT}", f"clientPortAddress={self.host}", "admin.enableServer=false"]
         keys += [line.replace("@net", case.run.net.prefix) for line in lines]
         (self.root / "conf/zoo.cfg").write_text("\n".join(keys) + "\n")
 
@@ -58,7 +59,7 @@ class Installation:
         same("status", status, (0, f"{self.found}Mode: {mode}\n"))
 
     def cli(self, *args):
-        return self.run("zkCli.sh", "-server", f"{self.host}:2181", *args)
+        return self.run("zkCli.sh", "-server", f"{self.host}:{CLIENT_PORT}", *args)
 
     @contextlib.contextmanager
     def started(self, **variables):
@@ -98,7 +99,7 @@ def test_start_restart_and_stop(case):
 
 @test("scripts")
 def test_status_of_a_read_only_server(case):
-    members = [f"server.{n}=@net.{n}:2888:3888" for n in (1, 2, 3)]
+    members = [f"server.{n}=@net.{n}:{QUORUM_PORT}:{ELECTION_PORT}" for n in (1, 2, 3)]
     zk = Installation(case, "tickTime=100", "initLimit=5", "syncLimit=2", *members)
     with zk.started(SERVER_JVMFLAGS="-Dreadonlymode.enabled=true"):
         zk.await_mode("read-only")

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import wire
 from harness import everywhere, same, test
 from short_sessions import await_timeout, ephemeral_owner, until_uninterrupted
-from wire import Closed, Raw, eventually, four_letter, i32, session_password, ustring
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, Closed, Raw, eventually, four_letter, i32, session_password, ustring
 
 SESSION_EXPIRED = -112
 REFUSED = (0, 0, b"\0" * 16)
@@ -268,14 +268,14 @@ def leader_zxid(server):
 @test("mixed-apache")
 @test("mixed-zkd")
 def test_garbage_on_the_election_port(t):
-    garbage_on(t, 3888)
+    garbage_on(t, ELECTION_PORT)
 
 
 @test("quorum")
 @test("mixed-apache")
 @test("mixed-zkd")
 def test_garbage_on_the_quorum_port(t):
-    garbage_on(t, 2888)
+    garbage_on(t, QUORUM_PORT)
 
 
 LATENCY = r"Latency min/avg/max: \d+/\d+(\.\d+(E-?\d+)?)?/\d+\n"
@@ -299,7 +299,7 @@ def test_four_letter_words(t):
     same("ruok", four_letter(t.host, "ruok"), "imok")
     same("isro", four_letter(t.host, "isro"), "rw")
     same("a newline after it", four_letter(t.host, "ruok\n"), "imok")
-    with socket.create_connection((t.host, 2181), 5) as s:
+    with socket.create_connection((t.host, CLIENT_PORT), 5) as s:
         s.sendall(b"ru")
         s.sendall(b"ok")
         same("in two pieces", s.makefile("rb").read(), b"imok")
@@ -323,10 +323,10 @@ def test_four_letter_words(t):
         if key not in ("zk_peer_state", "zk_observer_master_id"):
             float(int(value, 16) if value.startswith("0x") else value)
     conf = dict(line.split("=", 1) for line in four_letter(t.host, "conf").splitlines() if "=" in line)
-    wanted = {"clientPort": "2181", "tickTime": "500", "maxClientCnxns": "0", "minSessionTimeout": "1000", "maxSessionTimeout": "10000",
+    wanted = {"clientPort": str(CLIENT_PORT), "tickTime": "500", "maxClientCnxns": "0", "minSessionTimeout": "1000", "maxSessionTimeout": "10000",
               "serverId": "0" if mode == "standalone" else str(t.server.sid)}
     if mode != "standalone":
-        wanted |= {"initLimit": "40", "syncLimit": "20", "electionAlg": "3", "electionPort": "3888", "quorumPort": "2888",
+        wanted |= {"initLimit": "40", "syncLimit": "20", "electionAlg": "3", "electionPort": str(ELECTION_PORT), "quorumPort": str(QUORUM_PORT),
                    "peerType": "1" if mode == "observer" else "0"}
         assert all(f"server.{s.sid}" in conf for s in t.ensemble.servers), f"conf lists the servers: {conf}"
     same("conf", {k: conf.get(k) for k in wanted}, wanted)
@@ -338,7 +338,7 @@ def test_four_letter_words(t):
             lines = text.decode().split("\n")
             same("servers in /zookeeper/config", [l.split("=")[0] for l in lines], [f"server.{s.sid}" for s in t.ensemble.servers] + ["version"])
             same("its version", (lines[-1], stat.version), ("version=0", -1))
-            same("its shape", lines[0], f"server.1={t.ensemble[1].host}:2888:3888:participant")
+            same("its shape", lines[0], f"server.1={t.ensemble[1].host}:{QUORUM_PORT}:{ELECTION_PORT}:participant")
 
 
 @test("single", "standalone")

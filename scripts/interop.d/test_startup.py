@@ -7,7 +7,7 @@ import subprocess
 from harness import same, test
 from servers import Ensemble
 from tree import compare, dump
-from wire import Raw
+from wire import CLIENT_PORT, Raw
 
 
 def refused(t, server, status, *said, configure=True):
@@ -58,7 +58,7 @@ def test_port_in_use(t):
     try:
         ensemble.start()
         other = alone(t, "port-again")[1]
-        refused(t, other, 14, f"{other.host}:2181")
+        refused(t, other, 14, f"{other.host}:{CLIENT_PORT}")
     finally:
         ensemble.stop()
 

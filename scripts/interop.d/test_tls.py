@@ -16,7 +16,7 @@ from test_quorum_auth import STEPS, with_passwords
 from test_sasl import KEYS as SASL_KEYS
 from test_sasl import with_users
 from tls_pki import KEYTOOL
-from wire import eventually
+from wire import CLIENT_PORT, ELECTION_PORT, eventually
 
 PASSWORD = "mellon"
 SECURE_PORT = 2281
@@ -95,7 +95,7 @@ def test_clients(t):
     ensemble = with_users(Ensemble(t.run, "tls", ["zkd"], keys=keys, standalone=True)).start()
     try:
         subject = r"CN=client 1,O=Example\, Inc.,C=DE"
-        for store, port in (("client.jks", SECURE_PORT), ("client.p12", SECURE_PORT), ("client.jks", 2181)):
+        for store, port in (("client.jks", SECURE_PORT), ("client.p12", SECURE_PORT), ("client.jks", CLIENT_PORT)):
             told = zkcli(authority, store, f"{host}:{port}", "whoami")
             assert f"x509: {subject}" in told, told
         zk = KazooClient(f"{host}:{SECURE_PORT}", use_ssl=True, certfile=authority.at("client.pem"), keyfile=authority.at("client.pem"),
@@ -132,9 +132,9 @@ def test_mixed_ensemble_with_passwords(t):
     try:
         load, led = Load(ensemble, t.path), set()
         load.progress()
-        before = authority.serial(hosts[0], 3888, "servers")
+        before = authority.serial(hosts[0], ELECTION_PORT, "servers")
         authority.issue("servers", "/CN=servers", hosts + ["127.0.0.1"])
-        eventually("the renewed certificate is shown", lambda: authority.serial(hosts[0], 3888, "servers") != before, 30)
+        eventually("the renewed certificate is shown", lambda: authority.serial(hosts[0], ELECTION_PORT, "servers") != before, 30)
         # Who leads next depends on who has the newest history.
         for _ in range(12):
             if len(led) == 2:

@@ -21,10 +21,10 @@ from harness import same, test
 from servers import Ensemble
 from tls_cases import ACCEPT, REJECT, STRICTER, WEAK, ChainCase, Chains
 from tls_pki import CA, PASSWORD, Pki
-from wire import eventually
+from wire import ELECTION_PORT, eventually
 
 KINDS = ["zkd"]
-SECURE_PORT, ELECTION_PORT = 2281, 3888
+SECURE_PORT = 2281
 TLS12, TLS13 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 CONNECT_REQUEST = struct.pack(">iiqiqi16s?", 45, 0, 0, 10000, 0, 16, bytes(16), False)
 

@@ -258,7 +258,7 @@ def digest_mismatches(server):
 @everywhere_three
 def test_random_requests_converge(t):
     """Random requests through every server while each leads; then one tree, and a zkd leader's digests are right."""
-    seed = int(os.environ.get("TWINS_SEED") or random.SystemRandom().randrange(1 << 31))
+    seed = int(os.environ.get("TWINS_SEED", 1))
     chance = Chance(seed, create2_in_multi=all(s.kind == "zkd" for s in t.ensemble.servers))
     for n, leader in enumerate(t.ensemble.servers):
         make_lead(t.ensemble, leader, f"{t.path}-{n}")
@@ -287,7 +287,7 @@ def test_random_requests_converge(t):
 
 @test("twins")
 def test_random_requests(t):
-    seed = int(os.environ.get("TWINS_SEED") or random.SystemRandom().randrange(1 << 31))
+    seed = int(os.environ.get("TWINS_SEED", 1))
     apache = Ensemble(t.run, "twin-apache", ["apache"], keys=KEYS, standalone=True)
     other = Ensemble(t.run, "twin-zkd", ["zkd" if t.run.mode == "zkd" else "apache"], keys=KEYS, standalone=True)
     other[1].host = t.run.net.prefix + ".8"

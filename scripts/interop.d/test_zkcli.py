@@ -11,7 +11,7 @@ import threading
 
 import servers
 from harness import same, test
-from wire import eventually
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, eventually
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 EXPECTED = os.path.join(HERE, "zkcli.expected")
@@ -23,7 +23,7 @@ class Shell:
 
     def __init__(self, host, flags=()):
         args = servers.JVM + [*flags, "-Xmx96m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", servers.CLASSPATH,
-                              "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"{host}:2181"]
+                              "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"{host}:{CLIENT_PORT}"]
         self.process = subprocess.Popen(args, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         servers._running.add(self.process)
         self.events = []
@@ -84,7 +84,7 @@ class Names:
         line = re.sub(r"\b(\w?[cC]time|\w?[mM]time) = .*", r"\1 = TIME", line)
         line = re.sub(r"(ephemeralOwner) = 0x[0-9a-f]{3,}", r"\1 = SESSION", line)
         line = re.sub(r"([cmp]Zxid) = (0x[0-9a-f]+)", self.name, line)
-        return line.replace(prefix, "NET")
+        return line.replace(prefix, "NET").replace(f":{QUORUM_PORT}:{ELECTION_PORT}", ":2888:3888")
 
     def name(self, match):
         field, zxid = match.groups()
@@ -104,7 +104,7 @@ def test_zkcli(t):
         for command in commands:
             if command.startswith("connect "):  # the events of two sessions have no fixed order
                 shell.close_session()
-            output = shell.run(command.replace("@host", t.host))
+            output = shell.run(command.replace("@host:2181", f"{t.host}:{CLIENT_PORT}").replace("@host", t.host))
             if command in ("config", "config -s", "config -w"):  # as many lines as there are servers
                 output = [re.sub(r"^server\.\d+=NET\.\d+", "server.N=NET.N", names.clean(line, t.run.net.prefix)) for line in output]
                 output = [re.sub(r"^dataLength = .*", "dataLength = N", line.replace(":observer", ":participant")) for line in output]

@@ -8,10 +8,14 @@ that arrives is kept in `log`, events and replies in one list, so that a test ca
 import base64
 import collections
 import hashlib
+import os
 import select
 import socket
 import struct
 import time
+
+PORT_OFFSET = int(os.environ.get("ZKD_PORT_OFFSET", 0))
+CLIENT_PORT, QUORUM_PORT, ELECTION_PORT, ADMIN_PORT = (PORT_OFFSET + port for port in (2181, 2888, 3888, 8080))
 
 OPEN = [(31, "world", "anyone")]
 
@@ -126,7 +130,7 @@ class Raw:
     """One connection. Requests are numbered 1, 2, ... like the Java client does."""
 
     def __init__(self, host, timeout_ms=10000, session=0, passwd=b"\0" * 16, last_zxid=0,
-                 read_only=False, port=2181, handshake=True, source=None):
+                 read_only=False, port=CLIENT_PORT, handshake=True, source=None):
         self.sock = socket.create_connection((host, port), 20, source_address=(source, 0) if source else None)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock.settimeout(30)
@@ -386,7 +390,7 @@ def multi_results(body):
         out.append((kind, err, value))
 
 
-def four_letter(host, word, port=2181, timeout_s=5):
+def four_letter(host, word, port=CLIENT_PORT, timeout_s=5):
     """Sends a four-letter word and reads to the end; "" when nobody answers."""
     try:
         with socket.create_connection((host, port), timeout_s) as s:

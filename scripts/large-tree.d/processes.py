@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import wire
+from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT
 
 MIB = 1 << 20
 TIMEOUT_S = 600
@@ -37,9 +38,9 @@ class Server:
         self.files.mkdir(parents=True)
         (self.home / "data/myid").write_text(f"{number}\n")
         config = CONFIG + settings
-        config += f"dataDir={self.home}/data\nclientPortAddress={self.host}\nclientPort=2181\n"
+        config += f"dataDir={self.home}/data\nclientPortAddress={self.host}\nclientPort={CLIENT_PORT}\n"
         if size > 1:
-            config += "".join(f"server.{n}=127.0.50.{n}:2888:3888\n" for n in range(1, size + 1))
+            config += "".join(f"server.{n}=127.0.50.{n}:{QUORUM_PORT}:{ELECTION_PORT}\n" for n in range(1, size + 1))
         (self.home / "zoo.cfg").write_text(config)
         ALL.append(self)
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 import wire
-from wire import buffer, i32, i64, ustring
+from wire import CLIENT_PORT, buffer, i32, i64, ustring
 
 # The clients send no pings, so their sessions must last for a whole load.
 SESSION_TIMEOUT_MS = 600_000
@@ -73,7 +73,7 @@ class Client:
         sock = socket.socket()
         if self.is_slow:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, SLOW_READ_BYTES)
-        sock.connect((self.host, 2181))
+        sock.connect((self.host, CLIENT_PORT))
         self.reader, self.writer = await asyncio.open_connection(
             sock=sock, ssl=self.tls, server_hostname="" if self.tls else None
         )

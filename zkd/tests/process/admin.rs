@@ -10,7 +10,7 @@ use std::time::Instant;
 use serde_json::Value;
 use zkd::storage::{ReadOnlyDisk, read_snapshot};
 
-use crate::harness::{Ensemble, Node, WAIT_TIMEOUT};
+use crate::harness::{ADMIN_PORT, Ensemble, Node, WAIT_TIMEOUT};
 
 const SUPER: &str = "Authorization: digest super:test\r\n";
 const ADMIN: &str = "admin.enableServer=true\nadmin.rateLimiterIntervalInMS=1\n\
@@ -66,14 +66,21 @@ pub(crate) fn exchange(
 }
 
 fn get(node: &Node, path: &str) -> HttpResponse {
-    http(&node.address.host, 8080, &format!("GET {path}"), "", b"")
+    http(
+        &node.address.host,
+        ADMIN_PORT,
+        &format!("GET {path}"),
+        "",
+        b"",
+    )
 }
 
 /// Enables the admin server on the node's own address and appends extra configuration lines.
 pub(crate) fn enable_admin(node: &Node, extra: &str) {
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     let host = &node.address.host;
-    let text = format!("{text}{ADMIN}admin.serverAddress={host}\n{extra}");
+    let text =
+        format!("{text}{ADMIN}admin.serverAddress={host}\nadmin.serverPort={ADMIN_PORT}\n{extra}");
     std::fs::write(node.config_file(), text).unwrap();
 }
 
@@ -81,7 +88,7 @@ pub(crate) fn enable_admin(node: &Node, extra: &str) {
 pub(crate) fn snapshot_of(node: &Node) -> Vec<u8> {
     let response = http(
         &node.address.host,
-        8080,
+        ADMIN_PORT,
         "GET /commands/snapshot",
         SUPER,
         b"",
@@ -92,7 +99,7 @@ pub(crate) fn snapshot_of(node: &Node) -> Vec<u8> {
 
 /// Uploads a snapshot to the admin server on `host`.
 pub(crate) fn restore_on(host: &str, snapshot: &[u8]) -> HttpResponse {
-    http(host, 8080, "POST /commands/restore", SUPER, snapshot)
+    http(host, ADMIN_PORT, "POST /commands/restore", SUPER, snapshot)
 }
 
 #[test]
@@ -106,8 +113,8 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     }
     let host = &source.address.host;
     let path = "GET /commands/snapshot";
-    assert_eq!(http(host, 8080, path, "", b"").status, 401);
-    let snapshot = http(host, 8080, path, SUPER, b"");
+    assert_eq!(http(host, ADMIN_PORT, path, "", b"").status, 401);
+    let snapshot = http(host, ADMIN_PORT, path, SUPER, b"");
     assert_eq!(snapshot.status, 200);
     let digest = source.metric("tree_digest");
 
@@ -123,7 +130,7 @@ fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
         let host = &node.address.host;
         // Retries if the rate limit (one request per millisecond) rejects the request.
         loop {
-            let response = http(host, 8080, "POST /commands/restore", SUPER, body);
+            let response = http(host, ADMIN_PORT, "POST /commands/restore", SUPER, body);
             if response.status != 429 {
                 return response;
             }
@@ -173,7 +180,7 @@ fn a_read_only_server_takes_no_snapshot_until_it_has_a_leader() {
         assert!(Instant::now() < deadline, "{}", node.log());
     }
     let host = &node.address.host;
-    let refused = http(host, 8080, "GET /commands/snapshot", SUPER, b"");
+    let refused = http(host, ADMIN_PORT, "GET /commands/snapshot", SUPER, b"");
     assert_eq!(refused.status, 500, "{}", refused.text());
     assert!(refused.text().contains("zkd backup"), "{}", refused.text());
     others[0].start();
@@ -181,7 +188,7 @@ fn a_read_only_server_takes_no_snapshot_until_it_has_a_leader() {
     assert!(snapshot_of(node).starts_with(b"ZKSN"));
     let again = http(
         &node.address.host,
-        8080,
+        ADMIN_PORT,
         "GET /commands/snapshot",
         SUPER,
         b"",
@@ -208,7 +215,7 @@ fn concurrent_snapshots_taken_while_clients_write_lack_none_of_their_txns() {
                 }
             }
         });
-        let take = move || http(host, 8080, "GET /commands/snapshot", SUPER, b"");
+        let take = move || http(host, ADMIN_PORT, "GET /commands/snapshot", SUPER, b"");
         let taken = [(); 4]
             .map(|()| scope.spawn(take))
             .map(|thread| thread.join());
@@ -256,9 +263,9 @@ fn serves_probes_commands_and_metrics() {
     assert!(!initial.text().contains("D/InIHSb7yEEbrWz8b9l71RjZJU="));
 
     let shed = "POST /commands/shed_connections";
-    let response = http(&host, 8080, shed, SUPER, b"{\"percentage\": 101}");
+    let response = http(&host, ADMIN_PORT, shed, SUPER, b"{\"percentage\": 101}");
     assert_eq!(response.status, 400);
-    let response = http(&host, 8080, shed, SUPER, b"{\"percentage\": 100}");
+    let response = http(&host, ADMIN_PORT, shed, SUPER, b"{\"percentage\": 100}");
     assert_eq!(response.json()["connections_shed"], 1);
     assert!(
         client.receive().is_err(),

@@ -10,7 +10,7 @@ use zkd::record::opcode::OpCode;
 use zkd::runtime::LocalTlsClient;
 
 use crate::admin::{HttpResponse, enable_admin, exchange};
-use crate::harness::{Node, WAIT_TIMEOUT};
+use crate::harness::{ADMIN_PORT, Node, WAIT_TIMEOUT};
 use crate::tls::store_config;
 
 /// The subject of the certificate in `testdata/tls`.
@@ -18,7 +18,7 @@ const SUBJECT: &str = r"CN=server,O=Example\, Inc.,C=DE";
 const SNAPSHOT: &str = "GET /commands/snapshot";
 
 fn dial(node: &Node) -> TcpStream {
-    let stream = TcpStream::connect((node.address.host.as_str(), 8080)).unwrap();
+    let stream = TcpStream::connect((node.address.host.as_str(), ADMIN_PORT)).unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::harness::{Ensemble, Node};
+use crate::harness::{CLIENT_PORT, Ensemble, Node};
 use crate::identity::{await_id, copy, stop, used_ensemble};
 use crate::membership_safety::{create, has, start};
 
@@ -50,7 +50,7 @@ fn run_standalone(node: &mut Node, work: impl FnOnce(&Node)) {
     let config = fs::read_to_string(node.config_file()).unwrap();
     let host = &node.address.host;
     node.configure(&format!(
-        "clientPort=2181\nclientPortAddress={host}\nskipACL=yes"
+        "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nskipACL=yes"
     ));
     node.start();
     work(node);
@@ -157,7 +157,11 @@ fn standalone_sessions_do_not_outvote_client_writes() {
 fn a_standalone_acl_change_outside_the_digest_is_kept() {
     let cli = |node: &Node, line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zkd"));
-        command.args(["cli", "-server", &format!("{}:2181", node.address.host)]);
+        command.args([
+            "cli",
+            "-server",
+            &format!("{}:{CLIENT_PORT}", node.address.host),
+        ]);
         String::from_utf8(command.args(line.split(' ')).output().unwrap().stdout).unwrap()
     };
     for (mut nodes, path) in [

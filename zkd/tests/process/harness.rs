@@ -27,12 +27,15 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const ENSEMBLE_TIMEOUTS: &str = "initLimit=10\nsyncLimit=5\n";
 /// Shortest stall of the host that explains an interrupted step.
 const STALL_MIN: Duration = Duration::from_millis(100);
-/// Client port of every server.
-pub(crate) const CLIENT_PORT: u16 = 2181;
+/// Client port of every server. The ports are not ZooKeeper's usual ones, because a server that
+/// listens on those on all addresses may be running beside the tests.
+pub(crate) const CLIENT_PORT: u16 = 12_181;
 /// Quorum port of every server.
-pub(crate) const QUORUM_PORT: u16 = 2888;
+pub(crate) const QUORUM_PORT: u16 = 12_888;
 /// Election port of every server.
-pub(crate) const ELECTION_PORT: u16 = 3888;
+pub(crate) const ELECTION_PORT: u16 = 13_888;
+/// Port of every admin server.
+pub(crate) const ADMIN_PORT: u16 = 18_080;
 /// Port that the harness binds on each loopback address to reserve that address.
 const RESERVED_PORT: u16 = 20_999;
 /// Start of the ports for [`Address::exclusive_ports`]. All are below the ephemeral port range.

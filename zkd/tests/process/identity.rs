@@ -7,7 +7,7 @@ use std::process::Command;
 use zkd::prng::Prng;
 
 use crate::data_state::{status, zkd};
-use crate::harness::{ENSEMBLE_TIMEOUTS, Ensemble, Node};
+use crate::harness::{CLIENT_PORT, ELECTION_PORT, ENSEMBLE_TIMEOUTS, Ensemble, Node, QUORUM_PORT};
 use crate::membership_safety::{create, has, kill, start, wipe};
 
 /// Waits until each server logs that it has adopted an id, and returns that id.
@@ -99,7 +99,7 @@ fn two_ensembles_keep_their_data_when_their_addresses_are_shuffled() {
         for (index, node) in nodes.iter().enumerate() {
             let own = index / 3;
             let mut config = format!(
-                "{ENSEMBLE_TIMEOUTS}clientPort=2181\nclientPortAddress={}\n",
+                "{ENSEMBLE_TIMEOUTS}clientPort={CLIENT_PORT}\nclientPortAddress={}\n",
                 hosts[index]
             );
             for member in own * 3..own * 3 + 3 {
@@ -108,7 +108,10 @@ fn two_ensembles_keep_their_data_when_their_addresses_are_shuffled() {
                     (false, true) => &hosts[stale[1 - own]],
                     _ => &hosts[member],
                 };
-                config += &format!("server.{}={host}:2888:3888\n", member % 3 + 1);
+                config += &format!(
+                    "server.{}={host}:{QUORUM_PORT}:{ELECTION_PORT}\n",
+                    member % 3 + 1
+                );
             }
             node.configure(&config);
         }

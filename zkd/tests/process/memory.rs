@@ -14,7 +14,7 @@ use zkd::record::proto::SetDataRequest;
 
 use crate::admin::{enable_admin, exchange};
 use crate::client::Client;
-use crate::harness::{Ensemble, Node, WAIT_TIMEOUT, retry};
+use crate::harness::{ADMIN_PORT, CLIENT_PORT, Ensemble, Node, WAIT_TIMEOUT, retry};
 
 const MIB: usize = 1 << 20;
 const SOFT_LIMIT: usize = 72 * MIB;
@@ -179,7 +179,7 @@ fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
     node.start();
     fill(&node);
     let admin = |line, body: &[u8]| {
-        let stream = TcpStream::connect((node.address.host.as_str(), 8080)).unwrap();
+        let stream = TcpStream::connect((node.address.host.as_str(), ADMIN_PORT)).unwrap();
         exchange(stream, line, "Authorization: digest super:test\r\n", body)
     };
     let snapshot = admin("GET /commands/snapshot?streaming=false", b"");
@@ -198,7 +198,7 @@ fn the_soft_limit_and_its_metric_follow_the_limit_of_a_running_process() {
     let mut node = Node::standalone("");
     let host = node.address.host.clone();
     node.configure(&format!(
-        "clientPort=2181\nclientPortAddress={host}\nmetricsProvider.httpHost={host}\n\
+        "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nmetricsProvider.httpHost={host}\n\
          metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
     ));
     node.start();

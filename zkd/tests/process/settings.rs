@@ -141,7 +141,8 @@ fn whitelist_restricts_four_letter_words() {
     let mut node = Node::standalone("");
     node.start();
     assert_eq!(node.four_letter("ruok"), "imok");
-    assert!(node.four_letter("conf").contains("clientPort=2181"));
+    let client_port = format!("clientPort={CLIENT_PORT}");
+    assert!(node.four_letter("conf").contains(&client_port));
     let text = std::fs::read_to_string(node.config_file()).unwrap();
     std::fs::write(
         node.config_file(),

@@ -45,7 +45,7 @@ fn non_local_address_exits_with_14() {
     ));
     let (code, log) = node.run_to_exit();
     assert_eq!(code, Some(14), "{log}");
-    assert!(log.contains("192.0.2.1:2181"), "{log}");
+    assert!(log.contains(&format!("192.0.2.1:{CLIENT_PORT}")), "{log}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use zkd::config::Config;
 use zkd::runtime::{ServeOptions, serve};
 
 /// Ports to choose from. The server opens the last one last, so it signals readiness.
-const PORTS: [u16; 4] = [2181, 7000, 8080, 8080];
+const PORTS: [u16; 4] = [12_181, 7000, 18_080, 18_080];
 /// Read timeout. It is short because an incomplete request gets no response.
 const READ_TIMEOUT: Duration = Duration::from_millis(5);
 
@@ -21,10 +21,10 @@ static SERVER: LazyLock<Ipv4Addr> = LazyLock::new(|| {
     let tmp_dir = option_env!("CARGO_TARGET_TMPDIR").map_or_else(std::env::temp_dir, Into::into);
     let data = tempfile::tempdir_in(tmp_dir).unwrap().keep();
     let text = format!(
-        "dataDir={}\nforceSync=no\npreAllocSize=16\nclientPort=2181\nclientPortAddress={host}\nmaxClientCnxns=0\n\
+        "dataDir={}\nforceSync=no\npreAllocSize=16\nclientPort=12181\nclientPortAddress={host}\nmaxClientCnxns=0\n\
          4lw.commands.whitelist=*\nadmin.enableServer=true\nadmin.serverAddress={host}\nadmin.rateLimiterIntervalInMS=50\n\
          metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
-         metricsProvider.httpHost={host}\n",
+         metricsProvider.httpHost={host}\nadmin.serverPort=18080\n",
         data.display()
     );
     let config = Config::parse_with_extra(&text, "zoo.cfg", Vec::new())

@@ -18,9 +18,10 @@ const JAVA_ENV: &str = "AUTH=\"-Dzookeeper.audit.enable=true\"\nexport JVMFLAGS=
 /// Groups of lines, valid and invalid, from which configurations are assembled.
 const FRAGMENTS: &[&str] = &[
     "snapCount=100\nmaxClientCnxns=10",
-    "admin.enableServer=true",
-    "admin.enableServer=true\nadmin.serverPort=2181",
-    "admin.enableServer=true\nadmin.forceHttps=true",
+    "admin.enableServer=true\nadmin.serverPort=18080",
+    // This is the client port.
+    "admin.enableServer=true\nadmin.serverPort=12181",
+    "admin.enableServer=true\nadmin.serverPort=18080\nadmin.forceHttps=true",
     "secureClientPort=2281",
     "client.portUnification=true",
     "sslQuorum=true",
