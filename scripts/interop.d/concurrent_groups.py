@@ -1,11 +1,16 @@
 """Runs groups of tests concurrently, each in a process with its own addresses and directory."""
 
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "test.d"))
+import repetition
 
 # These groups start first, so that the run does not end with one long group running alone.
 SLOWEST = (
@@ -17,6 +22,13 @@ SLOWEST = (
     "five",
     "directories",
 )
+
+
+def offer_repetition(title: str) -> None:
+    """Offers one test to scripts/test, or the whole group if it failed outside its tests."""
+    group = title.split("/")[0]
+    only = [] if title in (group, f"{group}/stop") else [f"{title}:"]
+    repetition.offer(f"interop {title}", shlex.join(["scripts/interop", "--group", group, *only]))
 
 
 def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
@@ -48,6 +60,8 @@ def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
         for process in processes:
             process.terminate()
     failures = [line for _, lines in results for line in lines]
+    for failure in failures:
+        offer_repetition(failure.removeprefix("FAIL ").split(": ")[0])
     passed = sum(count for count, _ in results)
     print("== all groups", *failures, f"{passed} passed, {len(failures)} failed", sep="\n")
     return 1 if failures or not passed else 0

@@ -6,6 +6,7 @@ same ensemble run one after the other on the same processes, because a JVM takes
 
 import os
 import shutil
+import signal
 import sys
 import time
 import traceback
@@ -27,7 +28,17 @@ DRIFT = {
     "client deleteContainer": "deleteContainer from a client is refused by zkd; Apache 3.8.0 reads raw path bytes",
 }
 
+TEST_LIMIT_S = 600
+
 _tests = []
+
+
+class Hang(BaseException):
+    pass
+
+
+def on_time_limit(*_):
+    raise Hang(f"the test has not ended within {TEST_LIMIT_S} s")
 
 
 def test(group, *places):
@@ -103,7 +114,7 @@ class Run:
         self.makers, self.passed, self.failed = ensembles, 0, 0
 
     def selected(self):
-        return [t for t in _tests if t[0] in self.makers and (not self.only or any(o in f"{t[0]}/{t[2]}" for o in self.only))]
+        return [t for t in _tests if t[0] in self.makers and (not self.only or any(o in f"{t[0]}/{t[2]}:" for o in self.only))]
 
     def run(self):
         tests = self.selected()
@@ -146,8 +157,13 @@ class Run:
             try:
                 server = self.server_at(ensemble, place)
                 case = Case(self, ensemble, server, name)
-                function(case)
-            except Exception as e:
+                signal.signal(signal.SIGALRM, on_time_limit)
+                signal.alarm(TEST_LIMIT_S)
+                try:
+                    function(case)
+                finally:
+                    signal.alarm(0)
+            except (Exception, Hang) as e:
                 last = traceback.extract_tb(sys.exc_info()[2])
                 at = next((f for f in reversed(last) if "test_" in os.path.basename(f.filename)), last[-1])
                 problem = f"{type(e).__name__ + ': ' if not isinstance(e, AssertionError) else ''}{e}"

@@ -10,6 +10,7 @@ import tempfile
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
+import apache_cases  # noqa: E402
 import class_archive  # noqa: E402
 import servers  # noqa: E402
 from concurrent_groups import run_groups  # noqa: E402
@@ -94,6 +95,7 @@ def main():
     parser.add_argument("--record", action="store_true", help="write what zkCli prints against Apache into zkcli.expected")
     parser.add_argument("--jobs", type=int, default=1, metavar="N", help="run N groups of tests at a time (default: 1)")
     parser.add_argument("--group", help="run only the group with exactly this name")
+    parser.add_argument("--skip-unchanged", action="store_true", help="omit the groups that run only Apache, if they have passed here with the same files and jars")
     parser.add_argument("only", nargs="*", help="run only the tests whose group/name contains one of these")
     args = parser.parse_args()
     if args.jobs < 1:
@@ -133,6 +135,10 @@ def main():
         if args.group not in makers:
             parser.error(f"unknown group {args.group!r}; --list shows the groups")
         makers = {args.group: makers[args.group]}
+    elif args.skip_unchanged:
+        for group in [g for g in makers if apache_cases.is_apache_only(g) and apache_cases.record_of(g).exists()]:
+            print(f"skipped: {group} runs only Apache ZooKeeper, and has passed here with the same files and jars", flush=True)
+            del makers[group]
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     directory = tempfile.mkdtemp(prefix="zkd-interop-")
     run = Run(args.server.replace("all", "zkd"), servers.Net(), directory, args.zkd, args.only, makers)
@@ -151,7 +157,11 @@ def main():
         finally:
             shutil.rmtree(directory)
     try:
-        return run.run()
+        code = run.run()
+        if code == 0 and not args.only:
+            for group in filter(apache_cases.is_apache_only, makers):
+                apache_cases.record_pass(group)
+        return code
     finally:
         servers.end_all()
 

@@ -29,7 +29,17 @@ from test_differences import (
     znodes,
 )
 from test_sync import has_logged
-from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, create_body, eventually, four_letter, i32, i64, ustring
+from wire import (
+    CLIENT_PORT,
+    ELECTION_PORT,
+    QUORUM_PORT,
+    create_body,
+    eventually,
+    four_letter,
+    i32,
+    i64,
+    ustring,
+)
 
 ONE_VOTER = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
 

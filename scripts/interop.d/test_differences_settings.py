@@ -19,7 +19,16 @@ from test_differences import (
 )
 from test_quorum_auth import MODULE
 from test_sync import has_logged
-from wire import ADMIN_PORT, ELECTION_PORT, buffer, eventually, four_letter, i32, i64, ustring
+from wire import (
+    ADMIN_PORT,
+    ELECTION_PORT,
+    buffer,
+    eventually,
+    four_letter,
+    i32,
+    i64,
+    ustring,
+)
 
 NO_NODE, NOT_READ_ONLY, QUOTA_EXCEEDED = -101, -119, -125
 

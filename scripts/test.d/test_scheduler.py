@@ -1,0 +1,57 @@
+"""Tests which failures the scheduler repeats, and its time limit."""
+
+import contextlib
+import io
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import scheduler
+from scheduler import Scheduler, Step
+
+FAILS_ONCE = "echo run >>runs; [ $(wc -l <runs) -gt 1 ]"
+ALWAYS_FAILS = "echo run >>runs; false"
+
+
+def offering(**tests):
+    lines = "".join(f'["{name}", "{command}"]\n' for name, command in tests.items())
+    return f"printf %s '{lines}' >$ZKD_FAILED_TESTS; false"
+
+
+class SchedulerTest(unittest.TestCase):
+    def outcome(self, *steps):
+        """Returns the failed steps, the flaky tests and the lines that the steps have written."""
+        self.output = io.StringIO()
+        with tempfile.TemporaryDirectory() as name, contextlib.redirect_stdout(self.output):
+            runs = Path(name, "runs")
+            runs.touch()
+            runner = Scheduler(list(steps), Path(name), Path(name))
+            return runner.run(), list(runner.flaky), runs.read_text().split()
+
+    def test_other_steps_are_never_repeated(self):
+        self.assertEqual(self.outcome(Step("unit", FAILS_ONCE)), (["unit"], [], ["run"]))
+
+    def test_real_time_step_is_repeated_once(self):
+        flaky = Step("lab", FAILS_ONCE, is_real_time=True)
+        self.assertEqual(self.outcome(flaky), ([], ["lab"], ["run", "run"]))
+        broken = Step("lab", ALWAYS_FAILS, is_real_time=True)
+        self.assertEqual(self.outcome(broken), (["lab"], [], ["run", "run"]))
+
+    def test_offered_tests_are_repeated_after_all_steps(self):
+        lab = Step("lab", offering(a="echo a >>runs", b="echo b >>runs"))
+        last = Step("last", "echo last >>runs", is_exclusive=True)
+        self.assertEqual(self.outcome(lab, last), ([], ["a", "b"], ["last", "a", "b"]))
+
+    def test_step_fails_if_any_offered_test_fails_again(self):
+        lab = Step("lab", offering(a="true", b="false"))
+        self.assertEqual(self.outcome(lab), (["lab"], ["a"], []))
+
+    def test_hanging_step_is_named_and_ended(self):
+        with mock.patch.object(scheduler, "STEP_LIMIT_S", 0.5):
+            self.assertEqual(self.outcome(Step("hang", "sleep 1000")), (["hang"], [], []))
+        self.assertRegex(self.output.getvalue(), "hang has not ended.*\n.*sleep 1000")
+
+
+if __name__ == "__main__":
+    unittest.main()
