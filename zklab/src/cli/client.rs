@@ -19,11 +19,12 @@ stat PATH\n\n\
 Examples:\n  \
 zklab cli ls /\n  \
 zklab cli n2 get /a\n  \
-zklab cli leader set /a hello")]
+zklab cli leader set /a hello\n  \
+zklab cli n1                    a shell with one session, for watches and ephemeral znodes")]
 pub struct CliArgs {
     /// An optional node to connect to (n2, or a role such as leader; default: any node), then the
-    /// command
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    /// command. Without a command, opens the interactive shell of `zkd cli`
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     #[arg(value_name = "ARG")]
     pub words: Vec<String>,
 }

@@ -1,6 +1,8 @@
 //! `zklab cli`: sends client requests to the ensemble, using the third-party `zookeeper-client`
-//! crate.
+//! crate. Without a request, it runs the shell of `zkd cli`.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::time::Duration;
 
 use clap::Parser;
@@ -12,28 +14,29 @@ use super::{Context, delete_all};
 use crate::cli::{CliArgs, ClientCli, ClientCommand};
 use crate::ensemble::select;
 use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::node::ServerKind;
 use crate::scenario::shell_path;
 use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Timeout for opening the session, and separately for the command.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for closing the session. The command has its result by then.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError> {
     let mut arguments = args.words;
-    let node = if select::split(&arguments[..1]).all(select::is_node_selector) {
-        Some(arguments.remove(0))
-    } else {
-        None
-    };
+    let has_node = (arguments.get(..1))
+        .is_some_and(|first| select::split(first).all(select::is_node_selector));
+    let node = has_node.then(|| arguments.remove(0));
+    if arguments.is_empty() {
+        return Err(open_shell(&find_servers(context, node)?.1));
+    }
     let inner = match ClientCli::try_parse_from(&arguments) {
         Ok(inner) => inner,
         Err(error) => error.exit(),
     };
     context.out.json |= inner.json;
-    let info: LabInfo = context.request_supervisor(&Request::Info)?;
-    let chosen = context.select_nodes(&info, &node.into_iter().collect::<Vec<_>>())?;
-    let addresses: Vec<&str> = chosen.iter().map(|node| node.addr.as_str()).collect();
-    let cluster = addresses.join(",");
+    let (info, cluster) = find_servers(context, node)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -51,12 +54,40 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
             Err(_) => return Err(no_session_error(&info, &cluster, "no response within 5 s")),
         };
         let done = tokio::time::timeout(TIMEOUT, execute(context, &client, inner.command)).await;
-        match done {
-            Ok(Ok(())) => Ok(Exit::Ok),
-            Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(no_session_error(&info, &cluster, "no response within 5 s")),
-        }
+        let result = done.unwrap_or_else(|_| Err(no_response_error("timed out after 5 s")));
+        // A session that is not closed expires later, which adds a transaction at a random time.
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, close(client)).await;
+        result.map(|()| Exit::Ok)
     })
+}
+
+/// Returns the lab, and the connection string of the selected nodes.
+fn find_servers(context: &Context, node: Option<String>) -> Result<(LabInfo, String), LabError> {
+    let info: LabInfo = context.request_supervisor(&Request::Info)?;
+    let chosen = context.select_nodes(&info, &Vec::from_iter(node))?;
+    let addresses: Vec<&str> = chosen.iter().map(|node| node.addr.as_str()).collect();
+    let cluster = addresses.join(",");
+    Ok((info, cluster))
+}
+
+/// Replaces this process with `zkd cli`. Returns only if that fails.
+fn open_shell(cluster: &str) -> LabError {
+    let Ok(ServerKind::Zkd(zkd)) = ServerKind::find(None) else {
+        return LabError::usage("the shell needs zkd, next to zklab or on the PATH")
+            .hint("install zkd, or give a command, such as `zklab cli ls /`");
+    };
+    let error = Command::new(&zkd).args(["cli", "-server", cluster]).exec();
+    let cause = format!("failed to run {}: {error}", zkd.display());
+    LabError::new(Exit::Environment, cause)
+}
+
+async fn close(client: Client) {
+    let mut states = client.state_watcher();
+    // Dropping the last handle sends the request.
+    drop(client);
+    while !states.state().is_terminated() {
+        states.changed().await;
+    }
 }
 
 fn no_session_error(info: &LabInfo, cluster: &str, why: &str) -> LabError {
@@ -72,6 +103,11 @@ fn no_session_error(info: &LabInfo, cluster: &str, why: &str) -> LabError {
         "`zklab status` shows whether there is a quorum; `zklab start all` starts the nodes \
         that are down",
     )
+}
+
+fn no_response_error(why: &str) -> LabError {
+    let cause = format!("the outcome is unknown: a write may or may not be applied ({why})");
+    LabError::new(Exit::Missed, cause).hint("`zklab status` shows the quorum and the active faults")
 }
 
 async fn execute(
@@ -229,6 +265,8 @@ fn request_error(path: &str, error: &Error) -> LabError {
             missed("has children").hint(format!("`zklab cli delete -r {quoted}` deletes them too"))
         }
         Error::NoAuth => missed("is protected by an ACL that denies this operation"),
+        // `Custom` is a timeout or an error of the connection.
+        Error::ConnectionLoss | Error::Custom(_) => no_response_error(&error.to_string()),
         Error::BadArguments(_) => LabError::usage(format!("{path}: {error}")),
         _ => missed(&format!("could not be accessed: {error}")),
     }

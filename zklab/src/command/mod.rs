@@ -32,6 +32,7 @@ mod relay;
 mod report;
 mod run;
 mod scenario;
+mod start;
 mod target_lab;
 mod test;
 mod up;
@@ -220,9 +221,7 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Digest(args) => digest::run(context, &args),
         Command::Disk(args) => nodes::disk(context, args),
         Command::Clock(args) => nodes::clock(context, args),
-        Command::Start(args) => {
-            nodes::execute(context, &Request::Fault(Fault::Start { nodes: args.nodes }))
-        }
+        Command::Start(args) => start::run(context, args),
         Command::Stop(args) => nodes::stop(context, args),
         Command::Resume(args) => nodes::execute(
             context,
