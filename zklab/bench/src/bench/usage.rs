@@ -31,6 +31,9 @@ pub struct ResourceUsage {
     pub write_calls: u64,
     /// Resident memory, in bytes.
     pub resident: u64,
+    /// The part of the resident memory that no file backs, in bytes. The kernel can reclaim the rest.
+    #[serde(default)]
+    pub anonymous: u64,
     /// Peak resident memory in bytes since the last [`reset_peaks`].
     #[serde(default)]
     pub peak: u64,
@@ -48,6 +51,7 @@ impl ResourceUsage {
                 disk: sum.disk + one.disk,
                 write_calls: sum.write_calls + one.write_calls,
                 resident: sum.resident + one.resident,
+                anonymous: sum.anonymous + one.anonymous,
                 peak: sum.peak + one.peak,
             }
         })
@@ -62,6 +66,7 @@ impl ResourceUsage {
             disk: self.disk.saturating_sub(before.disk),
             write_calls: self.write_calls.saturating_sub(before.write_calls),
             resident: self.resident,
+            anonymous: self.anonymous,
             peak: self.peak,
         }
     }
@@ -77,6 +82,7 @@ impl ResourceUsage {
             disk: field("write_bytes:"),
             write_calls: field("syscw:"),
             resident: number_after(&status, "VmRSS:")? * 1024,
+            anonymous: number_after(&status, "RssAnon:").unwrap_or(0) * 1024,
             peak: number_after(&status, "VmHWM:").unwrap_or(0) * 1024,
         })
     }
@@ -175,6 +181,7 @@ mod tests {
     fn reads_usage_of_own_process() {
         let own = ResourceUsage::of(&[std::process::id()]);
         assert!(own.resident > 1 << 20, "{own:?}");
+        assert!((1..own.resident).contains(&own.anonymous), "{own:?}");
         assert_eq!(ResourceUsage::of(&[u32::MAX]), ResourceUsage::default());
     }
 }

@@ -41,8 +41,13 @@ pub(super) fn measure(
                 // A server releases its startup memory only after a while, and no event signals
                 // that.
                 thread::sleep(IDLE_BEFORE_MEMORY_READ);
-                let memory = ResourceUsage::of(&target.pids).resident / u64::from(*nodes);
-                measured.put(&format!("memory_{nodes}"), memory as f64);
+                let usage = ResourceUsage::of(&target.pids);
+                for (key, bytes) in [("memory", usage.resident), ("anonymous", usage.anonymous)] {
+                    measured.put(
+                        &format!("{key}_{nodes}"),
+                        (bytes / u64::from(*nodes)) as f64,
+                    );
+                }
                 target.stop()?;
             }
             measured.others = Some(meter.finish());
@@ -52,7 +57,8 @@ pub(super) fn measure(
     let notes = vec![
         "Startup time runs from launching all servers, with empty data directories, until the \
          leader has acknowledged a write and every server is serving. Memory is the resident \
-         memory per server one second later."
+         memory per server one second later. Its anonymous part excludes mapped files, such as \
+         the program, which servers share and the kernel can reclaim."
             .to_owned(),
     ];
     Ok(BenchReport::new(
@@ -84,5 +90,13 @@ fn metrics(sizes: &[u8]) -> Vec<Metric> {
             Unit::Bytes,
         )
     });
-    starts.chain(memories).collect()
+    let anonymous = sizes.iter().map(|nodes| {
+        Metric::new(
+            &format!("anonymous_{nodes}"),
+            &format!("ANON, {nodes}"),
+            &format!("anonymous memory per idle server, ensemble of {nodes}"),
+            Unit::Bytes,
+        )
+    });
+    starts.chain(memories).chain(anonymous).collect()
 }
