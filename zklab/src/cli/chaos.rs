@@ -73,6 +73,8 @@ pub struct ChaosArgs {
     pub(crate) fail_fast: bool,
     #[arg(long)]
     pub(crate) inconclusive_as: Option<InconclusiveAs>,
+    #[arg(long)]
+    pub(crate) accept: Option<PathBuf>,
 }
 
 /// Returns the definition that `up` or `run` has for an option that `chaos` shares with it, and any
@@ -80,7 +82,7 @@ pub struct ChaosArgs {
 fn share_definition(option: Arg) -> Arg {
     let owner = match option.get_id().as_str() {
         "observers" | "set" => UpArgs::augment_args,
-        "junit" | "keep" | "fail_fast" | "inconclusive_as" => RunArgs::augment_args,
+        "junit" | "keep" | "fail_fast" | "inconclusive_as" | "accept" => RunArgs::augment_args,
         _ => return option,
     };
     let owner = owner(Command::new("owner"));
@@ -125,6 +127,11 @@ pub struct ReplayArgs {
 
 /// Arguments of `zklab shrink`.
 #[derive(Debug, Args)]
+#[command(
+    after_help = "A smaller case counts only if it fails with the same signature. The directory \
+        RUN/bug-report always holds the smallest one so far: the release, the cause, the steps in \
+        plain words, the scenario and the logs. A later `zklab shrink RUN` continues from there."
+)]
 pub struct ShrinkArgs {
     /// Run directory of a failed case
     #[arg(value_name = "RUN")]

@@ -71,6 +71,10 @@ pub struct RunArgs {
     /// How to count inconclusive and skipped cases
     #[arg(long, value_name = "VERDICT")]
     pub inconclusive_as: Option<InconclusiveAs>,
+    /// TOML file of known signatures, with lines such as "ack-not-on-disk/DIFF" = "a note". A find
+    /// that has only these is shown, but does not fail
+    #[arg(long, value_name = "FILE")]
+    pub(crate) accept: Option<PathBuf>,
     /// Host stalls up to this length excuse nothing; longer ones excuse the time that they took
     #[arg(long, default_value = "100ms", value_parser = duration, value_name = "DURATION")]
     pub stall_limit: Duration,

@@ -1,24 +1,21 @@
 //! The `replay` and `shrink` commands, which build on `run`.
 
-use std::cell::Cell;
+mod shrink;
+
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-use serde_json::json;
-
+pub(super) use self::shrink::shrink;
 use super::Context;
-use super::run::{RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases};
+use super::run::{FindLog, RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases};
+use crate::cli::ReplayArgs;
 use crate::cli::run::KeepPolicy;
-use crate::cli::{ReplayArgs, ShrinkArgs};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::fault::registry::StepOptions;
 use crate::net::NetKind;
 use crate::report::terminal::cases as report;
-use crate::report::terminal::progress::Progress;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::PlannedStep;
-use crate::scenario::plan::shrink as smaller;
-use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection, Verdict};
+use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection};
 
 /// A longer host stall can excuse a missed expectation.
 pub(super) const STALL_LIMIT_US: u64 = 100_000;
@@ -33,6 +30,7 @@ pub(super) fn run_options(keep: KeepPolicy) -> RunOptions {
         deadline_us: None,
         cluster: None,
         round: None,
+        finds: FindLog::default(),
     }
 }
 
@@ -140,115 +138,4 @@ fn recorded_steps(dir: &Path) -> Result<Vec<PlannedStep>, LabError> {
             optional: true,
         })
         .collect())
-}
-
-pub(super) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, LabError> {
-    let (record, plan) = read_run(&args.run)?;
-    if matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive) {
-        return Err(LabError::usage(format!(
-            "{} did not fail ({}), so there is nothing to minimize",
-            args.run.display(),
-            record.verdict
-        )));
-    }
-    let servers = servers_for_rerun(&record, args.server.as_deref())?;
-    let begun = Instant::now();
-    let progress = Progress::start(&context.out, "reproducing the failure");
-    let mut number = 0_u32;
-    let mut last_ops = record.load.ops;
-    let conclusive = Cell::new(0_u32);
-    let mut fails_in = |plan: &Plan, tries: u32| -> Option<u32> {
-        let mut failed = 0;
-        for _ in 0..tries {
-            if begun.elapsed() > args.budget {
-                return None;
-            }
-            number += 1;
-            let folder = args.run.join(format!("shrink-{number}"));
-            let again = rerun(plan, &servers, &folder);
-            let is_conclusive = again.as_ref().is_some_and(|now| {
-                !matches!(now.verdict, Verdict::Inconclusive | Verdict::Environment)
-            });
-            conclusive.set(conclusive.get() + u32::from(is_conclusive));
-            if let Some(now) =
-                again.filter(|now| now.verdict == record.verdict && now.rule == record.rule)
-            {
-                last_ops = now.load.ops;
-                failed += 1;
-                if tries == args.tries {
-                    return Some(failed);
-                }
-            }
-        }
-        Some(failed)
-    };
-    if fails_in(&plan, args.tries).unwrap_or(0) == 0 {
-        drop(progress);
-        let cause = if conclusive.get() == 0 {
-            format!(
-                "all {} attempts were inconclusive: the host is too busy or lacks a required \
-                 feature",
-                args.tries
-            )
-        } else {
-            format!("the failure did not recur in {} attempts", args.tries)
-        };
-        return Err(LabError::new(Exit::Inconclusive, cause)
-            .hint("raise --tries; `zklab replay` shows how often the case fails"));
-    }
-    let found = smaller::shrink(&plan, |plan| {
-        progress.set_message(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
-        fails_in(plan, args.tries).map(|failed| failed > 0)
-    });
-    let confirmations = fails_in(&found.plan, 5);
-    drop(progress);
-    let ops = (record.load.ops, last_ops);
-    let line = write_shrunk(context, &args.run, (&plan, &found), ops, confirmations)?;
-    let took = Duration::from_secs(begun.elapsed().as_secs());
-    context.out.line(&format!("{line}   ({took:?})"));
-    Ok(Exit::Ok)
-}
-
-/// Saves the minimized plan in the run directory. Returns a summary line with its size and path.
-fn write_shrunk(
-    context: &Context,
-    run: &Path,
-    (plan, found): (&Plan, &smaller::ShrinkResult),
-    ops: (u64, u64),
-    confirmations: Option<u32>,
-) -> Result<String, LabError> {
-    let small = &found.plan;
-    let refails = confirmations.map_or_else(
-        || "no time left to confirm the result".to_owned(),
-        |n| format!("failed in {n} of 5 reruns"),
-    );
-    let line = format!(
-        "{} steps → {}, {} ops → {}, {} nodes → {}; {refails}",
-        plan.steps.len(),
-        small.steps.len(),
-        ops.0,
-        ops.1,
-        plan.nodes,
-        small.nodes,
-    );
-    let folder = RunDir::open(run)?;
-    folder.write("shrunk.toml", &format!("# {line}\n{}", small.to_toml()))?;
-    let file = folder.file("shrunk.toml").display().to_string();
-    context.out.json(&json!({
-        "v": 1, "cmd": "shrink", "steps": [plan.steps.len(), small.steps.len()],
-        "nodes": [plan.nodes, small.nodes], "ops": [ops.0, ops.1],
-        "refails": confirmations, "tried": found.tried, "file": file,
-    }));
-    Ok(format!("{line} → {file}"))
-}
-
-/// Runs a plan once and deletes its run directory. Returns `None` if the plan could not be run.
-fn rerun(plan: &Plan, servers: &ServerSelection, dir: &Path) -> Option<RunRecord> {
-    let mut case = case(plan.clone(), servers.clone(), NetKind::Auto).ok()?;
-    case.folder = dir.to_owned();
-    let record = crate::scenario::run(&case).ok();
-    if let Ok(folder) = RunDir::open(dir) {
-        folder.remove();
-    }
-    record
 }

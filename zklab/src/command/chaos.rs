@@ -10,7 +10,8 @@ use zkd_proto::prng::Prng;
 use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
 use super::run::{
-    ChaosRound, RunOptions, assign_run_dirs, exit_status, report_entry, run_queue, save_summary,
+    ChaosRound, FindLog, RunOptions, assign_run_dirs, exit_status, report_entry, run_queue,
+    save_summary,
 };
 use super::{Context, target_lab};
 use crate::cli::ChaosArgs;
@@ -74,12 +75,13 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
     let keep = only_round.map_or(KeepPolicy::OnFail, |_| KeepPolicy::All);
     let mut options = RunOptions {
         inconclusive_as: args.inconclusive_as,
+        finds: FindLog::open(args.accept.as_deref())?,
         ..run_options(args.keep.unwrap_or(keep))
     };
     let result = search.run_rounds(only_round, &mut options);
     // An error must not lose the rounds before it.
     if result.is_ok() || !search.summary.cases.is_empty() {
-        search.report()?;
+        search.report(&options.finds)?;
     }
     result.map(|()| exit_status(&search.summary, &options))
 }
@@ -264,8 +266,8 @@ impl ChaosSearch<'_> {
         self.args.junit.as_deref().map_or(Ok(()), write)
     }
 
-    /// Writes the JUnit report and the HTML index, and prints the coverage and the summary.
-    fn report(&mut self) -> Result<(), LabError> {
+    /// Writes the JUnit report and the HTML index, and prints the coverage, finds and summary.
+    fn report(&mut self, finds: &FindLog) -> Result<(), LabError> {
         self.write_junit()?;
         let (out, all) = (&self.context.out, &mut self.summary);
         all.ms = ms(now_us().saturating_sub(self.context.started_us));
@@ -279,6 +281,7 @@ impl ChaosSearch<'_> {
             out.line(&out.wrap(&line, 2));
         }
         out.line(&format!("HTML report: {}", name.display()));
+        finds.print_groups(out);
         report::summary(out, all, 1);
         if all.cases.is_empty() && !all.interrupted {
             out.stderr_line("no round finished within the time limit; raise --for");

@@ -2,8 +2,10 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::net::TcpSocket;
 use zkd_proto::client::ConnectString;
 use zkd_proto::record::proto::AuthPacket;
 use zkd_runtime::config_files::{ClientConfigError, ClientOptions, env_var, load_client_login};
@@ -12,6 +14,11 @@ use zkd_runtime::runtime::TlsClient;
 use crate::cli::external::ExternalArgs;
 use crate::error::{ErrorContext as _, LabError};
 use crate::load::{self, ConnectionSettings};
+use crate::net::UnconnectedSocket;
+use crate::probe::four_letter;
+
+/// Timeout for a server to report its version.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Running ensemble that zklab did not start.
 #[derive(Debug)]
@@ -42,6 +49,10 @@ impl ExternalEnsemble {
         let mut servers = Vec::new();
         for (host, port) in &connect_string.hosts {
             servers.push(ExternalServer::probe(host, *port, &mut access).await?);
+        }
+        // A server that accepts only TLS would log an error for a four-letter word in plaintext.
+        if access.tls.is_none() {
+            access.is_zkd = are_all_zkd(&servers).await;
         }
         let ensemble = Self {
             servers,
@@ -103,6 +114,29 @@ impl ExternalServer {
             error,
         })
     }
+}
+
+/// Returns whether the servers that accept sessions are all zkd, or `None` if one of them does not
+/// report its version.
+async fn are_all_zkd(servers: &[ExternalServer]) -> Option<bool> {
+    let mut are_all = true;
+    for server in servers.iter().filter(|server| server.error.is_none()) {
+        let to = *server.addresses.first()?;
+        let socket = if to.is_ipv4() {
+            TcpSocket::new_v4()
+        } else {
+            TcpSocket::new_v6()
+        };
+        let dial = UnconnectedSocket {
+            socket: socket.ok()?,
+            to,
+        };
+        let status = four_letter::send(dial, "srvr", VERSION_TIMEOUT)
+            .await
+            .ok()?;
+        are_all &= status.strip_prefix("Zookeeper version:")?.contains("-zkd-");
+    }
+    Some(are_all)
 }
 
 /// Loads the certificates, keys and credentials.

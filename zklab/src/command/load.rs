@@ -11,6 +11,7 @@ use super::external::ExternalEnsemble;
 use super::{Context, events, hangup, interrupt};
 use crate::cli::LoadArgs;
 use crate::clock::now_us;
+use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::LabEventKind;
 use crate::load::{
@@ -148,10 +149,15 @@ fn find_target(
         context.lab.clone_from(name);
     }
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
+    let status: Status = context.request_supervisor(&Request::Status)?;
+    let access = ConnectionSettings {
+        is_zkd: Some(!status.server.contains("Apache")),
+        ..ConnectionSettings::default()
+    };
     Ok(LoadTarget {
         addresses: info.addresses()?,
         lab: info.lab,
-        access: Arc::default(),
+        access: Arc::new(access),
     })
 }
 

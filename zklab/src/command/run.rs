@@ -1,6 +1,7 @@
 //! `zklab run`: runs scenarios, each case in its own lab, and reports the results.
 
 mod cases;
+mod finds;
 mod kubernetes;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use self::cases::{CaseGenerator, portable_name};
+pub(super) use self::finds::FindLog;
 use super::queue::{CaseQueue, QueuedCase};
 use super::{Context, interrupt, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
@@ -51,6 +53,7 @@ pub(super) struct RunOptions {
     pub(super) cluster: Option<Arc<ClusterTarget>>,
     /// Set if the case is a round of `zklab chaos`.
     pub(super) round: Option<ChaosRound>,
+    pub(super) finds: FindLog,
 }
 
 /// Options of one round of `zklab chaos`.
@@ -138,6 +141,7 @@ fn run_and_report_cases(
     let is_single = count == 1;
     let options = RunOptions {
         cluster,
+        finds: FindLog::open(args.accept.as_deref())?,
         ..run_options(context, args, is_single || compares)
     };
     prepare(context, args, &generators, &options)?;
@@ -188,6 +192,9 @@ fn run_and_report_cases(
         update_last_symlink(&args.runs, &home);
     }
     availability.print(&context.out);
+    if !is_single {
+        options.finds.print_groups(&context.out);
+    }
     report::summary(&context.out, &summary, options.jobs);
     Ok(exit_status(&summary, &options))
 }
@@ -211,6 +218,7 @@ fn run_options(context: &Context, args: &RunArgs, few: bool) -> RunOptions {
         deadline_us: args.for_at_most.map(until),
         cluster: None,
         round: None,
+        finds: FindLog::default(),
     }
 }
 
@@ -527,11 +535,15 @@ pub(super) fn run_queue(
         target_lab::delete_workload_znodes(case);
         lock(&work.running).remove(&case.folder);
         let has_run = queued.unsupported.is_none();
-        let failed = count_verdict(&mut summary, record.verdict, has_run, options);
+        let analysis = page::analyze(&record);
+        let accepted = options.finds.add(&record, &analysis);
+        let failed =
+            accepted.is_none() && count_verdict(&mut summary, record.verdict, has_run, options);
         if has_run {
             write_page(&record, &case.folder, options);
         }
-        progress.suspend_while(|| report::case(out, &record));
+        progress
+            .suspend_while(|| report::analyzed_case(out, &record, &analysis, accepted.as_deref()));
         let hint = queued.unsupported.as_ref().and_then(|why| why.hint.clone());
         if let Some(hint) = hint.filter(|hint| shown_hint.as_ref() != Some(hint)) {
             progress.line(out, &format!("       {hint}"));
@@ -587,8 +599,10 @@ impl SharedQueue {
             cluster: options.cluster.clone(),
         });
         let (sender, results) = mpsc::sync_channel(options.jobs.into());
+        // A worker cannot know whether its find will be accepted.
+        let fail_fast = options.fail_fast && !options.finds.has_signatures();
         for _ in 0..options.jobs {
-            let (work, sender, fail_fast) = (Arc::clone(&work), sender.clone(), options.fail_fast);
+            let (work, sender) = (Arc::clone(&work), sender.clone());
             thread::Builder::new()
                 .spawn(move || work.run_worker(&sender, fail_fast))
                 .doing(|| "cannot start a thread".to_owned())?;
@@ -690,12 +704,22 @@ pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
     let worst = summary
         .cases
         .iter()
-        .map(|case| case.verdict)
+        .map(|case| {
+            if options.finds.is_accepted(case) {
+                Verdict::Pass
+            } else {
+                case.verdict
+            }
+        })
         .max_by_key(|v| v.exit_precedence());
     match (worst, options.inconclusive_as) {
         // No case ran, for example because the time budget allowed none.
         (None, _) => Exit::Inconclusive,
-        (Some(Verdict::Inconclusive), Some(InconclusiveAs::Pass)) if summary.passed > 0 => Exit::Ok,
+        (Some(Verdict::Inconclusive), Some(InconclusiveAs::Pass))
+            if summary.passed + report::accepted_count(summary) > 0 =>
+        {
+            Exit::Ok
+        }
         (Some(Verdict::Inconclusive), Some(InconclusiveAs::Fail)) => Exit::Missed,
         (Some(verdict), _) => verdict.exit(),
     }

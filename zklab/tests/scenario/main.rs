@@ -5,6 +5,7 @@
 
 mod chaos;
 mod exit_codes;
+mod finds;
 #[path = "../fixture/mod.rs"]
 mod fixture;
 mod recovery_steps;

@@ -1,10 +1,9 @@
 //! Checks that a read after a `sync` request reflects every write that was acknowledged to any
 //! client before the request was sent.
 //!
-//! ZooKeeper's `sync` request contacts the leader but not a quorum, so a deposed leader that has
-//! not noticed yet responds from its own epoch. Apache ZooKeeper is specified that way, so missing
-//! writes of a later epoch than the response's are only reported as a note. Missing writes of the
-//! same or an earlier epoch are a violation, because a leader always has those.
+//! zkd guarantees this. Apache ZooKeeper does not, so its stale reads are only reported as a note.
+//! If the kind of server is unknown, the note covers only the missing writes of a later epoch than
+//! the response's: a deposed leader that has not noticed yet responds from its own epoch.
 
 use zkd_proto::ids::Zxid;
 
@@ -48,7 +47,7 @@ pub(super) fn check(
                 if timeline.bounds.span(history, index).from >= zxid {
                     required = None;
                 }
-            } else if newest.epoch() < zxid.epoch() {
+            } else if !(history.promises_fresh_sync).unwrap_or(newest.epoch() >= zxid.epoch()) {
                 stale += 1;
                 required = None;
             } else {
@@ -65,8 +64,7 @@ pub(super) fn check(
     }
     if stale > 0 {
         findings.notes.push(format!(
-            "{stale} reads after a sync were served by a deposed leader; ZooKeeper's sync request \
-             does not contact a quorum"
+            "{stale} reads after a sync were stale, which Apache ZooKeeper does not rule out"
         ));
     }
 }

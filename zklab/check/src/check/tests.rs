@@ -207,21 +207,37 @@ fn read_after_sync_must_be_fresh() {
 }
 
 #[test]
-fn sync_served_by_deposed_leader_is_only_a_note() {
-    let next = Zxid::new(zkd_proto::ids::Epoch(1), 1).0;
-    let mut lines = register();
-    lines.push(stat(
-        op(6, 2, (75, 80), OpKind::Set, "/r", next),
-        1,
-        next,
-        3,
-        6,
-    ));
-    lines.push(op(7, 4, (81, 83), OpKind::Sync, "/", 3));
-    lines.push(stat(op(8, 4, (84, 89), OpKind::Get, "/r", 3), 1, 3, 2, 3));
-    let found = verdict(&ops(lines));
-    assert!(found.is_clean(), "{found:?}");
-    assert_eq!(found.notes.len(), 1);
+fn stale_read_after_sync_is_a_violation_only_where_it_is_ruled_out() {
+    for (epoch, promise, is_violation) in [
+        (0, None, true),
+        (1, None, false),
+        (0, Some(false), false),
+        (1, Some(false), false),
+        (0, Some(true), true),
+        (1, Some(true), true),
+    ] {
+        let next = Zxid::new(zkd_proto::ids::Epoch(epoch), 9).0;
+        let mut lines = register();
+        lines.push(stat(
+            op(6, 2, (75, 80), OpKind::Set, "/r", next),
+            1,
+            next,
+            3,
+            6,
+        ));
+        lines.push(op(7, 4, (81, 83), OpKind::Sync, "/", 3));
+        lines.push(stat(op(8, 4, (84, 89), OpKind::Get, "/r", 3), 1, 3, 2, 3));
+        let mut history = ops(lines);
+        history.promises_fresh_sync = promise;
+        let found = verdict(&history);
+        let rules = Vec::from_iter(found.violations.iter().map(|it| it.rule));
+        assert_eq!(
+            rules,
+            Vec::from_iter(is_violation.then_some(Rule::Sync)),
+            "{found:?}"
+        );
+        assert_eq!(found.notes.len(), usize::from(!is_violation));
+    }
 }
 
 fn event(pos: u32, what: WatchEventType, zxid: i64) -> HistoryLine<'static> {

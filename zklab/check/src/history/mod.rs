@@ -22,7 +22,8 @@
 //! and `expired` that the client learned of its session's expiry. `final` is a znode of the final
 //! state, and `end` confirms that every znode below `root` has a `final` line. `stopped` confirms
 //! that every operation is recorded, even if the final state then cannot be read. It is expected
-//! only if the header has `marks_stop`.
+//! only if the header has `marks_stop`. The header's `fresh_sync` is true for zkd and false for
+//! Apache ZooKeeper, which does not guarantee a fresh read after a `sync` request.
 //!
 //! Fields of an operation:
 //! - `id` starts at 1 and has no large gaps.
@@ -373,6 +374,10 @@ pub struct History {
     pub finals: Vec<FinalZnode>,
     /// Zxid of the final state, if that was read completely.
     pub end: Option<Zxid>,
+    /// Whether the servers guarantee a fresh read after a `sync` request, as zkd does and Apache
+    /// ZooKeeper does not. `None` if the kind of server is unknown.
+    #[doc(hidden)]
+    pub promises_fresh_sync: Option<bool>,
     /// Whether the `stopped` line was read. `None` if the header does not announce one.
     has_stopped: Option<bool>,
     path_ids: HashMap<Box<str>, PathId>,
@@ -410,6 +415,7 @@ impl History {
         let text = |key: &str| header[key].as_str().unwrap_or_default().to_owned();
         self.start_us = header["start_us"].as_u64().unwrap_or_default();
         self.has_stopped = (header["marks_stop"] == true).then_some(false);
+        self.promises_fresh_sync = header["fresh_sync"].as_bool();
         self.lab = text("lab");
         self.root = text("root");
         let own = header["own"].as_u64();

@@ -21,6 +21,8 @@ pub struct ConnectionSettings {
     pub login: Option<SaslCredentials>,
     /// Credentials that every connection sends in `auth` requests.
     pub identities: Vec<AuthPacket>,
+    /// Whether all servers are zkd, if that is known. The history's header records it.
+    pub is_zkd: Option<bool>,
 }
 
 impl ConnectionSettings {

@@ -138,7 +138,11 @@ pub async fn run_with(
     let creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
     let (root, has_persistent_watches) = creator.prepare_workload().await?;
     let third_party = plan.via.third_party_count(plan.clients);
-    writeln!(file, "{}", header(plan, start_us, &root, keep)).doing(write_error)?;
+    let mut header = header(plan, start_us, &root, keep);
+    if let Some(is_zkd) = access.is_zkd {
+        header["fresh_sync"] = is_zkd.into();
+    }
+    writeln!(file, "{header}").doing(write_error)?;
     let recorder = Arc::new(Recorder::new(file, handle.clone()));
     let new_client = |number: u32, prng: &mut Prng| {
         let mut generator = OpGenerator::new(prng.fork(), root.clone());

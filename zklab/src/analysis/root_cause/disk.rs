@@ -1,20 +1,18 @@
 //! The servers' on-disk state at the end of a run, as saved in the run directory.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-use zkd_proto::record::txn::{Txn, TxnRecord};
+use zkd_proto::record::txn::TxnRecord;
 
 use crate::check::logs::{self, LoggedTxn, OnDiskState};
+use crate::scenario::artifacts::divergence::divergence_points;
 
 /// Saved on-disk state of all servers for which it is available.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedDisks {
     states: Vec<OnDiskState>,
-    /// The znodes that the selected closeSession transactions delete.
-    closed_znodes: BTreeSet<(Zxid, String)>,
 }
 
 /// Whether a transaction is on a server's disk.
@@ -39,36 +37,16 @@ impl SavedDisks {
         zxids: &[Zxid],
         requests: &[(SessionId, Xid)],
     ) -> Self {
-        let closed_znodes = RefCell::new(BTreeSet::new());
-        let select = |record: &TxnRecord| {
-            let header = &record.header;
-            let is_named = zxids.contains(&header.zxid);
-            if let (true, Txn::CloseSession(close)) = (is_named, &record.txn) {
-                let paths = close.paths.iter().flatten();
-                let znodes = paths.map(|path| (header.zxid, path.clone()));
-                closed_znodes.borrow_mut().extend(znodes);
-            }
-            is_named || requests.contains(&(header.client_id, header.cxid))
+        let select = |TxnRecord { header, .. }: &TxnRecord| {
+            zxids.contains(&header.zxid) || requests.contains(&(header.client_id, header.cxid))
         };
         // Skip a directory that cannot be read, so that no conclusion is drawn from it.
         let read = |node: &String| logs::read(node, &dir.join(node).join("data"), select).ok();
-        Self {
-            states: nodes.iter().filter_map(read).collect(),
-            closed_znodes: closed_znodes.take(),
-        }
+        Self::of(nodes.iter().filter_map(read).collect())
     }
 
-    #[cfg(test)]
     pub(crate) fn of(states: Vec<OnDiskState>) -> Self {
-        Self {
-            states,
-            ..Self::default()
-        }
-    }
-
-    /// Returns true if the transaction `zxid` closes a session and lists `path` for deletion.
-    pub(crate) fn close_deletes(&self, zxid: Zxid, path: &str) -> bool {
-        self.closed_znodes.contains(&(zxid, path.to_owned()))
+        Self { states }
     }
 
     fn state(&self, node: &str) -> Option<&OnDiskState> {
@@ -96,52 +74,44 @@ impl SavedDisks {
         }
     }
 
-    /// Returns each run of transactions that this server's log skips, with the zxid after it. A
-    /// transaction counts if a majority logged it, or if the log continues in its epoch.
-    pub(crate) fn gaps(&self, node: &str, quorum: usize) -> Vec<(Vec<Zxid>, Zxid)> {
-        let mut copies: BTreeMap<Zxid, usize> = BTreeMap::new();
-        for state in &self.states {
-            for zxid in BTreeSet::from_iter(&state.zxids) {
-                *copies.entry(*zxid).or_default() += 1;
-            }
+    /// Returns the zxids at which the logs start or stop to differ.
+    pub(crate) fn divergence_points(&self) -> BTreeSet<Zxid> {
+        divergence_points(&self.states)
+    }
+
+    /// Describes the place in this server's log at which `zxid` is missing. Returns `None` if the
+    /// log has the transaction, or begins after it.
+    pub(crate) fn log_skips(&self, node: &str, zxid: Zxid) -> Option<String> {
+        let zxids = self.state(node)?.zxids.iter();
+        let before = zxids.clone().filter(|other| **other <= zxid).max();
+        let before = before.filter(|before| **before != zxid)?;
+        Some(match zxids.filter(|other| **other > zxid).min() {
+            Some(next) => format!("continues from {before} with {next}"),
+            None => format!("ends with {before}"),
+        })
+    }
+
+    /// Returns the snapshots that a server can have had when it started and loaded the zxid
+    /// `loaded`, or all of them for `None`. Returns `None` if such snapshots may have been purged.
+    pub(crate) fn snapshots_before_start(
+        &self,
+        node: &str,
+        loaded: Option<Zxid>,
+    ) -> Option<Vec<Zxid>> {
+        let state = self.state(node)?;
+        let mut snapshots = state.snapshots.clone();
+        if let Some(loaded) = loaded {
+            // A server that leads with what it has read from its log saves a snapshot of that.
+            let is_from_log = state.zxids.contains(&loaded);
+            snapshots.retain(|zxid| *zxid < loaded || *zxid == loaded && !is_from_log);
         }
-        let own = BTreeSet::from_iter(self.state(node).into_iter().flat_map(|kept| &kept.zxids));
-        let gaps = own.iter().zip(own.iter().skip(1)).map(|(before, next)| {
-            let between = copies.range(Zxid(before.0 + 1)..**next);
-            let missing =
-                between.filter(|(zxid, count)| **count >= quorum || zxid.epoch() == next.epoch());
-            (Vec::from_iter(missing.map(|(zxid, _)| *zxid)), **next)
-        });
-        gaps.filter(|(missing, _)| !missing.is_empty()).collect()
+        (!snapshots.is_empty() || state.snapshots.is_empty()).then_some(snapshots)
     }
 
-    /// Returns the zxids of this server's snapshots.
-    pub(crate) fn snapshots(&self, node: &str) -> impl Iterator<Item = Zxid> {
-        let state = self.state(node).into_iter();
-        state.flat_map(|kept| &kept.snapshots).copied()
-    }
-
-    /// Returns the nearest zxids before and after `zxid` in this server's transaction log.
-    pub(crate) fn neighboring_zxids(&self, node: &str, zxid: Zxid) -> (Option<Zxid>, Option<Zxid>) {
-        let zxids = || self.state(node).into_iter().flat_map(|kept| &kept.zxids);
-        (
-            zxids().filter(|other| **other < zxid).max().copied(),
-            zxids().filter(|other| **other > zxid).min().copied(),
-        )
-    }
-
-    /// Returns the zxids in this server's transaction log from `from` to `to`, inclusive.
-    pub(crate) fn between(&self, node: &str, from: Zxid, to: Zxid) -> Vec<Zxid> {
-        let zxids = self.state(node).into_iter().flat_map(|kept| &kept.zxids);
-        let inside = zxids.filter(|zxid| from <= **zxid && **zxid <= to);
-        inside.copied().collect()
-    }
-
-    /// Finds the transaction `zxid` in any server's log, preferring that of `node`.
-    pub(crate) fn txn(&self, node: &str, zxid: Zxid) -> Option<&LoggedTxn> {
-        let others = self.states.iter().filter(|kept| kept.name != node);
-        let all = self.state(node).into_iter().chain(others);
-        all.flat_map(|kept| &kept.txns).find(|txn| txn.zxid == zxid)
+    /// Finds the transaction `zxid` in any server's log.
+    pub(crate) fn txn(&self, zxid: Zxid) -> Option<&LoggedTxn> {
+        let mut txns = self.states.iter().flat_map(|kept| &kept.txns);
+        txns.find(|txn| txn.zxid == zxid)
     }
 
     /// Returns every logged copy of the transaction that this request produced.

@@ -1,41 +1,39 @@
-//! Root-cause analysis of the write behind a consistency violation: which servers had it and when,
-//! which lost it, and why.
+//! Root-cause analysis of a failed run: the first event at which a server broke a rule of Zab.
 //!
-//! All evidence comes from the run directory: the servers' events and decoded packets
-//! (`events.ndjson`, `wire.ndjson`), their saved data directories, and the clients' history. The
-//! analysis states only what this evidence shows.
+//! The failed checks and the differences between the logs name the affected transactions, and
+//! `rules` follows each of them through all servers. All evidence comes from the run directory: the
+//! events and decoded packets (`events.ndjson`, `wire.ndjson`), the saved data directories and
+//! server logs, and the clients' history. Where that evidence ends, the cause is unknown.
 
-mod clients;
 mod disk;
-mod findings;
-mod missing_txns;
+mod exits;
 mod narrative;
+mod protocol;
+mod rules;
 mod servers;
 #[cfg(test)]
 mod tests;
-mod trace;
 
 use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 
 use self::disk::SavedDisks;
 pub(crate) use self::disk::TxnPresence;
-pub(crate) use self::findings::Finding;
 pub(crate) use self::narrative::NarrativeStep;
-use self::servers::LearnerSync;
-pub(crate) use self::servers::{ProcessLifetime, WriteHistoryOnServer};
-use self::trace::HistoryExcerpt;
+use self::protocol::ProtocolRecord;
+use self::rules::ZabRule;
+pub(crate) use self::servers::WriteHistoryOnServer;
 use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
+use super::rule_text;
+use super::time_text::format_time_since_start;
 use super::timeline::RunTimeline;
 use super::witness::WitnessEntry;
 use crate::event::{HexZxid, LabEventKind};
 use crate::scenario::CheckResult;
-use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunOutcome};
+use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
 
 /// Reason for analyzing a write: it was acknowledged and then lost.
 const REASON_LOST_WRITE: &str = "the acknowledged write that was later lost";
-/// Reason for analyzing a write: the servers' transaction logs disagree about it.
-const REASON_LOGS_DISAGREE: &str = "the transaction that is missing from some logs";
 
 /// Messages about a write are expected within this time of its acknowledgement.
 const MESSAGE_WINDOW_US: u64 = 1_000_000;
@@ -55,6 +53,43 @@ pub(crate) struct SuspectWrite {
     pub(crate) unacked_outcome_note: &'static str,
 }
 
+/// An event at which a server broke a rule, or exited with an error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) at_us: u64,
+    pub(crate) node: String,
+    /// What the server did, such as `committed without a quorum`.
+    action: String,
+    /// The broken rule and the step of the protocol, such as `ack-not-on-disk/DIFF`. Users keep
+    /// signatures in files, so they must not change.
+    pub(crate) signature: String,
+    /// Sentences that state the evidence, without the last period.
+    evidence: String,
+}
+
+impl Finding {
+    fn new(at_us: u64, node: &str, (rule, action): ZabRule, step: &str, evidence: String) -> Self {
+        Self {
+            at_us,
+            node: node.to_owned(),
+            action: action.to_owned(),
+            signature: format!("{rule}/{step}"),
+            evidence,
+        }
+    }
+
+    /// Names the server and the event.
+    pub(crate) fn summary(&self) -> String {
+        let at = format_time_since_start(self.at_us);
+        format!("{} {} ({at})", self.node, self.action)
+    }
+
+    /// Returns the summary and the evidence.
+    pub(crate) fn text(&self) -> String {
+        format!("{}. {}", self.summary(), self.evidence)
+    }
+}
+
 /// Result of the root-cause analysis.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RootCause {
@@ -64,8 +99,10 @@ pub(crate) struct RootCause {
     pub(crate) servers: Vec<WriteHistoryOnServer>,
     /// Whether the messages between servers were recorded around the time of the write.
     pub(crate) has_message_capture: bool,
-    /// Conclusions, in time order.
+    /// The cause of the worst harm, followed by those of other harm. Empty if it is unknown.
     pub(crate) findings: Vec<Finding>,
+    /// Where the evidence ends, if the run has failed and its cause is unknown.
+    pub(crate) evidence_end: Option<String>,
     /// Chronological explanation of the violation.
     pub(crate) steps: Vec<NarrativeStep>,
     /// Range of zxids that were lost together with the write; both bounds are exclusive.
@@ -76,90 +113,256 @@ pub(crate) struct RootCause {
 pub(crate) struct Evidence<'a> {
     run_dir: &'a RunData,
     timeline: &'a RunTimeline,
-    /// The most informative of the failed checks.
-    check: &'a CheckResult,
+    /// The witness of the worst failed check.
     witness: Vec<HistoryEntry>,
-    /// The znode that the check concerns.
-    path: String,
     write: Option<SuspectWrite>,
     disks: SavedDisks,
-    trace: HistoryExcerpt,
-    syncs: Vec<LearnerSync>,
+    protocol: ProtocolRecord,
     nodes: Vec<String>,
 }
 
 impl RootCause {
-    /// Analyzes a run. The result is empty unless the run found a consistency violation.
+    /// Analyzes a run. The result is empty unless a guarantee was violated or a server exited.
     #[must_use]
     pub(crate) fn of(run_dir: &RunData, timeline: &RunTimeline) -> Self {
-        let broken = run_dir.run.failed_checks();
-        let Some(check) = broken
-            .first()
-            .filter(|_| run_dir.run.outcome == RunOutcome::Bug)
-        else {
-            return Self::default();
-        };
-        Self::conclude(&Evidence::of(run_dir, timeline, check))
+        match run_dir.run.outcome {
+            RunOutcome::Bug | RunOutcome::Died => Self::conclude(Evidence::of(run_dir, timeline)),
+            _ => Self::default(),
+        }
     }
 
-    /// Returns the root cause in one sentence: the earliest finding that is a protocol violation.
+    /// Returns the cause with its evidence, if it is known.
     #[must_use]
-    pub(crate) fn cause_sentence(&self) -> Option<&str> {
-        let mut wrong = self.findings.iter().filter(|finding| finding.is_violation);
-        wrong.next().map(|finding| finding.text.as_str())
+    pub(crate) fn cause_text(&self) -> Option<String> {
+        self.findings.first().map(Finding::text)
     }
 
-    fn conclude(evidence: &Evidence<'_>) -> Self {
-        let mut findings = findings::server_findings(evidence);
-        findings.extend(clients::client_findings(evidence));
-        findings.sort_by_key(|finding| finding.at_us);
+    pub(crate) fn signatures(&self) -> Vec<String> {
+        Vec::from_iter(self.findings.iter().map(|it| it.signature.clone()))
+    }
+
+    /// Names the worst harm, and then the server and the event that caused it.
+    pub(crate) fn headline(&self, run: &RunJson) -> String {
+        let harm = match run.outcome {
+            RunOutcome::Died if !self.findings.is_empty() => "a server went down".to_owned(),
+            _ => rule_text::headline(run),
+        };
+        match self.findings.first() {
+            Some(cause) => format!("{harm}: {}", cause.summary()),
+            None => harm,
+        }
+    }
+
+    fn conclude(mut evidence: Evidence<'_>) -> Self {
+        let mut result = Self::default();
+        let (mut followed, mut subject) = (Vec::new(), None);
+        for affected in evidence.affected_txns() {
+            let mut found = Vec::new();
+            for (zxid, op) in affected {
+                let acked = op
+                    .as_ref()
+                    .filter(|op| op.outcome == Some(EntryOutcome::Ok));
+                let acked_us = evidence.us_since_lab_start(acked.and_then(|op| op.answered_us));
+                let outcome = rules::follow(&evidence, zxid, acked_us);
+                if let Some((text, last, epoch)) = outcome.loss {
+                    result.lost.get_or_insert((last, Zxid(epoch << 32)));
+                    if outcome.first.is_none() {
+                        let why = "but no recorded event shows which voter had lost it";
+                        result.evidence_end.get_or_insert(format!("{text}, {why}"));
+                    }
+                }
+                found.extend(outcome.first.map(|finding| (finding, zxid, op)));
+                followed.push(zxid);
+            }
+            found.sort_by_key(|(finding, ..)| finding.at_us);
+            for (finding, zxid, op) in found {
+                subject.get_or_insert((zxid, op));
+                result.add(finding);
+            }
+        }
+        // A cause of lesser harm must not pass for the cause of a lost write.
+        if result.evidence_end.is_some() {
+            (result.findings, subject) = (Vec::new(), None);
+        } else {
+            result.add_other_harm(&evidence);
+        }
+        if result.findings.is_empty() && result.evidence_end.is_none() {
+            result.evidence_end = Some(evidence.describe_end(&followed));
+        }
+        let check = evidence.run_dir.run.root_failed_check();
+        let suspect = check.and_then(|check| find_suspect(check, &evidence.witness));
+        let suspect = match &subject {
+            Some((zxid, op)) if suspect.is_none_or(|(other, ..)| other != *zxid) => {
+                Some((*zxid, "the first affected transaction", op.as_ref()))
+            }
+            _ => suspect,
+        };
+        evidence.write = suspect.map(|found| evidence.describe_write(found));
         Self {
-            servers: servers::all(evidence),
+            servers: Vec::from_iter(
+                evidence
+                    .nodes
+                    .iter()
+                    .map(|it| servers::history(&evidence, it)),
+            ),
             has_message_capture: evidence.has_capture_around_write(),
-            steps: narrative::all(evidence, &findings),
-            lost: findings::lost_range(evidence),
-            write: evidence.write.clone(),
-            findings,
+            steps: narrative::all(&evidence, &result.findings),
+            write: evidence.write,
+            ..result
+        }
+    }
+
+    /// Adds the causes of reordered requests and of exits. Neither explains a worse harm.
+    fn add_other_harm(&mut self, evidence: &Evidence<'_>) {
+        let run = &evidence.run_dir.run;
+        let exits = evidence
+            .nodes
+            .iter()
+            .filter_map(|node| exits::own_error(evidence, node));
+        let exits = exits.map(|exit| (exit, run.outcome == RunOutcome::Died));
+        let reordered = evidence
+            .reordered_request()
+            .map(|it| (it, run.rule == "session-fifo"));
+        for (new, is_worst) in reordered.into_iter().chain(exits) {
+            let is_exit = !new.signature.starts_with("session-order");
+            // A server that has broken a rule, and so damaged its data, exits as a consequence.
+            match self
+                .findings
+                .iter()
+                .position(|old| is_exit && old.node == new.node)
+            {
+                Some(at) => {
+                    self.findings[at].evidence += &format!(". Later, {}", new.text());
+                    self.findings[..=at].rotate_right(usize::from(is_worst));
+                }
+                None if is_worst => self.findings.insert(0, new),
+                None if !self.findings.is_empty() => self.add(new),
+                None => {}
+            }
+        }
+    }
+
+    /// Adds a finding, unless it repeats the event or the signature of an earlier one.
+    fn add(&mut self, new: Finding) {
+        let is_same = |old: &Finding| {
+            old.signature == new.signature || (old.at_us, &old.node) == (new.at_us, &new.node)
+        };
+        if !self.findings.iter().any(is_same) {
+            self.findings.push(new);
         }
     }
 }
 
 impl<'a> Evidence<'a> {
-    fn of(run_dir: &'a RunData, timeline: &'a RunTimeline, check: &'a CheckResult) -> Self {
-        let nodes: Vec<String> = timeline
-            .lanes
-            .iter()
-            .map(|lane| lane.node.clone())
-            .collect();
-        let witness = witness_of(check);
-        let candidate = find_suspect(check, &witness);
+    fn of(run_dir: &'a RunData, timeline: &'a RunTimeline) -> Self {
+        let nodes = Vec::from_iter(timeline.lanes.iter().map(|lane| lane.node.clone()));
+        let checks = run_dir.run.failed_checks();
+        let lines = Vec::from_iter(checks.iter().flat_map(|check| witness_of(check)));
         let requests: Vec<(SessionId, Xid)> =
-            witness.iter().filter_map(HistoryEntry::request).collect();
-        let mut zxids: Vec<Zxid> = zxids(&check.message);
-        zxids.extend(witness.iter().filter_map(|line| line.zxid));
-        let sessions = Vec::from_iter(witness.iter().filter_map(|line| line.session));
-        let watch_op = witness.first().filter(|_| check.rule == "watches");
-        let watch = watch_op.zip(candidate.map(|(zxid, ..)| zxid));
-        let path = path_of(check, &witness);
-        let mut evidence = Self {
-            trace: HistoryExcerpt::read(&run_dir.dir, &path, &sessions, watch),
+            lines.iter().filter_map(HistoryEntry::request).collect();
+        let mut zxids = Vec::from_iter(lines.iter().filter_map(|line| line.zxid));
+        zxids.extend(run_dir.flow.iter().map(|message| Zxid(message.zxid.0)));
+        Self {
             disks: SavedDisks::read(&run_dir.dir, &nodes, &zxids, &requests),
-            syncs: servers::syncs(&run_dir.events),
-            witness: witness.clone(),
+            protocol: ProtocolRecord::of(&run_dir.events),
+            witness: checks
+                .first()
+                .map(|check| witness_of(check))
+                .unwrap_or_default(),
             write: None,
             run_dir,
             timeline,
-            check,
-            path,
             nodes,
+        }
+    }
+
+    /// Returns the transactions that each harm concerns, worst harm first, with the operations that
+    /// sent them. The run has saved the messages about all of them.
+    fn affected_txns(&self) -> Vec<Vec<(Zxid, Option<HistoryEntry>)>> {
+        let (run, mut groups) = (&self.run_dir.run, Vec::new());
+        if self.run_dir.scope.is_none() {
+            return groups;
+        }
+        let mut do_servers_differ = run.outcome == RunOutcome::Died;
+        for check in run.failed_checks() {
+            do_servers_differ |= ["logs", "digest"].contains(&check.rule.as_str());
+            let txns = witness_of(check).into_iter().filter_map(|line| {
+                let zxid = line.zxid.filter(|zxid| zxid.counter() > 0)?;
+                (line.kind != EntryKind::Op || line.is_write())
+                    .then(|| (zxid, line.is_write().then_some(line)))
+            });
+            groups.push(txns.collect());
+        }
+        if do_servers_differ {
+            let is_traced = |zxid: &Zxid| self.run_dir.flow.iter().any(|it| it.zxid.0 == zxid.0);
+            let points = self.disks.divergence_points().into_iter().filter(is_traced);
+            groups.push(points.map(|zxid| (zxid, None)).collect());
+        }
+        groups
+    }
+
+    /// Detects a leader that ordered a request after a later one of the same session, which breaks
+    /// Zab's FIFO order of clients.
+    fn reordered_request(&self) -> Option<Finding> {
+        let checks = self.run_dir.run.failed_checks();
+        let witness = witness_of(checks.iter().find(|check| check.rule == "session-fifo")?);
+        let [old, new] = witness.as_slice() else {
+            return None;
         };
-        evidence.write = candidate.map(|found| evidence.describe_write(found));
-        evidence
+        let logged = |op: &HistoryEntry| {
+            let (session, xid) = op.request().filter(|_| op.is_write())?;
+            self.disks.txns_of_request(session, xid).first().copied()
+        };
+        let (late, early) = (logged(old)?, logged(new)?);
+        let is_reordered = late.session == early.session && late.request.0 < early.request.0;
+        let mut proposals = self.run_dir.flow.iter().filter(|it| it.msg == "PROPOSAL");
+        let proposal = proposals.find(|it| it.zxid.0 == late.zxid.0);
+        let proposal = proposal.filter(|_| is_reordered && early.zxid < late.zxid)?;
+        let leader = self.protocol.leader_of(late.zxid.epoch().0)?;
+        let text = format!(
+            "Session {} sent request {} to {}, and then request {} to {}. The later one became {}, \
+             and the earlier one {} ({})",
+            late.session,
+            late.request.0,
+            self.server_of(old)?,
+            early.request.0,
+            self.server_of(new)?,
+            early.zxid,
+            late.zxid,
+            late.what,
+        );
+        let rule = (
+            "session-order",
+            "proposed a session's writes in the wrong order",
+        );
+        let step = if old.conn == new.conn {
+            "REQUEST"
+        } else {
+            "session-move"
+        };
+        Some(Finding::new(proposal.t_us, leader, rule, step, text))
+    }
+
+    /// Describes where the evidence ends, if none of the `followed` transactions shows a cause.
+    fn describe_end(&self, followed: &[Zxid]) -> String {
+        match followed.iter().min() {
+            _ if self.run_dir.run.outcome == RunOutcome::Died => {
+                "The end of the server log holds no error for this exit".to_owned()
+            }
+            _ if self.run_dir.scope.is_none() || !self.protocol.has_messages() => {
+                "The run has no record of the messages between the servers".to_owned()
+            }
+            None => "The failed checks name no transaction to follow".to_owned(),
+            Some(zxid) => format!(
+                "The recorded messages and transaction logs show no broken rule of Zab for {zxid} \
+                 or the other transactions involved. They do not show how a server applied them"
+            ),
+        }
     }
 
     /// Collects what is known about the write itself.
     fn describe_write(&self, (zxid, why, op): Suspect<'_>) -> SuspectWrite {
-        let logged = self.disks.txn("", zxid).map(|txn| txn.what.clone());
+        let logged = self.disks.txn(zxid).map(|txn| txn.what.clone());
         let entry = op.map(|op| self.witness_entry(op));
         let outcome = op.and_then(|op| op.outcome);
         let acked = entry.clone().filter(|_| outcome == Some(EntryOutcome::Ok));
@@ -172,7 +375,13 @@ impl<'a> Evidence<'a> {
                 _ => "",
             },
             description: logged
-                .or_else(|| self.witness.iter().find_map(|line| line.txn.clone()))
+                .or_else(|| {
+                    self.witness
+                        .iter()
+                        .find(|it| it.zxid == Some(zxid))?
+                        .txn
+                        .clone()
+                })
                 .or_else(|| entry.map(|proof| proof.asked))
                 .unwrap_or_default(),
             ack_time_server_client: acked
@@ -195,31 +404,21 @@ impl<'a> Evidence<'a> {
         server.map(ToOwned::to_owned)
     }
 
-    /// Returns the write if the violation is that servers lost it. Other writes may have been
-    /// dropped and restored legitimately.
-    fn lost_write(&self) -> Option<&SuspectWrite> {
-        let subject = self.write.as_ref();
-        subject.filter(|subject| {
-            matches!(
-                subject.analysis_reason,
-                REASON_LOST_WRITE | REASON_LOGS_DISAGREE
-            )
-        })
-    }
-
-    /// Returns true if all messages around the time of the write were recorded. Only then does a
-    /// missing message prove that none was sent.
     fn has_capture_around_write(&self) -> bool {
-        self.has_capture_at(self.write_time_us().unwrap_or(u64::MAX))
+        let at_us = self.write_time_us().unwrap_or(u64::MAX);
+        let until_us = at_us.saturating_add(MESSAGE_WINDOW_US);
+        self.has_capture(at_us.saturating_sub(MESSAGE_WINDOW_US), until_us)
     }
 
-    /// Returns true if all messages between servers around `at_us` were recorded.
-    fn has_capture_at(&self, at_us: u64) -> bool {
-        let around =
-            at_us.saturating_sub(MESSAGE_WINDOW_US)..=at_us.saturating_add(MESSAGE_WINDOW_US);
+    /// Returns true if all messages between the servers in this period were recorded. Only then
+    /// does a missing message prove that none was delivered.
+    fn has_capture(&self, from_us: u64, to_us: u64) -> bool {
         self.run_dir.scope.as_ref().is_some_and(|scope| {
-            let is_too_old = scope.since_us > *around.start();
-            !is_too_old && !scope.gaps_us.iter().any(|gap| around.contains(gap))
+            let has_gap = scope
+                .gaps_us
+                .iter()
+                .any(|gap| (from_us..=to_us).contains(gap));
+            scope.since_us <= from_us && !has_gap
         })
     }
 
@@ -227,17 +426,6 @@ impl<'a> Evidence<'a> {
     fn quorum(&self) -> usize {
         usize::try_from(self.run_dir.run.nodes).unwrap_or(usize::MAX) / 2 + 1
     }
-}
-
-/// Returns the znode that a check concerns: the first path in its message, or else that of its last
-/// operation.
-fn path_of(check: &CheckResult, witness: &[HistoryEntry]) -> String {
-    let words = check.message.split_whitespace();
-    let mut named = words.filter(|word| word.starts_with('/'));
-    let paths = witness.iter().map(|line| line.path.as_str());
-    let last = || paths.rev().find(|path| !path.is_empty());
-    let path = named.next().or_else(last).unwrap_or_default();
-    path.trim_end_matches([',', ':']).to_owned()
 }
 
 /// Returns the zxid of the write that a failed check concerns.
@@ -265,7 +453,11 @@ fn find_suspect<'a>(check: &CheckResult, lines: &'a [HistoryEntry]) -> Option<Su
         "logs" => {
             let txn = of_kind(EntryKind::Txn)?;
             let op = all_writes().find(|line| line.request() == txn.request());
-            return Some((txn.zxid?, REASON_LOGS_DISAGREE, op));
+            return Some((
+                txn.zxid?,
+                "the transaction that is missing from some logs",
+                op,
+            ));
         }
         "digest" => {
             let zxid = of_kind(EntryKind::Znode)?.zxid?;
@@ -301,14 +493,6 @@ fn find_suspect<'a>(check: &CheckResult, lines: &'a [HistoryEntry]) -> Option<Su
 /// Returns the kind and data of an event, or `None` if this version does not know the event.
 fn decode(event: &RecordedEvent) -> Option<LabEventKind> {
     LabEventKind::deserialize(&event.rest).ok()
-}
-
-/// Returns the epoch of a `leader.elected` event.
-fn elected_epoch(event: &RecordedEvent) -> Option<i64> {
-    match decode(event)? {
-        LabEventKind::LeaderElected { epoch } => Some(epoch),
-        _ => None,
-    }
 }
 
 /// Returns the zxids that occur in `text`, in order.

@@ -2,11 +2,13 @@
 //! faults, elections, learner synchronizations and client responses.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 
 use zkd_proto::ids::Zxid;
 
-use super::findings::Finding;
-use super::{Evidence, decode};
+use super::servers::withheld;
+use super::{Evidence, Finding, decode};
 use crate::analysis::history_entry::{EntryKind, HistoryEntry, or_unknown};
 use crate::analysis::time_text::format_duration;
 use crate::analysis::witness::describe_response_briefly;
@@ -70,20 +72,9 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Narrativ
     {
         steps.extend(event_step(evidence, event));
     }
-    let syncs = evidence.syncs.iter().filter(|sync| inside(sync.at_us));
-    steps.extend(syncs.map(|sync| {
-        let is_key = findings
-            .iter()
-            .any(|finding| finding.at_us == sync.at_us && finding.node == sync.learner);
-        let text = format!("sends {} {}", sync.learner, sync.describe());
-        NarrativeStep::new(sync.at_us, &sync.leader, text, u8::from(!is_key))
-    }));
-    let marks = evidence.trace.connection_changes.iter();
-    steps.extend(
-        marks
-            .filter_map(|mark| connection_step(evidence, mark))
-            .filter(|step| inside(step.at_us)),
-    );
+    let broken = |one: &Finding| NarrativeStep::new(one.at_us, &one.node, one.action.clone(), 0);
+    steps.extend(findings.iter().map(broken));
+    steps.extend(connection_steps(evidence).filter(|step| inside(step.at_us)));
     steps.sort_by_key(|step| step.at_us);
     drop_details(merge_simultaneous(steps))
 }
@@ -138,12 +129,27 @@ fn message_steps(evidence: &Evidence<'_>) -> Vec<NarrativeStep> {
                 "ACK" => format!("acknowledges {zxid} to {to} as durable"),
                 _ => format!("sends COMMIT for {zxid} to {to}"),
             };
-            NarrativeStep::new(note.t_us, &from, text, 0)
+            NarrativeStep::new(note.t_us, &from, text + withheld(note), 0)
         })
         .collect()
 }
 
-/// Returns a step for an involved client that connects, disconnects or loses its session.
+/// Returns a step whenever an involved client connects, disconnects or loses its session.
+fn connection_steps(evidence: &Evidence<'_>) -> impl Iterator<Item = NarrativeStep> {
+    let file = File::open(evidence.run_dir.dir.join("history.ndjson")).into_iter();
+    file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok))
+        // Most lines are operations, and parsing them would take long.
+        .filter(|line| !line.starts_with(r#"{"k":"op""#))
+        .filter_map(|line| serde_json::from_str::<HistoryEntry>(&line).ok())
+        .filter(|mark| {
+            evidence
+                .witness
+                .iter()
+                .any(|line| line.session == mark.session)
+        })
+        .filter_map(|mark| connection_step(evidence, &mark))
+}
+
 fn connection_step(evidence: &Evidence<'_>, mark: &HistoryEntry) -> Option<NarrativeStep> {
     let at_us = evidence.us_since_lab_start(mark.at_us)?;
     let who = format!("client {}", mark.client?);
@@ -157,13 +163,15 @@ fn connection_step(evidence: &Evidence<'_>, mark: &HistoryEntry) -> Option<Narra
             or_unknown(mark.conn)
         ),
         EntryKind::Lost => format!("loses its connection to {server} (session {session})"),
-        _ => format!("learns that its session {session} has ended"),
+        EntryKind::Expired => format!("learns that its session {session} has ended"),
+        _ => return None,
     };
     Some(NarrativeStep::new(at_us, &who, text, 1))
 }
 
-fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeStep> {
+pub(super) fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeStep> {
     let (description, weight) = match decode(event)? {
+        LabEventKind::Sync { .. } => return sync_step(evidence, event),
         LabEventKind::FaultOn(details) => return fault_step(event.t_us, &details, false),
         LabEventKind::FaultOff(details) => return fault_step(event.t_us, &details, true),
         LabEventKind::NodeExited {
@@ -171,7 +179,7 @@ fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<Narrativ
         } => ("exits UNEXPECTEDLY".to_owned(), 1),
         LabEventKind::NodeExited {
             signal: Some(9), ..
-        } => (describe_kill(evidence, event).to_owned(), 1),
+        } => (describe_kill(evidence, event), 1),
         LabEventKind::NodeExited { .. } => ("is stopped".to_owned(), 1),
         LabEventKind::NodeRecovered { zxid, .. } => {
             let zxid = Zxid(zxid.0);
@@ -187,7 +195,12 @@ fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<Narrativ
         LabEventKind::LeaderElected { epoch }
             if event.src == "zkd" || !is_in_node_event_feed(evidence, event) =>
         {
-            (describe_elected_leader(evidence, event, epoch), 1)
+            let last = evidence.protocol.initial_histories.get(&epoch);
+            let last = last.map(|zxid| format!("; its last zxid was {zxid}"));
+            (
+                format!("leads epoch {epoch}{}", last.unwrap_or_default()),
+                1,
+            )
         }
         LabEventKind::SteppedDown { role, why } => (format!("is no longer {role}: {why}"), 2),
         LabEventKind::QuorumLost { have, need } => (
@@ -219,12 +232,12 @@ fn is_in_node_event_feed(evidence: &Evidence<'_>, event: &RecordedEvent) -> bool
 fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<NarrativeStep> {
     let text = &details.fault;
     // Faults that end a server's process already appear as its exit.
-    if (details.what.ends_processes() && !details.nodes.is_empty())
-        || DiskEffect::of(details) == Some(DiskEffect::PowerCut)
-    {
+    let is_power_cut = DiskEffect::of(details) == Some(DiskEffect::PowerCut);
+    if details.what.ends_processes() && !details.nodes.is_empty() || is_power_cut && is_healed {
         return None;
     }
     let weight = match details.what {
+        _ if is_power_cut => 1,
         FaultKind::Partition | FaultKind::Drop | FaultKind::Hold | FaultKind::Pause => 1,
         FaultKind::Disk | FaultKind::Clock => 2,
         _ => 4,
@@ -242,39 +255,34 @@ fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<Nar
     ))
 }
 
-/// Describes how a server process was killed.
-fn describe_kill(evidence: &Evidence<'_>, event: &RecordedEvent) -> &'static str {
-    let lifetimes = evidence.lifetimes(&event.node);
-    let mut ended = lifetimes
-        .iter()
-        .filter(|one| one.ended_us == Some(event.t_us));
-    if ended.any(|one| one.power_cut) {
-        "is killed by a power cut; any unsynced data is lost"
-    } else {
-        "is killed; its disk is unchanged"
-    }
+/// Describes a killed server, with the last zxid that it had acknowledged or proposed.
+fn describe_kill(evidence: &Evidence<'_>, event: &RecordedEvent) -> String {
+    let marks = evidence.run_dir.marks.iter();
+    let last = marks
+        .filter(|mark| mark.node.to_string() == event.node && mark.until_us == event.t_us)
+        .find_map(|mark| mark.acked.max(mark.proposed));
+    let last = last.map(|zxid| format!(" after its ACK or PROPOSAL of {zxid}"));
+    format!("is killed{}", last.unwrap_or_default())
 }
 
-/// Describes a new leader, with its last zxid and those of the other servers.
-fn describe_elected_leader(evidence: &Evidence<'_>, event: &RecordedEvent, epoch: i64) -> String {
-    let mut text = format!("leads epoch {epoch}");
-    if let Some(zxid) = evidence.last_zxid(&event.node, event.t_us) {
-        text.push_str(&format!("; its last zxid was {zxid}"));
+/// Returns a step for a learner that is synchronized. Prefers decoded packets, which have more
+/// detail, to the leader's event feed.
+fn sync_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeStep> {
+    let [learner, mode, from, to, txns] =
+        ["to", "mode", "from_zxid", "to_zxid", "txns"].map(|key| event.text(key));
+    if (event.src == "wire") != evidence.protocol.has_messages() || learner == event.node {
+        return None;
     }
-    let others = evidence.nodes.iter().filter(|node| **node != event.node);
-    let known: Vec<String> = others
-        .filter_map(|node| {
-            let zxid = evidence.last_zxid(node, event.t_us)?;
-            Some(format!("{node} {zxid}"))
-        })
-        .collect();
-    if !known.is_empty() {
-        text.push_str(&format!(
-            " (last known zxids of the others: {})",
-            known.join(", ")
-        ));
-    }
-    text
+    let txns = if txns.is_empty() {
+        txns
+    } else {
+        format!(", with {txns} txns")
+    };
+    let text = format!(
+        "catches up from {}: {mode} from {from} to {to}{txns}",
+        event.node
+    );
+    Some(NarrativeStep::new(event.t_us, &learner, text, 1))
 }
 
 /// Merges identical steps that several nodes take at about the same time.

@@ -1,5 +1,5 @@
-//! Tests of the root-cause analysis on small runs, each with one defect and, as a control, without
-//! it.
+//! Tests of the root-cause analysis on small runs. Each follows the transaction 1.7 (epoch 1,
+//! counter 7), and each defect has a control without it.
 
 use serde_json::{Value, json};
 use zkd_proto::ids::{SessionId, Xid, Zxid};
@@ -7,567 +7,422 @@ use zkd_proto::ids::{SessionId, Xid, Zxid};
 use super::*;
 use crate::check::logs::{LoggedTxn, OnDiskState};
 use crate::observe::txn_trace::TraceCoverage;
-use crate::scenario::artifacts::read::RecordedEvent;
+use crate::scenario::artifacts::load_series::LoadSeries;
 
-/// Synthetic run with three voters that violated one rule.
-struct TestRun {
-    run_dir: RunData,
-    timeline: RunTimeline,
-    disks: Vec<OnDiskState>,
+/// n3 leads epoch 1, and both followers have joined it.
+const START: &str = "n1 starts; n2 starts; n3 starts; n3 leads 1 0.0 0; \
+    n1 joins 0.0; n1 DIFF 0.0; n1 synced; n2 joins 0.0; n2 DIFF 0.0; n2 synced";
+/// n2 and n3 commit the transaction.
+const COMMIT: &str = "n2 PROPOSAL; n2 ACK; n2 COMMIT";
+/// n1 receives the transaction in a DIFF.
+const CATCH_UP: &str = "n1 joins 1.5; n1 DIFF 1.9; n1 PROPOSAL; n1 synced";
+
+fn zxid(text: &str) -> Zxid {
+    let (epoch, counter) = text.split_once('.').unwrap();
+    Zxid(epoch.parse::<i64>().unwrap() << 32 | counter.parse::<i64>().unwrap())
 }
 
-fn zx(epoch: i64, counter: i64) -> String {
-    Zxid(epoch << 32 | counter).to_string()
+/// Synthetic run with three voters.
+struct TestRun {
+    run_dir: RunData,
+    disks: Vec<OnDiskState>,
+    leader: String,
+    epoch: i64,
 }
 
 impl TestRun {
-    fn new(rule: &str, message: &str, witness: Value, events: Vec<Value>) -> Self {
-        let run = json!({
-            "verdict": "bug", "rule": rule, "nodes": 3, "servers": {"n1": "", "n2": "", "n3": ""},
-            "checks": [{"rule": rule, "verdict": "fail", "message": message, "witness": witness}],
-        });
-        let folder = RunData {
-            run: crate::scenario::artifacts::read::RunJson::from_json(&run),
-            events: events.into_iter().map(RecordedEvent::from_json).collect(),
-            ..RunData::default()
-        };
-        Self {
-            timeline: RunTimeline::of(&folder),
-            run_dir: folder,
+    /// Creates a run whose `logs` check names the transaction. The steps are 1 s apart.
+    fn new(script: &str) -> Self {
+        let witness = json!([{"k": "txn", "node": "n3", "z": zxid("1.7").to_string()}]);
+        let mut run = Self {
+            run_dir: RunData {
+                scope: Some(TraceCoverage::default()),
+                ..RunData::default()
+            },
             disks: Vec::new(),
+            leader: String::new(),
+            epoch: 0,
+        };
+        for (step, second) in format!("{START}; {script}").split(';').zip(1..) {
+            run.add(second * 1_000_000, &Vec::from_iter(step.split_whitespace()));
+        }
+        run.failing("bug", "logs", witness)
+    }
+
+    fn failing(mut self, verdict: &str, rule: &str, witness: Value) -> Self {
+        let check = json!({"rule": rule, "verdict": "fail", "witness": witness});
+        self.run_dir.run = RunJson::from_json(&json!({
+            "verdict": verdict, "rule": rule, "nodes": 3, "servers": {"n1": "", "n2": "", "n3": ""},
+            "checks": Vec::from_iter((verdict == "bug").then_some(check)),
+        }));
+        self
+    }
+
+    /// Makes the transaction a lost write that a client had acknowledged at this second.
+    fn acked_at(self, second: u64) -> Self {
+        let write = json!({"k": "op", "id": 1, "c": 1, "op": "set", "path": "/a", "t0": 1,
+            "t1": second * 1_000_000, "out": "ok", "z": zxid("1.7").to_string()});
+        self.failing("bug", "acked-writes", json!([write]))
+    }
+
+    fn add(&mut self, t_us: u64, words: &[&str]) {
+        let (node, leader, epoch) = (words[0], self.leader.clone(), self.epoch);
+        let hex = |text: &str| zxid(text).to_string();
+        let message = |from: &str, to: &str, msg: &str, zxid: String| {
+            json!({"kind": "wire.message", "t_us": t_us, "from": from, "to": to, "msg": msg,
+                "zxid": zxid, "epoch": epoch, "fate": "delivered"})
+        };
+        let disk = |kind: &str, text: &str| {
+            json!({"kind": kind, "id": "d1", "fault": text, "what": "disk", "nodes": [node],
+                "effective_us": 0})
+        };
+        let first = hex(&format!("{epoch}.0"));
+        let events = match words[1..] {
+            ["starts"] => vec![json!({"kind": "node.spawned", "pid": 1})],
+            ["exits"] => vec![json!({"kind": "node.exited", "code": 1, "expected": false})],
+            ["power-cut"] => vec![disk("fault.on", "power cut of it: 9 bytes")],
+            ["bit-flip"] => vec![disk("fault.on", "bit flip on it")],
+            ["fsync", kind] => vec![disk(kind, "every fsync fails")],
+            ["leads", new, last, voted] => {
+                (self.leader, self.epoch) = (node.to_owned(), new.parse().unwrap());
+                let mut vote = message(node, "n2", "VOTE", hex(last));
+                (vote["for"], vote["state"]) = (node.into(), "looking".into());
+                vote["epoch"] = voted.parse::<i64>().unwrap().into();
+                vec![vote, json!({"kind": "epoch.proposed", "epoch": self.epoch})]
+            }
+            ["joins", last] => vec![message(node, &leader, "ACKEPOCH", hex(last))],
+            ["joins-late", last] => {
+                let mut late = message(node, "n3", "ACKEPOCH", hex(last));
+                late["epoch"] = 1.into();
+                vec![late]
+            }
+            ["synced"] => vec![
+                message(&leader, node, "NEWLEADER", first.clone()),
+                message(node, &leader, "ACK", first),
+            ],
+            [mode, to] => vec![message(&leader, node, mode, hex(to))],
+            [msg] => {
+                let (from, to) = if msg == "ACK" {
+                    (node, &*leader)
+                } else {
+                    (&*leader, node)
+                };
+                let traced = serde_json::from_value(message(from, to, msg, hex("1.7")));
+                return self.run_dir.flow.push(traced.unwrap());
+            }
+            _ => panic!("{words:?}"),
+        };
+        for mut event in events {
+            let common =
+                json!({"v": 1, "seq": 1, "lab": "", "t_us": t_us, "node": node, "src": "wire"});
+            event
+                .as_object_mut()
+                .unwrap()
+                .extend(common.as_object().unwrap().clone());
+            self.run_dir.events.push(RecordedEvent::from_json(event));
         }
     }
 
-    /// Adds a node's transaction log, given as pairs of epoch and counter.
-    fn with_log(mut self, name: &str, txns: &[(i64, i64)]) -> Self {
+    /// Adds a data directory: the zxids in the log, and those of the snapshots.
+    fn disk(mut self, name: &str, log: &str, snapshots: &str) -> Self {
         self.disks.push(OnDiskState {
             name: name.to_owned(),
-            zxids: txns.iter().map(|(e, c)| Zxid(e << 32 | c)).collect(),
-            snapshots: vec![Zxid::ZERO],
+            zxids: log.split_whitespace().map(zxid).collect(),
+            snapshots: snapshots.split_whitespace().map(zxid).collect(),
             txns: Vec::new(),
         });
         self
     }
 
-    fn with_wire(mut self, lines: &[(u64, &str, &str, &str, &str)]) -> Self {
-        self.run_dir.scope = Some(TraceCoverage::default());
-        for (t_us, from, to, msg, zxid) in lines {
-            let note = json!({"t_us": t_us, "from": from, "to": to, "msg": msg, "zxid": zxid,
-                "fate": "delivered"});
-            self.run_dir
-                .flow
-                .push(serde_json::from_value(note).unwrap());
-        }
-        self
-    }
-
     fn analyze(&self) -> RootCause {
-        let broken = self.run_dir.run.failed_checks();
-        let mut evidence = Evidence::of(&self.run_dir, &self.timeline, broken[0]);
+        let timeline = RunTimeline::of(&self.run_dir);
+        let mut evidence = Evidence::of(&self.run_dir, &timeline);
         evidence.disks = SavedDisks::of(self.disks.clone());
-        RootCause::conclude(&evidence)
+        RootCause::conclude(evidence)
     }
 
-    /// Returns the findings that are protocol violations.
-    fn violations(&self) -> Vec<String> {
-        let findings = self.analyze().findings.into_iter();
-        let wrong = findings.filter(|finding| finding.is_violation);
-        wrong.map(|finding| finding.text).collect()
-    }
-}
-
-fn sync(t_us: u64, leader: &str, learner: &str, mode: &str, from: &str, to: &str) -> Value {
-    json!({"t_us": t_us, "node": leader, "src": "wire", "kind": "sync", "to": learner, "mode": mode,
-        "from_zxid": from, "to_zxid": to, "txns": 1})
-}
-
-fn logs_differ(events: Vec<Value>) -> TestRun {
-    let witness = json!([
-        {"k": "txn", "node": "n3", "z": zx(1, 3), "txn": "delete /a", "s": "0x100", "xid": 9},
-        {"k": "txn", "node": "n1", "z": zx(2, 1), "txn": "delete /b", "s": "0x100", "xid": 10},
-    ]);
-    TestRun::new("logs", "n3 has it and n1 has not", witness, events)
-}
-
-#[track_caller]
-fn assert_one_finding(found: &[String], parts: &[&str]) {
-    let [text] = found else { panic!("{found:?}") };
-    for part in parts {
-        assert!(text.contains(part), "{part:?} is not in {text}");
-    }
-}
-
-#[test]
-fn diff_from_unknown_zxid_should_have_been_trunc() {
-    let follower_info = |t_us: u64, epoch: i64| {
-        json!({"t_us": t_us, "node": "n3", "src": "wire", "kind": "wire.message", "from": "n3", "to": "n1",
-            "msg": "FOLLOWERINFO", "epoch": epoch, "fate": "delivered"})
-    };
-    let events = |mode, to: &str| {
-        let synced = sync(500, "n1", "n3", mode, &zx(1, 4), to);
-        vec![
-            follower_info(100, 0),
-            follower_info(480, 1),
-            synced,
-            follower_info(510, 2),
-        ]
-    };
-    let run = |mode, to: &str| {
-        logs_differ(events(mode, to))
-            .with_log("n1", &[(1, 1), (1, 2), (2, 1)])
-            .with_log("n2", &[(1, 1), (1, 2), (2, 1)])
-            .with_log("n3", &[(1, 1), (1, 2), (1, 3), (1, 4), (2, 1)])
-    };
-    let diff = run("DIFF", &zx(2, 1));
-    assert_one_finding(
-        &diff.violations(),
-        &[
-            "n1 synchronized n3 with a DIFF from 0x100000004",
-            "should have sent TRUNC to 0x100000002",
-            "n3 kept 0x100000003, 0x100000004, which no other server has",
-        ],
-    );
-    let analysis = diff.analyze();
-    let subject = analysis.write.as_ref().unwrap();
-    assert_eq!(
-        (subject.zxid.to_string(), subject.description.as_str()),
-        (zx(1, 3), "delete /a")
-    );
-    assert!(
-        analysis.servers[2].syncs[0]
-            .describe()
-            .ends_with("; it had accepted epoch 1"),
-        "{}",
-        analysis.servers[2].syncs[0].describe()
-    );
-    let held: Vec<Option<TxnPresence>> = analysis
-        .servers
-        .iter()
-        .map(|server| server.final_log_presence)
-        .collect();
-    assert_eq!(
-        held,
-        [
-            Some(TxnPresence::Absent),
-            Some(TxnPresence::Absent),
-            Some(TxnPresence::Present)
-        ]
-    );
-    // The leader correctly sent TRUNC, but the learner did not truncate.
-    assert_one_finding(
-        &run("TRUNC", &zx(1, 2)).violations(),
-        &[
-            "sent n3 a TRUNC to 0x100000002",
-            "still has 0x100000003, 0x100000004",
-        ],
-    );
-    // A DIFF may start at a zxid that the leader has.
-    let good = logs_differ(events("DIFF", &zx(2, 1)))
-        .with_log("n1", &[(1, 2), (1, 4), (2, 1)])
-        .with_log("n3", &[(1, 2), (1, 4), (2, 1)]);
-    assert_eq!(good.violations(), [""; 0]);
-}
-
-#[test]
-fn diff_with_gap_is_found_in_logs_and_packets() {
-    let run = || {
-        let events = vec![sync(500, "n1", "n3", "DIFF", &zx(1, 2), &zx(1, 4))];
-        logs_differ(events)
-            .with_log("n1", &[(1, 1), (1, 2), (1, 3), (1, 4)])
-            .with_log("n3", &[(1, 1), (1, 2), (1, 4)])
-    };
-    assert_one_finding(
-        &run().violations(),
-        &["2 txns in n1's log; 1 were sent, of which 1 are in n3's log"],
-    );
-    let (id, other) = (zx(1, 3), zx(1, 4));
-    let silent = run().with_wire(&[(490, "n1", "n3", "PROPOSAL", &other)]);
-    assert_one_finding(
-        &silent.violations(),
-        &["no message with 0x100000003 was captured in transit to n3"],
-    );
-    let sent = run().with_wire(&[(490, "n1", "n3", "PROPOSAL", &id)]);
-    assert_one_finding(
-        &sent.violations(),
-        &["0x100000003 was captured in transit to n3"],
-    );
-}
-
-/// Returns the events of a node that is killed at 600 µs and recovers with an older zxid.
-fn kill_and_restart(node: &str, recovered_us: u64) -> Vec<Value> {
-    vec![
-        json!({"t_us": 1, "node": node, "src": "proc", "kind": "node.spawned", "pid": 1}),
-        json!({"t_us": 600, "node": node, "src": "proc", "kind": "node.exited", "signal": 9, "expected": true}),
-        json!({"t_us": 650, "node": node, "src": "proc", "kind": "node.spawned", "pid": 1}),
-        json!({"t_us": recovered_us, "node": node, "src": "zkd", "kind": "node.recovered", "zxid": zx(1, 7),
-            "znodes": 1, "took_us": 1}),
-    ]
-}
-
-/// Returns a run that loses a write acknowledged at 400 µs: the leader n1 is killed at 600 µs and
-/// recovers without it at 700 µs.
-fn lost_write(more: Vec<Value>) -> TestRun {
-    let op = |id: u32, z: &str, t1: u64| {
-        json!({"k": "op", "id": id, "c": 1, "s": "0x100", "conn": 1, "xid": id, "op": "set", "path": "/a",
-            "t0": t1 - 50, "t1": t1, "out": "ok", "z": z, "ver": 1})
-    };
-    let witness = json!([op(1, &zx(1, 9), 400), op(2, &zx(2, 1), 900)]);
-    let mut events = vec![
-        json!({"t_us": 5, "node": "n1", "src": "zkd", "kind": "leader.elected", "epoch": 1}),
-        json!({"t_us": 800, "node": "n1", "src": "zkd", "kind": "leader.elected", "epoch": 2}),
-    ];
-    events.extend(kill_and_restart("n1", 700));
-    events.extend(more);
-    events.sort_by_key(|event| event["t_us"].as_u64());
-    TestRun::new("acked-writes", "/a got version 1 twice", witness, events)
-}
-
-#[test]
-fn server_that_loses_acknowledged_write_is_named() {
-    let id = zx(1, 9);
-    let acks = [
-        (390, "n2", "n1", "ACK", id.as_str()),
-        (391, "n1", "n2", "COMMIT", id.as_str()),
-    ];
-    // The leader need not have the write on its own disk if a quorum of other servers does.
-    let mut enough = vec![(389, "n3", "n1", "ACK", id.as_str())];
-    enough.extend(acks);
-    assert_eq!(
-        lost_write(Vec::new()).with_wire(&enough).violations(),
-        [""; 0]
-    );
-    assert_one_finding(
-        &lost_write(Vec::new()).with_wire(&acks).violations(),
-        &[
-            "n1 (the leader) counted its own copy",
-            "had an ACK only from n2",
-        ],
-    );
-    let run = lost_write(kill_and_restart("n2", 690)).with_wire(&acks);
-    let [n2, n1] = run.violations().try_into().unwrap();
-    assert_one_finding(
-        &[n2],
-        &[
-            "n2 acknowledged 0x100000009 at 0.000 s, which means that it was durable on its disk",
-            "restarted with 0x100000007",
-            "without 0x100000009",
-        ],
-    );
-    assert_one_finding(&[n1], &["n1 (the leader) counted its own copy"]);
-    let analysis = run.analyze();
-    let elected = analysis
-        .findings
-        .iter()
-        .find(|finding| !finding.is_violation)
-        .unwrap();
-    assert!(
-        elected.text.contains("leader of epoch 2 with 0x100000007"),
-        "{}",
-        elected.text
-    );
-    assert_eq!(analysis.lost, Some((Zxid(1 << 32 | 7), Zxid(2 << 32))));
-    let cause = analysis.cause_sentence().unwrap();
-    assert!(cause.starts_with("n2 acknowledged"));
-    let [n1, n2, _] = analysis.servers.as_slice() else {
-        panic!()
-    };
-    assert_eq!(
-        (n1.committed.as_slice(), n2.acked.len()),
-        (&[(391, "sent to n2".to_owned())][..], 1)
-    );
-    let texts: Vec<&str> = analysis
-        .steps
-        .iter()
-        .map(|step| step.text.as_str())
-        .collect();
-    let order = [
-        "sends to its server",
-        "acknowledges 0x100000009",
-        "receives: ok",
-        "is killed",
-        "so without 0x100000009",
-        "leads epoch 2",
-    ];
-    let mut rest = texts.iter();
-    for part in order {
-        assert!(rest.any(|text| text.contains(part)), "{part} in {texts:?}");
-    }
-}
-
-#[test]
-fn write_without_response_is_not_considered_lost() {
-    let mut run = lost_write(kill_and_restart("n2", 690)).with_wire(&[(
-        390,
-        "n2",
-        "n1",
-        "ACK",
-        "0x200000001",
-    )]);
-    let witness = &mut run.run_dir.run.checks[0].witness;
-    witness[0]["out"] = "unknown".into();
-    witness[0]["z"] = Value::Null;
-    let subject = run.analyze().write.unwrap();
-    assert_eq!(subject.zxid, Zxid(2 << 32 | 1));
-    assert_eq!(
-        subject.analysis_reason,
-        "the write that contradicts the earlier state"
-    );
-    assert_eq!(run.violations(), [""; 0]);
-    // A write whose watch event is missing is not considered lost either.
-    let acks = zx(1, 9);
-    let mut run = lost_write(Vec::new()).with_wire(&[(450, "n2", "n1", "ACK", &acks)]);
-    run.run_dir.run.checks[0].rule = "watches".to_owned();
-    assert!(
-        run.analyze()
+    /// Returns the servers and signatures of the findings, or `unknown`.
+    fn verdict(&self) -> String {
+        let analysis = self.analyze();
+        assert_eq!(
+            analysis.findings.is_empty(),
+            analysis.evidence_end.is_some()
+        );
+        let found = analysis
             .findings
             .iter()
-            .all(|finding| !finding.text.contains("quorum"))
-    );
-}
+            .map(|it| format!("{} {}", it.node, it.signature));
+        let unknown = analysis.evidence_end.iter().map(|_| "unknown".to_owned());
+        Vec::from_iter(found.chain(unknown)).join(", ")
+    }
 
-#[test]
-fn last_zxid_is_unknown_between_exit_and_recovery() {
-    let run = lost_write(Vec::new());
-    let evidence = Evidence::of(
-        &run.run_dir,
-        &run.timeline,
-        run.run_dir.run.failed_checks()[0],
-    );
-    let last = |at_us| evidence.last_zxid("n1", at_us).map(|zxid| zxid.to_string());
-    assert_eq!((last(650), last(700)), (None, Some(zx(1, 7))));
-    assert_eq!(
-        evidence.last_zxid("n2", 700),
-        None,
-        "n2 never reported a zxid"
-    );
-}
-
-#[test]
-fn commit_without_quorum_is_detected() {
-    let id = zx(1, 9);
-    let late = lost_write(Vec::new()).with_wire(&[(450, "n2", "n1", "ACK", id.as_str())]);
-    assert_one_finding(
-        &late.violations(),
-        &[
-            "at most 1 of 3 voters had the write and 2 are needed",
-            "(later ACKs: n2 at 0.000 s)",
-        ],
-    );
-    // If the capture has a gap, a missing ACK proves nothing.
-    let mut with_gap = lost_write(Vec::new()).with_wire(&[(450, "n2", "n1", "ACK", id.as_str())]);
-    with_gap.run_dir.scope = Some(TraceCoverage {
-        since_us: 0,
-        gaps_us: vec![380],
-    });
-    assert_eq!(with_gap.violations(), [""; 0]);
-    // Without captured messages, unreachable servers are assumed to lack the write.
-    let cut = json!({"t_us": 100, "src": "fault", "kind": "fault.on", "id": "f1", "fault": "isolate n1", "what": "partition",
-        "links": ["n1>n2", "n2>n1", "n1>n3", "n3>n1"], "effective_us": 100});
-    let up = |node: &str| json!({"t_us": 6, "node": node, "src": "zkd", "kind": "node.serving", "role": "follower"});
-    let alone = lost_write(vec![up("n2"), up("n3"), cut]);
-    assert_one_finding(
-        &alone.violations(),
-        &["n1 was the leader, and it could not reach any other server"],
-    );
-    assert!(
-        alone.analyze().servers[0]
-            .state_at_write
-            .contains("partitioned from n2 n3")
-    );
-    assert_eq!(lost_write(vec![up("n2"), up("n3")]).violations(), [""; 0]);
-}
-
-#[test]
-fn partially_applied_multi_is_reported() {
-    let op = |id: u32, z: &str, out: &str, version: Option<u32>| {
-        json!({"k": "op", "id": id, "c": 3, "s": "0x100", "conn": 1, "xid": id, "op": "multi", "t0": 1, "t1": 2, "out": out,
-            "code": -103, "z": z, "parts": [{"op": "set", "path": "/m", "ver": version}]})
-    };
-    let run = |now: u32| {
-        let witness = json!([
-            op(1, &zx(1, 1), "ok", Some(5)),
-            op(2, &zx(1, 2), "failed", None),
-            op(3, &zx(1, 3), "ok", Some(now)),
-        ]);
-        TestRun::new("multi", "/m got version 7", witness, Vec::new())
-    };
-    assert_one_finding(
-        &run(7).violations(),
-        &[
-            "(BadVersion) with zxid 0x100000002",
-            "had version 5 before, and the next acknowledged write gave it version 7",
-        ],
-    );
-    assert_eq!(
-        run(7).analyze().write.unwrap().analysis_reason,
-        "the rejected multi"
-    );
-    assert_eq!(run(5).violations(), [""; 0]);
-}
-
-#[test]
-fn a_request_of_a_session_that_had_moved_is_found_in_the_logs() {
-    let witness = json!([
-        {"k": "op", "id": 1, "c": 3, "s": "0x100", "conn": 1, "xid": 40, "op": "create", "path": "/s/q-", "t0": 10,
-            "out": "unknown"},
-        {"k": "op", "id": 2, "c": 3, "s": "0x100", "conn": 2, "xid": 42, "op": "set", "path": "/r", "t0": 20, "t1": 30,
-            "out": "ok", "z": zx(1, 5)},
-    ]);
-    let message =
-        "a write that was sent later got 0x100000005, one that was sent earlier 0x100000008";
-    let mut run =
-        TestRun::new("session-fifo", message, witness, Vec::new()).with_log("n1", &[(1, 8)]);
-    run.run_dir.load = crate::scenario::artifacts::load_series::LoadSeries::with_connections(&[
-        (0x100, 1, "n1"),
-        (0x100, 2, "n2"),
-    ]);
-    assert_eq!(
-        run.violations(),
-        [""; 0],
-        "no transaction log contains the request"
-    );
-    run.disks[0].txns.push(LoggedTxn {
-        log: "n1".to_owned(),
-        zxid: Zxid(1 << 32 | 8),
-        what: "create /s/q-7".to_owned(),
-        session: SessionId(0x100),
-        request: Xid(40),
-        time_ms: 0,
-        digest: None,
-    });
-    assert_one_finding(
-        &run.violations(),
-        &[
-            "then moved to n2",
-            "(SessionMoved)",
-            "became txn 0x100000008 (create /s/q-7), after 0x100000005",
-        ],
-    );
-}
-
-#[test]
-fn missing_watch_event_is_searched_in_whole_history() {
-    let op = |id: u32, c: u32, kind: &str, path: &str, z: &str, t0: u64| {
-        json!({"k": "op", "id": id, "c": c, "s": format!("0x{c}00"), "conn": 1, "xid": id, "op": kind, "path": path,
-            "t0": t0, "t1": t0 + 10, "out": "ok", "z": z})
-    };
-    let witness = json!([
-        op(1, 5, "recursive", "/e", &zx(1, 1), 10),
-        op(2, 1, "create", "/e/0", &zx(1, 4), 30),
-        op(3, 5, "get", "/r", &zx(1, 6), 50),
-    ]);
-    let event = |c: u32, path: &str, z: &str, at: u64| {
-        json!({"k": "event", "c": c, "s": format!("0x{c}00"), "conn": 1, "at": at, "ev": "created", "path": path, "z": z})
-            .to_string()
-    };
-    let before = event(5, "/e/9", &zx(1, 2), 25);
-    let text = |lines: &[String]| {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("history.ndjson"), lines.join("\n")).unwrap();
-        let message = "a watch that stays did not tell that /e/0 was created";
-        let mut run = TestRun::new("watches", message, witness.clone(), Vec::new());
-        run.run_dir.dir = dir.path().to_owned();
-        run.violations()
-    };
-    assert_one_finding(
-        &text(std::slice::from_ref(&before)),
-        &[
-            "The notification had not arrived by the end of the run",
-            "no other client received a notification with that zxid",
-            "reported an earlier change (0x100000002 /e/9 created at 0.000 s), and none after that",
-        ],
-    );
-    let all = [
-        before,
-        event(5, "/e/1", &zx(1, 5), 70),
-        event(7, "/e/0", &zx(1, 4), 40),
-        event(5, "/e/0", &zx(1, 4), 90),
-    ];
-    assert_one_finding(
-        &text(&all),
-        &[
-            "The notification arrived only at 0.000 s, after that response",
-            "other clients were notified: client 7 (session 0x700) at 0.000 s",
-        ],
-    );
-}
-
-/// Returns a run in which the log of n1 skips the transactions 3 and 4 of epoch 1.
-fn log_with_gap(events: Vec<Value>) -> TestRun {
-    let whole = [(1, 1), (1, 2), (1, 3), (1, 4), (1, 5)];
-    logs_differ(events)
-        .with_log("n1", &[(1, 1), (1, 2), (1, 5)])
-        .with_log("n2", &whole)
-        .with_log("n3", &whole)
-}
-
-#[test]
-fn gap_is_traced_to_the_synchronization_or_restart_that_left_it() {
-    let skipped = log_with_gap(vec![sync(500, "n3", "n1", "DIFF", &zx(1, 2), &zx(1, 4))]);
-    assert_one_finding(
-        &skipped.violations(),
-        &[
-            "The log of n1 lacks",
-            "0x100000003",
-            "n3 synchronized it with a DIFF",
-        ],
-    );
-    let mut events = kill_and_restart("n1", 700);
-    events.insert(1, sync(500, "n3", "n1", "DIFF", &zx(1, 4), &zx(1, 4)));
-    assert_one_finding(
-        &log_with_gap(events).violations(),
-        &["rejoined n3 from 0x100000004, which it had only in memory"],
-    );
-}
-
-#[test]
-fn gap_that_a_received_snapshot_fills_is_no_violation() {
-    let after_snap = |sent: i64, saved: i64| {
-        let mut run = log_with_gap(vec![sync(500, "n3", "n1", "SNAP", &zx(1, 2), &zx(1, sent))]);
-        run.disks[0].snapshots.push(Zxid(1 << 32 | saved));
-        run.violations()
-    };
-    assert!(after_snap(4, 4).is_empty() && after_snap(3, 4).is_empty());
-    assert_one_finding(&after_snap(3, 3), &["The log of n1 lacks 0x100000004."]);
-}
-
-#[test]
-fn gap_that_a_later_snapshot_covers_is_the_cause_if_the_trees_differ_by_it() {
-    for (differing, count) in [(3, 1), (5, 0)] {
-        let mut events = kill_and_restart("n1", 700);
-        events.insert(1, sync(500, "n3", "n1", "DIFF", &zx(1, 4), &zx(1, 4)));
-        let witness = json!([{"k": "znode", "node": "n1", "path": "/a", "z": zx(1, differing)}]);
-        let mut run = TestRun::new("digest", "/a differs", witness, events.clone());
-        run.disks = log_with_gap(events).disks;
-        run.disks[0].snapshots.push(Zxid(1 << 32 | 5));
-        let found = run.violations();
-        let gaps = found.iter().filter(|it| it.contains("only in memory"));
-        assert_eq!(gaps.count(), count, "{found:?}");
+    fn text(&self) -> String {
+        let analysis = self.analyze();
+        analysis.cause_text().or(analysis.evidence_end).unwrap()
     }
 }
 
 #[test]
-fn learner_that_forgets_an_acknowledged_synchronization_needs_no_restart() {
-    let ack = json!({"t_us": 460, "node": "n2", "src": "wire", "kind": "wire.message", "from": "n2",
-        "to": "n1", "msg": "ACK", "fate": "delivered"});
-    for (leader, learner, end, sighting) in [
-        ("n2", "n3", 8, Some("it led n3 without them")),
-        ("n3", "n2", 8, Some("it rejoined n3 without them")),
-        ("n2", "n3", 9, None),
-        ("n3", "n2", 9, None),
+fn acknowledged_txn_must_survive_a_restart() {
+    for (receipt, step) in [
+        ("n1 PROPOSAL; n1 ACK", "PROPOSAL"),
+        (CATCH_UP, "DIFF"),
+        ("n1 joins 1.5; n1 SNAP 1.9; n1 synced", "SNAP"),
     ] {
-        let run = lost_write(vec![
-            sync(450, "n1", "n2", "DIFF", &zx(1, 8), &zx(1, 9)),
-            ack.clone(),
-            sync(750, leader, learner, "DIFF", &zx(1, end), &zx(1, end)),
-        ]);
-        let mut found = run.violations();
-        found.retain(|text| text.starts_with("n2 lost"));
-        match sighting {
-            Some(sighting) => assert_one_finding(&found, &["acknowledged NEWLEADER", sighting]),
-            None => assert_eq!(found, [""; 0]),
+        for report in ["n1 leads 2 LAST 1", "n2 leads 2 1.5 1; n1 joins LAST"] {
+            let run = |last: &str| {
+                TestRun::new(&format!(
+                    "{receipt}; n1 starts; {}",
+                    report.replace("LAST", last)
+                ))
+            };
+            assert_eq!(run("1.6").verdict(), format!("n1 ack-not-on-disk/{step}"));
+            assert_eq!(run("1.7").verdict(), "unknown");
         }
-        let found = run.with_log("n2", &[(1, 8), (1, 9)]).violations();
-        assert!(!found.concat().contains("n2 lost"), "{found:?}");
+    }
+    let unacknowledged = TestRun::new("n1 PROPOSAL; n1 starts; n1 leads 2 1.6 1");
+    assert_eq!(unacknowledged.verdict(), "unknown");
+}
+
+#[test]
+fn leader_that_forgets_is_blamed_and_not_the_follower_that_obeys() {
+    let script =
+        format!("{COMMIT}; {CATCH_UP}; n1 leads 2 1.5 1; n2 joins 1.9; n2 TRUNC 1.5; n2 synced");
+    let run = |log| TestRun::new(&script).acked_at(14).disk("n1", log, "0.0");
+    assert_eq!(run("1.5 1.7 2.1").verdict(), "n1 vote-below-ack/DIFF");
+    // The same bug has the same signature with and without a restart.
+    assert_eq!(run("1.5 2.1").verdict(), "n1 ack-not-on-disk/DIFF");
+    let (run, lost) = (run("1.5 1.7 2.1"), (zxid("1.5"), zxid("2.0")));
+    let analysis = run.analyze();
+    assert_eq!(
+        analysis.headline(&run.run_dir.run),
+        "an acknowledged write was lost: n1 reported less than it had acknowledged (18.000 s)"
+    );
+    assert_eq!(
+        (analysis.lost, analysis.servers[1].messages.len()),
+        (Some(lost), 3)
+    );
+    assert!(
+        analysis
+            .steps
+            .iter()
+            .any(|step| step.text.starts_with("reported less"))
+    );
+    // A later TRUNC may have removed the transaction from the log.
+    let later = format!("{script}; n2 leads 3 1.5 2; n1 joins 2.1; n1 TRUNC 1.5");
+    let run = TestRun::new(&later).disk("n1", "1.5 3.1", "0.0");
+    assert_eq!(run.verdict(), "n1 vote-below-ack/DIFF");
+}
+
+#[test]
+fn loss_is_no_cause_if_it_is_repaired_ordered_or_injected() {
+    let lose = "n1 starts; n2 leads 3 1.5 2; n1 joins 1.5";
+    for (between, expected) in [
+        ("n3 leads 2 1.5 1", "n1 ack-not-on-disk/DIFF"),
+        ("n3 leads 2 1.5 1; n1 joins 1.9; n1 TRUNC 1.6", "unknown"),
+        ("n3 leads 2 1.5 1; n1 joins 1.9; n1 SNAP 1.5", "unknown"),
+        ("n3 leads 2 1.5 1; n1 bit-flip", "unknown"),
+    ] {
+        assert_eq!(
+            TestRun::new(&format!("{CATCH_UP}; {between}; {lose}")).verdict(),
+            expected
+        );
+    }
+    assert_eq!(
+        TestRun::new(&format!("{CATCH_UP}; {CATCH_UP}")).verdict(),
+        "unknown"
+    );
+    let delayed = format!("{CATCH_UP}; n3 leads 2 1.9 1; n1 joins 1.9; n1 joins-late 1.5");
+    assert_eq!(TestRun::new(&delayed).verdict(), "unknown");
+}
+
+#[test]
+fn power_cut_is_named_only_if_it_preceded_the_loss() {
+    let text = |script: &str| TestRun::new(&format!("{script}; n1 leads 2 1.5 1")).text();
+    let model = "depends on the lab's model of a power cut (power cut of it: 9 bytes)";
+    assert!(text(&format!("{CATCH_UP}; n1 power-cut; n1 starts")).ends_with(model));
+    let earlier = text(&format!("n1 power-cut; n1 starts; {CATCH_UP}; n1 starts"));
+    assert!(
+        earlier.starts_with("n1 acknowledged") && !earlier.contains("power"),
+        "{earlier}"
+    );
+}
+
+#[test]
+fn claim_from_memory_is_named_after_the_step_that_left_the_gap() {
+    for (receipt, step) in [
+        ("n1 joins 1.5; n1 SNAP 1.8", "SNAP"),
+        ("n1 joins 1.5; n1 SNAP 1.6; n1 PROPOSAL", "SNAP"),
+        ("n1 PROPOSAL", "PROPOSAL"),
+        (
+            "n1 PROPOSAL; n1 fsync fault.on; n1 fsync fault.off",
+            "failed-fsync",
+        ),
+        ("n1 fsync fault.on; n1 PROPOSAL", "failed-fsync"),
+        (
+            "n1 fsync fault.on; n1 fsync fault.off; n1 PROPOSAL",
+            "PROPOSAL",
+        ),
+    ] {
+        let script =
+            format!("{receipt}; n1 joins 1.8; n1 DIFF 1.8; n1 synced; n1 starts; n1 joins 1.10");
+        let run = |log, snapshots| TestRun::new(&script).disk("n1", log, snapshots).verdict();
+        let blamed = format!("n1 claim-not-on-disk/{step}");
+        // A snapshot from after the restart has only what the server had loaded.
+        for snapshots in ["", "0.0", "0.0 1.6", "0.0 1.10", "0.0 1.11"] {
+            assert_eq!(run("1.5 1.9 1.10", snapshots), blamed, "{snapshots}");
+        }
+        for snapshots in ["0.0 1.7", "0.0 1.9", "1.11"] {
+            assert_eq!(run("1.5 1.9 1.10", snapshots), "unknown", "{snapshots}");
+        }
+        assert_eq!(run("1.5 1.9", "0.0 1.10"), "unknown");
+        assert_eq!(run("1.5 1.7 1.10", "0.0"), "unknown");
+        assert_eq!(run("1.9 1.10", "0.0"), "unknown");
+    }
+}
+
+#[test]
+fn gap_that_a_snap_replaces_is_a_cause_only_if_the_server_has_served_with_it() {
+    let run = |serves: &str| {
+        let script = format!(
+            "n1 PROPOSAL; n1 joins 1.8; n1 starts; {serves} n1 joins 1.9; n1 SNAP 1.20; n1 synced"
+        );
+        TestRun::new(&script)
+            .disk("n1", "1.5 1.9", "0.0 1.20")
+            .verdict()
+    };
+    assert_eq!(
+        run("n1 joins 1.9; n1 DIFF 1.9; n1 synced;"),
+        "n1 claim-not-on-disk/PROPOSAL"
+    );
+    assert_eq!(run(""), "unknown");
+}
+
+#[test]
+fn leader_must_send_every_txn_of_its_history() {
+    for (last, transfer) in [("1.5", "DIFF 1.9"), ("1.8", "TRUNC 1.5")] {
+        let run = |sent: &str| {
+            let script = format!(
+                "{COMMIT}; n2 leads 2 1.9 1; n1 joins {last}; n1 {transfer}; {sent} n1 synced"
+            );
+            TestRun::new(&script)
+        };
+        assert_eq!(run("").verdict(), "n2 omitted-txn/DIFF");
+        assert_eq!(run("n1 PROPOSAL;").verdict(), "unknown");
+        // If the capture has a gap, a missing message proves nothing, about either server.
+        let mut unseen = run("").disk("n1", "1.5 1.9", "0.0");
+        unseen.run_dir.scope.as_mut().unwrap().gaps_us = vec![16_500_000];
+        assert_eq!(unseen.verdict(), "unknown");
+    }
+}
+
+#[test]
+fn uncommitted_txn_must_be_truncated() {
+    let run = |last: &str, transfer: &str, log| {
+        let script =
+            format!("n1 PROPOSAL; n2 leads 2 1.5 1; n1 joins {last}; n1 {transfer}; n1 synced");
+        TestRun::new(&script).disk("n1", log, "0.0").verdict()
+    };
+    assert_eq!(run("1.7", "DIFF 2.1", "1.7 2.1"), "n2 no-truncation/DIFF");
+    assert_eq!(run("1.8", "TRUNC 1.7", "1.7 2.1"), "n2 no-truncation/TRUNC");
+    assert_eq!(
+        run("1.7", "TRUNC 1.5", "1.7 2.1"),
+        "n1 ignored-truncation/TRUNC"
+    );
+    assert_eq!(
+        run("1.5", "DIFF 2.1", "1.7 2.1"),
+        "n1 vote-below-log/PROPOSAL"
+    );
+    assert_eq!(run("1.7", "TRUNC 1.5", "1.5 2.1"), "unknown");
+    assert_eq!(run("1.5", "DIFF 2.1", "1.5 2.1"), "unknown");
+    assert_eq!(run("1.5", "SNAP 2.1", "1.7 2.2"), "unknown");
+}
+
+#[test]
+fn commit_needs_a_quorum_and_the_copy_that_the_leader_counted() {
+    let run = |script: &str, second| TestRun::new(script).acked_at(second);
+    assert_eq!(
+        run("n2 PROPOSAL; n2 ACK", 11).verdict(),
+        "n3 commit-without-quorum/COMMIT"
+    );
+    assert_eq!(run("n2 PROPOSAL; n2 ACK", 12).verdict(), "unknown");
+    assert_eq!(
+        run("n2 PROPOSAL; n2 leads 2 1.7 1", 13).verdict(),
+        "unknown"
+    );
+    let restart = format!("{COMMIT}; n3 starts; n3 leads 2 1.5 1");
+    assert_eq!(run(&restart, 13).verdict(), "n3 ack-not-on-disk/COMMIT");
+    assert_eq!(
+        run(&format!("n1 PROPOSAL; n1 ACK; {restart}"), 15).verdict(),
+        "unknown"
+    );
+}
+
+#[test]
+fn election_that_loses_a_commit_is_blamed_only_with_evidence() {
+    let run = |rest: &str| TestRun::new(&format!("{COMMIT}; {rest}")).acked_at(13);
+    let half = "n3 leads 2 1.9 1; n1 joins 1.5; n1 DIFF 1.9; n1 PROPOSAL; n1 starts";
+    let voted = |epoch| run(&format!("{half}; n1 leads 3 1.5 {epoch}")).verdict();
+    assert_eq!(voted(2), "n1 epoch-without-history/NEWLEADER");
+    assert_eq!(voted(1), "unknown");
+    let ignores = run("n1 leads 2 1.5 1; n2 joins 1.9; n2 TRUNC 1.5");
+    assert_eq!(ignores.verdict(), "n1 discarded-commit/ACKEPOCH");
+    let mut unseen = run("n1 leads 2 1.5 1; n2 joins 1.5; n2 DIFF 1.5");
+    unseen.run_dir.scope.as_mut().unwrap().gaps_us = vec![14_000_000];
+    assert!(
+        unseen
+            .text()
+            .contains("n1 began epoch 2 without 0x100000007, but no recorded event")
+    );
+    unseen.run_dir.scope = None;
+    assert!(unseen.text().contains("no record of the messages"));
+}
+
+#[test]
+fn server_that_cannot_start_gets_its_own_error() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("n1")).unwrap();
+    let log = "[main] ERROR a.B - exiting\njava.io.IOException: No snapshot found in /a\n";
+    std::fs::write(dir.path().join("n1/log"), log).unwrap();
+    let run = |script: &str| {
+        let mut run = TestRun::new(script).failing("died", "", Value::Null);
+        run.run_dir.dir = dir.path().to_owned();
+        run
+    };
+    let error = "ioexception-no-snapshot-found-in";
+    let plain = run("n1 power-cut; n1 starts; n1 joins 1.5; n1 starts; n1 exits");
+    assert_eq!(plain.verdict(), format!("n1 no-start/{error}"));
+    assert!(plain.text().ends_with("No snapshot found in /a"));
+    let cut = run("n1 power-cut; n1 starts; n1 exits; n1 starts; n1 exits");
+    assert_eq!(
+        cut.verdict(),
+        format!("n1 no-start-after-power-cut/{error}")
+    );
+    assert!(cut.text().contains("the lab's model of a power cut"));
+    assert_eq!(run("n1 exits; n1 starts").verdict(), "unknown");
+    let gap = run("n1 PROPOSAL; n1 joins 1.8; n1 starts; n1 exits")
+        .disk("n1", "1.5 1.9", "0.0")
+        .disk("n3", "1.5 1.7 1.9", "0.0");
+    assert_eq!(gap.verdict(), "n1 claim-not-on-disk/PROPOSAL");
+    assert!(gap.text().ends_with("No snapshot found in /a"));
+}
+
+#[test]
+fn leader_must_keep_the_order_of_a_session() {
+    let op = |conn: u32| json!({"k": "op", "s": "0x100", "conn": conn, "xid": conn, "op": "set"});
+    for (later, expected) in [("1.6", "n3 session-order/session-move"), ("1.8", "unknown")] {
+        let run = TestRun::new(COMMIT).disk("n1", "", "");
+        let mut run = run.failing("bug", "session-fifo", json!([op(1), op(2)]));
+        run.run_dir.load = LoadSeries::with_connections(&[(0x100, 1, "n1"), (0x100, 2, "n2")]);
+        run.disks[0].txns = Vec::from([("1.7", 1), (later, 2)].map(|(at, xid)| LoggedTxn {
+            log: "n1".to_owned(),
+            zxid: zxid(at),
+            what: "setData /a".to_owned(),
+            session: SessionId(0x100),
+            request: Xid(xid),
+            time_ms: 0,
+            digest: None,
+        }));
+        assert_eq!(run.verdict(), expected);
     }
 }

@@ -85,6 +85,9 @@ impl CaseEntry {
             }
         };
         match run.outcome {
+            _ if !run.accepted.is_empty() => {
+                Some(("skipped", "", format!("accepted: {}", run.accepted)))
+            }
             RunOutcome::Pass => None,
             RunOutcome::Bug => {
                 let rule = if run.rule.is_empty() {
@@ -142,6 +145,7 @@ impl CaseEntry {
             ("server", run.server.clone()),
             ("net", run.net.clone()),
             ("verdict", self.result_name().to_owned()),
+            ("signature", run.signatures.join(" ")),
             ("repro", run.repro.clone()),
             ("report", self.report.clone().unwrap_or_default()),
             ("host_stall_max_ms", format!("{:.1}", run.host_stall_max_ms)),

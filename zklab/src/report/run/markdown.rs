@@ -2,7 +2,7 @@
 //! table.
 
 use super::html::{ComparisonRow, rows, titles};
-use super::{describe_networks, format_totals};
+use super::{describe_networks, format_accepted, format_totals};
 use crate::analysis::elections::ElectionOutcome;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
@@ -12,14 +12,14 @@ use crate::scenario::artifacts::read::{RunData, RunOutcome};
 use crate::scenario::artifacts::recovery::Recovery;
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
-fn cell(text: &str) -> String {
+pub(super) fn cell(text: &str) -> String {
     let text = text.replace('\\', "\\\\").replace('|', "\\|");
     let text = text.replace('<', "&lt;");
     text.replace(['\n', '\r'], " ")
 }
 
 /// Formats text as inline code.
-fn code(text: &str) -> String {
+pub(super) fn code(text: &str) -> String {
     if text.contains('`') {
         format!("`` {text} ``")
     } else {
@@ -50,6 +50,7 @@ pub fn markdown(runs: &[RunData]) -> String {
             run.recovery.as_ref().map_or("–".to_owned(), describe)
         };
         let mark = match run.outcome {
+            _ if !run.accepted.is_empty() => "⚠️",
             RunOutcome::Pass => "✅",
             RunOutcome::Inconclusive if run.is_unsupported => "⏭️",
             RunOutcome::Inconclusive => "⚪",
@@ -80,12 +81,13 @@ fn totals(runs: &[RunData]) -> String {
     let count = |outcome| runs().filter(|run| run.outcome == outcome).count();
     let (passed, open) = (count(RunOutcome::Pass), count(RunOutcome::Inconclusive));
     let skipped = runs().filter(|run| run.is_unsupported).count();
+    let accepted = runs().filter(|run| !run.accepted.is_empty()).count();
     let text = format_totals(
         passed,
-        runs().len() - passed - open,
+        runs().len() - passed - open - accepted,
         skipped,
         open - skipped,
-    );
+    ) + &format_accepted(accepted);
     match describe_networks(runs().map(|run| run.net.as_str())) {
         Some(network) => format!("**{text}**, {}", cell(&network)),
         None => format!("**{text}**"),
@@ -142,8 +144,16 @@ fn failure_details(run_dir: &RunData) -> String {
     if let Some(meaning) = rule_text::describe_rule(&run.rule) {
         text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }
-    if let Some(cause) = RootCause::of(run_dir, &RunTimeline::of(run_dir)).cause_sentence() {
-        text.push_str(&format!("Cause: {}.\n\n", cell(cause)));
+    let analysis = RootCause::of(run_dir, &RunTimeline::of(run_dir));
+    for finding in &analysis.findings {
+        let (cause, signature) = (cell(&finding.text()), code(&finding.signature));
+        text.push_str(&format!("Cause: {cause}. Signature: {signature}\n\n"));
+    }
+    if !run.accepted.is_empty() {
+        text.push_str(&format!("Accepted: {}\n\n", cell(&run.accepted)));
+    }
+    if let Some(end) = &analysis.evidence_end {
+        text.push_str(&format!("Cause: unknown. {}.\n\n", cell(end)));
     }
     let proofs = witness::of_run(run, &run_dir.load);
     for proof in &proofs {

@@ -5,6 +5,7 @@
 //! any host, for example from a CI artifact. Invariant: data that is missing from the directory is
 //! omitted from the report, and the report notes the omission.
 
+mod bug_report;
 mod html;
 mod junit;
 mod markdown;
@@ -15,11 +16,13 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+pub(crate) use self::bug_report::bug_report;
 pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
 pub use self::junit::{CaseEntry, InconclusiveMapping, junit};
 pub use self::markdown::{comparison, comparison_markdown, markdown};
 pub use self::table::table;
 pub use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};
+use crate::analysis::root_cause::RootCause;
 pub use crate::analysis::timeline::{
     EpochStart, FaultSpan, HostStall, LagSeries, NodeDisplayState, RunTimeline, StateSpan,
     TimelineLane,
@@ -31,6 +34,7 @@ pub use crate::scenario::artifacts::read::{
     DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
     discarded_runs, find, read_run,
 };
+use crate::scenario::{RunRecord, Verdict};
 use crate::sweep::SweepOutcome;
 
 #[doc(hidden)]
@@ -53,7 +57,7 @@ pub(crate) fn write_sweep_html(dir: &Path, outcome: &SweepOutcome) -> Result<Pat
     write(&name, &html::sweep::page(outcome)).map(|()| name)
 }
 
-/// Returns the root cause of a failed run in one sentence, if the run directory shows it.
+/// Returns the root cause of a failed run with its evidence, if the run directory shows it.
 #[must_use]
 pub fn read_root_cause(dir: &Path) -> Option<String> {
     cause_of(&RunData::read(dir).ok()?)
@@ -62,8 +66,16 @@ pub fn read_root_cause(dir: &Path) -> Option<String> {
 /// Like [`read_root_cause`], for a run directory that has already been read.
 #[must_use]
 pub fn cause_of(folder: &RunData) -> Option<String> {
-    let analysis = crate::analysis::root_cause::RootCause::of(folder, &RunTimeline::of(folder));
-    analysis.cause_sentence().map(ToOwned::to_owned)
+    RootCause::of(folder, &RunTimeline::of(folder)).cause_text()
+}
+
+/// Analyzes the run directory of a case that found a violation or an exit. The result is empty for
+/// any other case.
+pub(crate) fn analyze(record: &RunRecord) -> RootCause {
+    let is_find = matches!(record.verdict, Verdict::Bug | Verdict::Died);
+    let data = is_find.then(|| RunData::read(Path::new(&record.folder)).ok());
+    let analyze = |data: RunData| RootCause::of(&data, &RunTimeline::of(&data));
+    data.flatten().map(analyze).unwrap_or_default()
 }
 
 /// Names the kinds of network that some runs used, such as `network tun`.
@@ -83,6 +95,14 @@ pub(crate) fn format_totals(
     match inconclusive {
         0 => text,
         count => format!("{text}, {count} inconclusive"),
+    }
+}
+
+/// Formats the number of accepted finds, to follow [`format_totals`].
+pub(crate) fn format_accepted(count: usize) -> String {
+    match count {
+        0 => String::new(),
+        count => format!(", {count} accepted"),
     }
 }
 

@@ -110,7 +110,7 @@ fn report_lists_all_violations_and_traces_the_write() {
     let rows = table.unwrap().split("</table>").next().unwrap();
     assert_eq!(rows.matches("<tr").count(), 1 + 5, "a row for every server");
     assert!(
-        rows.contains("s from n4: ") || rows.contains("s from n5: "),
+        rows.contains("s catches up from n4: ") || rows.contains("s catches up from n5: "),
         "{rows}"
     );
 }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::report::run::{self, LoadSeries, RunData, WitnessEntry};
+use crate::analysis::root_cause::RootCause;
+use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
 use crate::report::{Printer, format_ms};
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
 use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
@@ -12,19 +13,30 @@ use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
 /// Maximum number of faults listed for a failed case. The run directory has all of them.
 const FAULTS_SHOWN_MAX: usize = 6;
 
+/// The analysis of a case, and its note if it is an accepted find.
+type Find<'a> = (&'a RootCause, Option<&'a str>);
+
 /// Prints the result of a case.
 pub fn case(out: &Printer, record: &RunRecord) {
+    analyzed_case(out, record, &run::analyze(record), None);
+}
+
+/// Like [`case`], for a case that has already been analyzed. `accepted` is the note of an
+/// accepted find.
+pub(crate) fn analyzed_case(
+    out: &Printer,
+    record: &RunRecord,
+    analysis: &RootCause,
+    accepted: Option<&str>,
+) {
     let broken = || record.checks.iter().filter(|check| check.has_failed());
     let ids = broken().flat_map(|check| check.witness.iter().filter_map(|line| line.get("id")));
     let witness: Vec<_> = ids.collect();
     let proof: Vec<String> = broken()
-        .take(1)
+        .filter(|check| Some(&check.rule) == record.rule.as_ref())
         .flat_map(|check| &check.witness)
         .map(|line| WitnessEntry::of(line, record.lab_start_us, &LoadSeries::default()).line())
         .collect();
-    let cause = (record.verdict == Verdict::Bug)
-        .then(|| run::read_root_cause(Path::new(&record.folder)))
-        .flatten();
     out.json(&json!({
         "v": 1,
         "kind": "case",
@@ -36,7 +48,9 @@ pub fn case(out: &Printer, record: &RunRecord) {
         "exit": record.exit,
         "rule": record.rule,
         "message": record.message,
-        "cause": cause,
+        "cause": analysis.cause_text(),
+        "signatures": analysis.signatures(),
+        "accepted": accepted,
         "witness": witness,
         "proof": proof,
         "unsupported": record.is_unsupported(),
@@ -50,10 +64,10 @@ pub fn case(out: &Printer, record: &RunRecord) {
         "folder": record.folder,
         "repro": record.repro,
     }));
-    print_verdict(out, record, cause.as_deref(), &proof);
+    print_verdict(out, record, (analysis, accepted), &proof);
 }
 
-fn print_verdict(out: &Printer, record: &RunRecord, cause: Option<&str>, proof: &[String]) {
+fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[String]) {
     let paint = out.paint;
     let mut label = record.label();
     if record.server_word != "zkd" {
@@ -82,7 +96,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, cause: Option<&str>, proof: 
             }),
             record.message
         )),
-        _ => return failed(out, record, &label, cause, proof),
+        _ => return failed(out, record, &label, find, proof),
     }
     print_recovery(out, record);
     if record.verdict == Verdict::Pass && !record.message.is_empty() {
@@ -97,14 +111,37 @@ fn print_recovery(out: &Printer, record: &RunRecord) {
 }
 
 /// Prints a failed case: the reason, the evidence, the injected faults and the run directory.
-fn failed(out: &Printer, record: &RunRecord, label: &str, cause: Option<&str>, proof: &[String]) {
+fn failed(
+    out: &Printer,
+    record: &RunRecord,
+    label: &str,
+    (analysis, accepted): Find<'_>,
+    proof: &[String],
+) {
     let why = match record.verdict {
         Verdict::Environment => format!("environment: {}", record.message),
         _ => record.message.clone(),
     };
-    out.line(&format!("  {} {label}  {why}", out.paint.red("FAIL")));
-    if let Some(cause) = cause {
-        out.line(&format!("       cause: {cause}"));
+    let word = match accepted {
+        Some(_) => out.paint.yellow("ACCEPTED"),
+        None => out.paint.red("FAIL"),
+    };
+    if analysis.findings.is_empty() {
+        out.line(&format!("  {word} {label}  {why}"));
+    } else {
+        let headline = analysis.headline(&RunJson::from_json(&json!(record)));
+        out.line(&format!("  {word} {label}  {headline}"));
+        out.line(&format!("       {why}"));
+    }
+    for finding in &analysis.findings {
+        out.line(&format!("       cause: {}", finding.text()));
+        out.line(&format!("       signature: {}", finding.signature));
+    }
+    if let Some(note) = accepted {
+        out.line(&format!("       accepted: {note}"));
+    }
+    if let Some(end) = &analysis.evidence_end {
+        out.line(&format!("       cause: unknown. {end}"));
     }
     for line in proof {
         out.line(&format!("       {line}"));
@@ -154,6 +191,7 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         "passed": summary.passed,
         "failed": summary.failed,
         "skipped": summary.skipped,
+        "accepted": accepted_count(summary),
         "unsupported": unsupported,
         "inconclusive": inconclusive,
         "left_out": summary.left_out,
@@ -181,7 +219,13 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
 /// Formats the number of cases with each kind of result.
 pub(crate) fn totals(summary: &Summary) -> String {
     let (unsupported, inconclusive) = summary.unsupported_and_inconclusive();
-    run::format_totals(summary.passed, summary.failed, unsupported, inconclusive)
+    let text = run::format_totals(summary.passed, summary.failed, unsupported, inconclusive);
+    text + &run::format_accepted(accepted_count(summary))
+}
+
+/// Returns the number of accepted finds, which count as neither passed, failed nor skipped.
+pub(crate) fn accepted_count(summary: &Summary) -> usize {
+    (summary.cases.len()).saturating_sub(summary.passed + summary.failed + summary.skipped)
 }
 
 /// Prints the comparison of one plan on several servers, and the path of the HTML report.

@@ -5,6 +5,7 @@
 
 pub mod availability;
 pub mod coverage;
+pub mod divergence;
 pub mod load_series;
 pub mod output;
 pub mod read;

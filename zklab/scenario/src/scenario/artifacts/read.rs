@@ -155,6 +155,10 @@ pub struct RunJson {
     pub recovery: Option<Recovery>,
     /// Whether the case did not run because the host lacks a feature.
     pub is_unsupported: bool,
+    /// The signatures of the causes of a find.
+    pub signatures: Vec<String>,
+    /// The note with which `--accept` accepted the find, or empty.
+    pub accepted: String,
 }
 
 /// Formats a JSON value for display: strings without quotes, and null as empty.
@@ -220,6 +224,7 @@ impl RunJson {
         match self.outcome {
             _ if self.is_unsupported => "Skipped",
             _ if self.is_live() => "Running",
+            _ if !self.accepted.is_empty() => "Accepted find",
             outcome => outcome.title(),
         }
     }
@@ -267,22 +272,24 @@ impl RunJson {
             server_word: text(value, "server_word"),
             recovery: serde_json::from_value(value["recovery"].clone()).ok(),
             is_unsupported,
+            signatures: list(value, "signatures").iter().map(display_text).collect(),
+            accepted: text(value, "accepted"),
         }
     }
 
-    /// Returns the failed check that is closest to the root cause.
+    /// Returns the failed check that shows the worst harm.
     #[must_use]
     pub fn root_failed_check(&self) -> Option<&CheckResult> {
         self.failed_checks().into_iter().next()
     }
 
-    /// Returns the sort key of a failed check: closest to the root cause first, and among equals
-    /// the rule that the verdict names.
+    /// Returns the sort key of a failed check: the worst harm first, and among equals the rule
+    /// that the verdict names.
     fn sort_key(&self, check: &CheckResult) -> (u8, bool) {
-        (root_cause_distance(&check.rule), check.rule != self.rule)
+        (harm_rank(check, &self.checks), check.rule != self.rule)
     }
 
-    /// Returns the failed checks, closest to the root cause first.
+    /// Returns the failed checks, the worst harm first.
     #[must_use]
     pub fn failed_checks(&self) -> Vec<&CheckResult> {
         let failed = self.checks.iter().filter(|check| check.has_failed());
@@ -290,6 +297,16 @@ impl RunJson {
         failed.sort_by_key(|check| self.sort_key(check));
         failed
     }
+}
+
+/// Ranks one of the failed `checks`; the lowest heads the verdict. A lost write is the worst harm,
+/// unless a partial multi on servers with equal logs can explain the write's wrong version.
+pub(crate) fn harm_rank(check: &CheckResult, checks: &[CheckResult]) -> u8 {
+    let has_failed = |rule| checks.iter().any(|it| it.rule == rule && it.has_failed());
+    if check.rule == "acked-writes" && (has_failed("logs") || !has_failed("multi")) {
+        return 0;
+    }
+    1 + root_cause_distance(&check.rule)
 }
 
 fn parse_check(value: &Value) -> CheckResult {

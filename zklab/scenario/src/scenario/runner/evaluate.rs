@@ -8,7 +8,7 @@ use super::effect::{self, IneffectiveSteps, RunEvidence};
 use super::executor::Executor;
 use super::host_monitor::HostReading;
 use super::{Case, Execution, apps};
-use crate::event::{LabEvent, LabEventKind};
+use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::load::LoadSummary;
 use crate::node::Settings;
@@ -57,7 +57,13 @@ pub(super) fn evaluate(
         return;
     }
     let history = run_dir.file("history.ndjson");
-    record.checks = verdict::check_history(&history, &case.plan.check);
+    // Only zkd has an event feed. A path in `--server` may name any server.
+    let has_feed = events.iter().any(|event| event.src == EventSource::Zkd);
+    let is_zkd = match case.servers.has_apache() {
+        true => Some(false),
+        false => has_feed.then_some(true),
+    };
+    record.checks = verdict::check_history(&history, &case.plan.check, is_zkd);
     if case.plan.check.digest {
         let digest = verdict::digest_check(&execution.convergence.trees);
         record.checks.push(digest);
@@ -306,6 +312,13 @@ fn omissions(
             digest.count
         ));
     }
+    let stale = record.checks.iter().filter(|check| check.rule == "sync");
+    let stale = stale.filter(|check| check.status() == CheckStatus::Pass);
+    notes.extend(
+        stale
+            .map(|check| check.message.clone())
+            .filter(|note| !note.is_empty()),
+    );
     let skipped = record
         .checks
         .iter()

@@ -5,15 +5,18 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::executor::Executor;
+use crate::check::logs;
 use crate::error::LabError;
 use crate::event::{HexZxid, LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::divergence::divergence_points;
 use crate::scenario::artifacts::record::CheckResult;
 use crate::supervisor::protocol::{Request, WriteTraceReport, WriteTraceRequest};
 
-/// Writes `wire.ndjson`: the servers' messages about the writes in failed checks, and each server's
-/// progress whenever one exited. Writes nothing if the lab does not decode packets.
+/// Writes `wire.ndjson`: the servers' messages about the writes in failed checks and about those
+/// in which their logs differ, and each server's progress whenever one exited.
+/// Writes nothing if the lab does not decode packets.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
@@ -23,10 +26,21 @@ pub(crate) async fn save_txn_trace(
     checks: &[CheckResult],
     events: &[LabEvent],
 ) -> Result<(), LabError> {
-    let zxids = zxids(checks);
-    if zxids.is_empty() {
+    let has_crashed = !executor.crashed_nodes().is_empty();
+    if !has_crashed && !checks.iter().any(CheckResult::has_failed) {
         return Ok(());
     }
+    let read = |node: &NodeId| {
+        logs::read(
+            &node.to_string(),
+            &executor.lab.node_dir(*node).join("data"),
+            |_| false,
+        )
+        .ok()
+    };
+    let logs = Vec::from_iter(executor.lab.nodes.iter().filter_map(read));
+    let mut zxids = zxids(checks);
+    zxids.extend(divergence_points(&logs).iter().map(|zxid| HexZxid(zxid.0)));
     let request = WriteTraceRequest {
         zxids,
         marks: node_exits(events),

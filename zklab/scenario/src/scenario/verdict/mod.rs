@@ -12,17 +12,23 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use self::tree_diff::TreeComparison;
-use super::artifacts::record::{CheckResult, CheckStatus, Verdict, root_cause_distance};
+use super::artifacts::read::harm_rank;
+use super::artifacts::record::{CheckResult, CheckStatus, Verdict};
 use super::spec::expect::{EnabledChecks, ExpectationResult};
-use crate::check;
 use crate::check::logs::{self, LoggedTxn, LogsVerdict};
+use crate::check::{self, Rule};
 use crate::clock::{ms, now_us};
 use crate::event::{LabEvent, LabEventKind};
 use crate::history::History;
 use crate::id::NodeId;
 
-/// Checks the workload's history against the enabled rules.
-pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckResult> {
+/// Checks the workload's history against the enabled rules. `promises_fresh_sync` is as for
+/// [`History`].
+pub(super) fn check_history(
+    file: &Path,
+    checks: &EnabledChecks,
+    promises_fresh_sync: Option<bool>,
+) -> Vec<CheckResult> {
     let start_us = now_us();
     let skipped = |why: &str| {
         let rules = checks.rules.iter();
@@ -33,6 +39,7 @@ pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckRes
         Ok(history) => history,
         Err(failure) => return skipped(&failure.cause),
     };
+    history.promises_fresh_sync = promises_fresh_sync;
     check::hide_local_session_close_zxids(&mut history);
     let verdict = check::check_history(&history, &checks.rules);
     let took = ms(now_us() - start_us);
@@ -43,12 +50,14 @@ pub(super) fn check_history(file: &Path, checks: &EnabledChecks) -> Vec<CheckRes
         .map(|result| {
             let mut found = verdict.violations.iter().filter(|v| v.rule == result.rule);
             let first = found.next();
+            let mut notes = verdict.notes.iter().filter(|_| result.rule == Rule::Sync);
+            let note = notes.find(|note| note.contains("after a sync"));
             CheckResult {
                 rule: result.rule.name().to_owned(),
                 verdict: CheckStatus::pass_if(result.broken == 0).name().to_owned(),
                 count: result.cases,
                 ms: took,
-                message: first.map(|v| v.what.clone()).unwrap_or_default(),
+                message: first.map(|v| &v.what).or(note).cloned().unwrap_or_default(),
                 witness: first
                     .iter()
                     .flat_map(|violation| &violation.witness)
@@ -296,10 +305,10 @@ pub(super) fn verdict(inputs: &VerdictInputs<'_>) -> (Verdict, Option<String>, S
     }
 }
 
-/// Returns the failed check that is closest to the root cause.
+/// Returns the failed check that shows the worst harm.
 fn first_failed(checks: &[CheckResult]) -> Option<&CheckResult> {
     let failed = checks.iter().filter(|check| check.has_failed());
-    failed.min_by_key(|check| root_cause_distance(&check.rule))
+    failed.min_by_key(|check| harm_rank(check, checks))
 }
 
 /// Counts the epochs established since `begin_us`.
@@ -423,6 +432,12 @@ mod tests {
         assert_eq!(name(&checks).as_deref(), Some("multi"));
         checks.push(check("logs", "fail"));
         assert_eq!(name(&checks).as_deref(), Some("logs"));
+        checks.push(check("acked-writes", "fail"));
+        assert_eq!(name(&checks).as_deref(), Some("acked-writes"));
+        checks.retain(|check| check.rule != "logs");
+        assert_eq!(name(&checks).as_deref(), Some("multi"));
+        checks.retain(|check| check.rule != "multi");
+        assert_eq!(name(&checks).as_deref(), Some("acked-writes"));
         assert_eq!(name(&[]), None);
     }
 

@@ -51,12 +51,14 @@ pub fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
     super::super::write(name, &index.page(dir))
 }
 
-/// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for skipped, 3 for passed.
+/// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for accepted, 3 for skipped,
+/// 4 for passed.
 fn section_index(run: &RunJson) -> usize {
     match run.outcome {
+        _ if !run.accepted.is_empty() => 2,
         RunOutcome::Bug | RunOutcome::Died | RunOutcome::Missed => 0,
-        RunOutcome::Pass => 3,
-        _ if run.is_unsupported => 2,
+        RunOutcome::Pass => 4,
+        _ if run.is_unsupported => 3,
         _ => 1,
     }
 }
@@ -86,12 +88,12 @@ impl RunIndex {
 
     /// Renders the index, with links relative to `dir`.
     fn page(&self, dir: &Path) -> String {
-        let mut groups: [Vec<&CaseEntry>; 4] = Default::default();
+        let mut groups: [Vec<&CaseEntry>; 5] = Default::default();
         for case in &self.cases {
             groups[section_index(&case.run)].push(case);
         }
         for cases in &mut groups {
-            cases.sort_by_key(|case| severity_rank(&case.run));
+            cases.sort_by_key(|case| (severity_rank(&case.run), case.run.signatures.clone()));
         }
         let title = self.title(&groups);
         let mut page = Markup::default();
@@ -99,7 +101,13 @@ impl RunIndex {
         self.header(&mut page, &title, &groups);
         self.comparisons(&mut page, dir);
         write_coverage(&mut page, &self.coverage());
-        let heads = ["Failed", "No verdict", "Skipped on this host", "Passed"];
+        let heads = [
+            "Failed",
+            "No verdict",
+            "Accepted",
+            "Skipped on this host",
+            "Passed",
+        ];
         for (head, cases) in heads.into_iter().zip(&groups) {
             if !cases.is_empty() {
                 self.section(&mut page, head, cases, dir);
@@ -110,10 +118,13 @@ impl RunIndex {
     }
 
     /// Returns the title, such as `2 of 20 runs failed`.
-    fn title(&self, [failed, open, skipped, _]: &[Vec<&CaseEntry>; 4]) -> String {
+    fn title(&self, [failed, open, accepted, skipped, _]: &[Vec<&CaseEntry>; 5]) -> String {
         let all = self.cases.len();
         let runs = if all == 1 { "run" } else { "runs" };
         match (failed.len(), open.len()) {
+            (0, 0) if !accepted.is_empty() => {
+                format!("{} of {all} {runs} with an accepted find", accepted.len())
+            }
             (0, 0) if !skipped.is_empty() => format!("{} of {all} {runs} skipped", skipped.len()),
             (0, 0) if all == 1 => "The run passed".to_owned(),
             (0, 0) => format!("All {all} runs passed"),
@@ -122,7 +133,7 @@ impl RunIndex {
         }
     }
 
-    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 4]) {
+    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 5]) {
         let worst = groups.iter().flatten().next();
         let label = worst.map_or(RunOutcome::Unknown.title(), |case| case.run.title());
         let worst = worst.map_or(RunOutcome::Unknown, |case| case.run.outcome);
@@ -298,6 +309,12 @@ fn write_failure_reason(page: &mut Markup, case: &CaseEntry) {
     }
     if let Some(cause) = &case.cause {
         page.element("div", &[("class", &"promise")], format!("Cause: {cause}"));
+    }
+    let (signatures, accepted) = (case.run.signatures.join(" "), &case.run.accepted);
+    for (label, text) in [("Signature", &signatures), ("Accepted", accepted)] {
+        if !text.is_empty() {
+            page.element("div", &[("class", &"promise")], format!("{label}: {text}"));
+        }
     }
 }
 

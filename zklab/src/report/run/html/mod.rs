@@ -46,8 +46,8 @@ pub fn page(run_dir: &RunData) -> String {
         title += &format!(" ({})", run.seed);
     }
     page::begin(&mut page, &title, "");
-    verdict::header(&mut page, run_dir);
     let analysis = RootCause::of(run_dir, &timeline);
+    verdict::header(&mut page, run_dir, &analysis);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
     applications::section(&mut page, run_dir);
     if has_only_command_failed(run) {

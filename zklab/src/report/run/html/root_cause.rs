@@ -3,28 +3,28 @@
 
 use super::format_time_since_start;
 use crate::analysis::root_cause::{
-    NarrativeStep, ProcessLifetime, RootCause, SuspectWrite, TxnPresence, WriteHistoryOnServer,
+    NarrativeStep, RootCause, SuspectWrite, TxnPresence, WriteHistoryOnServer,
 };
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 
 /// Maximum number of lines of one kind in a server's row.
-const LINES_MAX: usize = 4;
+const LINES_MAX: usize = 10;
 
-/// Writes the findings, and highlights those that are protocol violations.
+/// Writes the causes with their signatures, or else where the evidence ends.
 pub(super) fn findings(page: &mut Markup, analysis: &RootCause) {
-    if analysis.findings.is_empty() {
+    if analysis.findings.is_empty() && analysis.evidence_end.is_none() {
         return;
     }
-    page.element(
-        "h3",
-        &[],
-        "Analysis of transaction logs, messages and client history",
-    );
+    page.element("h3", &[], "Cause");
     page.open("ul", &[("class", &"findings")]);
     for finding in &analysis.findings {
-        let class = if finding.is_violation { "wrong" } else { "" };
-        page.element("li", &[("class", &class)], format!("{}.", finding.text));
+        page.open("li", &[("class", &"wrong")]);
+        page.text(format!("{}. Signature: ", finding.text()));
+        page.element("code", &[], &finding.signature).close("li");
+    }
+    if let Some(end) = &analysis.evidence_end {
+        page.element("li", &[], format!("Unknown. {end}."));
     }
     page.close("ul");
 }
@@ -47,9 +47,9 @@ pub(super) fn table(page: &mut Markup, analysis: &RootCause) {
     };
     let mut titles = vec!["server", was.as_str()];
     if analysis.has_message_capture {
-        titles.extend(["proposed", "acknowledged (ACK)", "committed"]);
+        titles.push("messages about it");
     }
-    titles.extend(["later synchronizations", "last zxid on its disk"]);
+    titles.push("later synchronizations and restarts");
     if analysis
         .servers
         .iter()
@@ -59,7 +59,7 @@ pub(super) fn table(page: &mut Markup, analysis: &RootCause) {
     }
     let mut table = Table::begin(page, "cards fate", titles);
     for server in &analysis.servers {
-        row(&mut table, analysis, write, server);
+        row(&mut table, analysis, server);
     }
     table.end();
     let note = if analysis.has_message_capture {
@@ -95,56 +95,15 @@ fn describe_write(write: &SuspectWrite) -> String {
     text
 }
 
-fn row(
-    table: &mut Table<'_>,
-    analysis: &RootCause,
-    write: &SuspectWrite,
-    server: &WriteHistoryOnServer,
-) {
-    let is_at_fault = analysis
-        .findings
-        .iter()
-        .any(|finding| finding.is_violation && finding.node == server.node);
-    let class = if is_at_fault { "offending" } else { "" };
-    let then = if server.state_at_write.is_empty() {
-        "unknown"
-    } else {
-        &server.state_at_write
-    };
-    table.row(class).cell("", &server.node).cell("", then);
+fn row(table: &mut Table<'_>, analysis: &RootCause, server: &WriteHistoryOnServer) {
+    let is_at_fault = analysis.findings.iter().any(|it| it.node == server.node);
+    table.row(if is_at_fault { "offending" } else { "" });
+    table.cell("", &server.node);
+    cell(table, "", &server.state_at_write, "unknown");
     if analysis.has_message_capture {
-        for list in [&server.proposed, &server.acked, &server.committed] {
-            let lines: Vec<String> = list
-                .iter()
-                .map(|(at_us, text)| format!("{} {text}", format_time_since_start(*at_us)))
-                .collect();
-            cell(table, "", &lines, "not seen");
-        }
+        cell(table, "long", &server.messages, "not seen");
     }
-    let since = relevant_from_us(analysis, write);
-    let syncs = server.syncs.iter().filter(|sync| sync.at_us >= since);
-    let mut syncs: Vec<String> = syncs
-        .map(|sync| {
-            format!(
-                "{} from {}: {}",
-                format_time_since_start(sync.at_us),
-                sync.leader,
-                sync.describe()
-            )
-        })
-        .collect();
-    let more = syncs.len().saturating_sub(LINES_MAX);
-    syncs.truncate(LINES_MAX);
-    if more > 0 {
-        syncs.push(format!("and {more} more"));
-    }
-    cell(table, "long", &syncs, "none");
-    cell(
-        table,
-        "long",
-        &restart_lines(server, write, since),
-        "not restarted since",
-    );
+    cell(table, "long", &server.later, "none");
     if let Some(held) = server.final_log_presence {
         let (class, text) = match held {
             TxnPresence::Present => ("mark ok", "yes"),
@@ -156,83 +115,18 @@ fn row(
     }
 }
 
-/// Returns the time from which events can have affected the write.
-fn relevant_from_us(analysis: &RootCause, write: &SuspectWrite) -> u64 {
-    let key_times = analysis
-        .steps
-        .iter()
-        .filter(|step| step.concerns_suspect_write)
-        .map(|step| step.at_us);
-    let acked = write
-        .ack_time_server_client
-        .as_ref()
-        .map(|(at_us, ..)| *at_us);
-    acked.or_else(|| key_times.min()).unwrap_or_default()
-}
-
 fn cell(table: &mut Table<'_>, class: &str, lines: &[String], none: &str) {
     table.markup_cell(class, |page| {
         if lines.is_empty() {
             page.element("span", &[("class", &"promise")], none);
         }
-        for line in lines {
+        for line in lines.iter().take(LINES_MAX) {
             page.element("div", &[], line);
         }
+        if lines.len() > LINES_MAX {
+            page.element("div", &[], format!("and {} more", lines.len() - LINES_MAX));
+        }
     });
-}
-
-/// Lists a server's last zxid before and after each restart.
-fn restart_lines(
-    server: &WriteHistoryOnServer,
-    write: &SuspectWrite,
-    since_us: u64,
-) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (index, lifetime) in server.lifetimes.iter().enumerate() {
-        if lifetime
-            .ended_us
-            .is_some_and(|ended_us| ended_us < since_us)
-        {
-            continue;
-        }
-        if lines.len() >= 2 * LINES_MAX {
-            lines.push("and so on".to_owned());
-            break;
-        }
-        let is_later = |found: &(u64, _)| index > 0 && found.0 >= since_us;
-        if let Some((at_us, zxid)) = lifetime.recovery_time_and_zxid.filter(is_later) {
-            let lacks = if zxid < write.zxid {
-                " (before this write)"
-            } else {
-                ""
-            };
-            lines.push(format!(
-                "{} restarted at {zxid}{lacks}",
-                format_time_since_start(at_us)
-            ));
-        }
-        if index + 1 < server.lifetimes.len() {
-            lines.extend(exit_line(lifetime));
-        }
-    }
-    lines
-}
-
-fn exit_line(lifetime: &ProcessLifetime) -> Option<String> {
-    let how = if lifetime.power_cut {
-        "killed, power cut"
-    } else {
-        "killed"
-    };
-    let far = match (lifetime.last_zxid_in_packets, lifetime.last_applied) {
-        (Some(zxid), _) => format!(", had ACKed or proposed {zxid}"),
-        (None, Some((_, zxid))) => format!(", had applied at least {zxid}"),
-        _ => String::new(),
-    };
-    Some(format!(
-        "{} {how}{far}",
-        format_time_since_start(lifetime.ended_us?)
-    ))
 }
 
 /// Writes the sequence of events.
@@ -265,6 +159,7 @@ fn pluralize_step_text(text: &str) -> String {
     let verb = match verb {
         "is" => "are",
         "has" => "have",
+        "catches" => "catch",
         verb => verb.strip_suffix('s').unwrap_or(verb),
     };
     format!("{verb} {rest}").replace(" its ", " their ")

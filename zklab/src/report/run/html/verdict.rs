@@ -18,14 +18,14 @@ const LOOKBACK_US: u64 = 1_500_000;
 const PRECEDING_MAX: usize = 14;
 
 /// Writes the page header: the verdict, the scenario and the key facts.
-pub(super) fn header(page: &mut Markup, run_dir: &RunData) {
+pub(super) fn header(page: &mut Markup, run_dir: &RunData, analysis: &RootCause) {
     let run = &run_dir.run;
     let class = format!("verdict {}", run.outcome.as_str());
     page.open("header", &[]);
     page.open("p", &[("class", &class)]);
     page.element("strong", &[], run.title());
-    if run.outcome == RunOutcome::Bug {
-        page.text(rule_text::headline(run));
+    if run.outcome == RunOutcome::Bug || !analysis.findings.is_empty() {
+        page.text(analysis.headline(run));
     }
     page.close("p");
     let name = if run.name.is_empty() {
@@ -86,15 +86,14 @@ pub(super) fn verdict_section(
             .map_or(&run.rule, |check| &check.rule);
         if let Some(meaning) = rule_text::describe_rule(broken) {
             labeled_paragraph(page, "Guarantee", meaning.guarantee);
-            if analysis
-                .findings
-                .iter()
-                .all(|finding| !finding.is_violation)
-            {
+            if analysis.findings.is_empty() {
                 labeled_paragraph(page, "Typical causes (not confirmed here)", meaning.cause);
             }
         }
         root_cause::findings(page, analysis);
+        if !run.accepted.is_empty() {
+            labeled_paragraph(page, "Accepted", &run.accepted);
+        }
         let proved = run
             .root_failed_check()
             .is_some_and(|check| !check.witness.is_empty());

@@ -1,0 +1,283 @@
+//! `zklab shrink`: minimizes a failed case, and leaves a directory for a bug report.
+//!
+//! Invariant: that directory always holds the smallest run that has failed so far, so an
+//! interruption loses nothing.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use serde_json::json;
+
+use super::{case, read_run, servers_for_rerun};
+use crate::cli::ShrinkArgs;
+use crate::command::{Context, interrupt};
+use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::net::NetKind;
+use crate::report::run::{self as page, RunData};
+use crate::report::terminal::progress::Progress;
+use crate::scenario::plan::shrink as smaller;
+use crate::scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
+
+/// Name of the result's directory, inside the run directory.
+const REPORT_DIR: &str = "bug-report";
+/// Start of the names of all other files that `shrink` creates in the run directory.
+const ATTEMPT_PREFIX: &str = "shrink-";
+/// Number of runs that show how reliably the result fails.
+const CONFIRMATIONS: u32 = 5;
+/// Interval at which a running attempt checks for Ctrl-C.
+const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// State of one `zklab shrink` command.
+struct Shrinker<'a> {
+    args: &'a ShrinkArgs,
+    original: RunRecord,
+    /// The signature of the original's cause. A run with another cause is another failure.
+    signature: Option<String>,
+    servers: ServerSelection,
+    begun: Instant,
+    attempts: u32,
+    has_conclusive_attempt: bool,
+    /// The plan in the result's directory, and the number of operations of its run.
+    best: (Plan, u64),
+}
+
+pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, LabError> {
+    interrupt::install_signal_handler()?;
+    let (original, plan) = read_run(&args.run)?;
+    if matches!(original.verdict, Verdict::Pass | Verdict::Inconclusive) {
+        return Err(LabError::usage(format!(
+            "{} did not fail ({}), so there is nothing to minimize",
+            args.run.display(),
+            original.verdict
+        )));
+    }
+    let mut shrinker = Shrinker::new(context, args, original, &plan)?;
+    let start = shrinker.best.0.clone();
+    let progress = Progress::start(&context.out, "reproducing the failure");
+    if shrinker.fails(&start, args.tries)? != Some(true) && !interrupt::is_requested() {
+        return Err(shrinker.not_reproduced());
+    }
+    let mut error = None;
+    let found = smaller::shrink(&start, |plan| {
+        progress.set_message(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
+        shrinker.fails(plan, args.tries).unwrap_or_else(|failure| {
+            error = Some(failure);
+            None
+        })
+    });
+    error.map_or(Ok(()), Err)?;
+    let mut confirmations = Some(0);
+    for _ in 0..CONFIRMATIONS {
+        let failed = shrinker.fails(&found.plan, 1)?;
+        confirmations = confirmations
+            .zip(failed)
+            .map(|(count, failed)| count + u32::from(failed));
+    }
+    drop(progress);
+    shrinker.print_result(context, &plan, found.tried, confirmations)?;
+    Ok(if interrupt::is_requested() {
+        Exit::Interrupted
+    } else {
+        Exit::Ok
+    })
+}
+
+impl<'a> Shrinker<'a> {
+    /// Starts with the result of an earlier `shrink`, or else saves the original run as the result.
+    fn new(
+        context: &Context,
+        args: &'a ShrinkArgs,
+        mut original: RunRecord,
+        plan: &Plan,
+    ) -> Result<Self, LabError> {
+        // The run directory may have been moved.
+        original.folder = args.run.display().to_string();
+        let mut shrinker = Self {
+            args,
+            signature: page::analyze(&original).signatures().into_iter().next(),
+            servers: servers_for_rerun(&original, args.server.as_deref())?,
+            begun: Instant::now(),
+            attempts: 0,
+            has_conclusive_attempt: false,
+            best: (plan.clone(), original.load.ops),
+            original: original.clone(),
+        };
+        let dir = shrinker.report_dir();
+        if let Ok((earlier, plan)) = read_run(&dir) {
+            let note = format!(
+                "note: continuing from {}; delete it to start again",
+                dir.display()
+            );
+            context.out.stderr_line(&note);
+            shrinker.best = (plan, earlier.load.ops);
+        } else {
+            let copy = shrinker.next_attempt_dir();
+            copy_run(&args.run, &copy).doing(|| format!("cannot write {}", copy.display()))?;
+            shrinker.save(&copy, original, plan)?;
+        }
+        Ok(shrinker)
+    }
+
+    fn report_dir(&self) -> PathBuf {
+        self.args.run.join(REPORT_DIR)
+    }
+
+    fn next_attempt_dir(&mut self) -> PathBuf {
+        self.attempts += 1;
+        let dir = self
+            .args
+            .run
+            .join(format!("{ATTEMPT_PREFIX}{}", self.attempts));
+        // A command that was killed may have left it.
+        let _ = fs::remove_dir_all(&dir);
+        dir
+    }
+
+    /// Runs a plan until it fails like the original, and then saves that run. Returns `None` if the
+    /// time budget is used up or the user has interrupted the command.
+    fn fails(&mut self, plan: &Plan, tries: u32) -> Result<Option<bool>, LabError> {
+        for _ in 0..tries {
+            if self.begun.elapsed() > self.args.budget || interrupt::is_requested() {
+                return Ok(None);
+            }
+            let dir = self.next_attempt_dir();
+            let record = self.run(plan, &dir);
+            self.has_conclusive_attempt |= record.as_ref().is_some_and(|record| {
+                !matches!(record.verdict, Verdict::Inconclusive | Verdict::Environment)
+            });
+            if let Some(record) = record.filter(|record| self.is_same_failure(record)) {
+                return self.save(&dir, record, plan).map(|()| Some(true));
+            }
+            // Leftover files are harmless.
+            let _ = fs::remove_dir_all(&dir);
+        }
+        Ok((!interrupt::is_requested()).then_some(false))
+    }
+
+    /// Runs a plan once. Returns `None` if it could not be run or was interrupted.
+    fn run(&self, plan: &Plan, dir: &Path) -> Option<RunRecord> {
+        let mut case = case(plan.clone(), self.servers.clone(), NetKind::Auto).ok()?;
+        dir.clone_into(&mut case.folder);
+        let own = case.clone();
+        let attempt = thread::Builder::new()
+            .spawn(move || crate::scenario::run(&own))
+            .ok()?;
+        while !attempt.is_finished() {
+            // The lab stops when this process exits.
+            if interrupt::is_requested() {
+                case.clean_up();
+                return None;
+            }
+            thread::sleep(INTERRUPT_POLL_INTERVAL);
+        }
+        attempt
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .ok()
+    }
+
+    fn is_same_failure(&self, record: &RunRecord) -> bool {
+        let original = &self.original;
+        let mut failed = record.checks.iter().filter(|check| check.has_failed());
+        let has_same_harm = record.verdict == original.verdict
+            && (original.rule.as_ref()).is_none_or(|rule| failed.any(|check| check.rule == *rule));
+        has_same_harm
+            && (self.signature.as_ref()).is_none_or(|signature| {
+                page::analyze(record).signatures().first() == Some(signature)
+            })
+    }
+
+    /// Makes the run in `dir` the result.
+    fn save(&mut self, dir: &Path, mut record: RunRecord, plan: &Plan) -> Result<(), LabError> {
+        let target = self.report_dir();
+        record.folder = target.display().to_string();
+        record.repro = format!("zklab replay {}", shell_path(&target));
+        record.shrink.clear();
+        let run_dir = RunDir::open(dir)?;
+        run_dir.write_json("run.json", &record)?;
+        run_dir.write("README.md", &page::bug_report(&RunData::read(dir)?, plan))?;
+        page::write_html(dir)?;
+        let previous = self.next_attempt_dir();
+        // There is no previous result at first.
+        let _ = fs::rename(&target, &previous);
+        fs::rename(dir, &target).doing(|| format!("cannot write {}", target.display()))?;
+        let _ = fs::remove_dir_all(previous);
+        self.best = (plan.clone(), record.load.ops);
+        RunDir::open(&self.args.run)?.write("shrunk.toml", &plan.to_toml())
+    }
+
+    fn not_reproduced(&self) -> LabError {
+        let tries = self.args.tries;
+        let cause = if self.has_conclusive_attempt {
+            format!("the failure did not recur in {tries} attempts")
+        } else {
+            format!(
+                "all {tries} attempts were inconclusive: the host is too busy or lacks a required \
+                 feature"
+            )
+        };
+        LabError::new(Exit::Inconclusive, cause).hint(format!(
+            "raise --tries; `zklab replay` shows how often the case fails. The bug report so far \
+             is in {}",
+            self.report_dir().display()
+        ))
+    }
+
+    /// Prints how much smaller than `plan` the result is, and notes that in `shrunk.toml`.
+    fn print_result(
+        &self,
+        context: &Context,
+        plan: &Plan,
+        tried: u32,
+        confirmations: Option<u32>,
+    ) -> Result<(), LabError> {
+        let (small, ops) = (&self.best.0, [self.original.load.ops, self.best.1]);
+        let (steps, nodes) = (
+            [plan.steps.len(), small.steps.len()],
+            [plan.nodes, small.nodes],
+        );
+        let refails = match confirmations {
+            Some(count) => format!("failed in {count} of {CONFIRMATIONS} reruns"),
+            None if interrupt::is_requested() => "interrupted".to_owned(),
+            None => "no time left to confirm the result".to_owned(),
+        };
+        let line = format!(
+            "{} steps → {}, {} ops → {}, {} nodes → {}; {refails}",
+            steps[0], steps[1], ops[0], ops[1], nodes[0], nodes[1],
+        );
+        let folder = RunDir::open(&self.args.run)?;
+        folder.write("shrunk.toml", &format!("# {line}\n{}", small.to_toml()))?;
+        let file = folder.file("shrunk.toml").display().to_string();
+        let report = self.report_dir().display().to_string();
+        context.out.json(&json!({
+            "v": 1, "cmd": "shrink", "steps": steps, "nodes": nodes, "ops": ops,
+            "refails": confirmations, "tried": tried, "file": file, "bug_report": report,
+        }));
+        let took = Duration::from_secs(self.begun.elapsed().as_secs());
+        context.out.line(&format!("{line} → {file}   ({took:?})"));
+        context.out.line(&format!("bug report: {report}"));
+        Ok(())
+    }
+}
+
+/// Copies a run directory, without the files that `shrink` has created in it.
+fn copy_run(from: &Path, to: &Path) -> std::io::Result<()> {
+    let entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
+    fs::create_dir_all(to)?;
+    for entry in entries {
+        let (name, kind) = (
+            entry.file_name().to_string_lossy().into_owned(),
+            entry.file_type()?,
+        );
+        if name.starts_with(ATTEMPT_PREFIX) || [REPORT_DIR, "shrunk.toml"].contains(&&*name) {
+            continue;
+        }
+        if kind.is_dir() {
+            copy_run(&entry.path(), &to.join(name))?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), to.join(name))?;
+        }
+    }
+    Ok(())
+}

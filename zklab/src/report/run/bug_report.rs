@@ -1,0 +1,224 @@
+//! Writes the `README.md` of the directory that `zklab shrink` leaves, for a reader who does not know
+//! zklab: the release, the cause and the steps in plain words.
+
+use super::markdown::{cell, code};
+use crate::analysis::root_cause::RootCause;
+use crate::analysis::rule_text::capitalize;
+use crate::analysis::time_text::{format_duration, format_time_since_start};
+use crate::analysis::timeline::RunTimeline;
+use crate::analysis::witness;
+use crate::scenario::artifacts::read::{RecordedAction, RunData};
+use crate::scenario::plan::{PlannedStep, StepTrigger};
+use crate::scenario::spec::condition::WhenCondition;
+use crate::scenario::{Plan, shell_path};
+
+/// Words of an action, and what each means. Other actions are only quoted.
+const ACTION_WORDS: [(&str, &str); 22] = [
+    ("kill", "kill {} with SIGKILL"),
+    (
+        "lose-unsynced",
+        "simulate a power cut, which discards the data that was not fsynced",
+    ),
+    ("stop", "stop {} with SIGTERM"),
+    ("start", "start {}"),
+    ("restart", "restart {}"),
+    ("hard", "use SIGKILL for that"),
+    ("pause", "suspend {} with SIGSTOP"),
+    ("resume", "resume {} with SIGCONT"),
+    (
+        "isolate",
+        "cut the network between {} and the other servers",
+    ),
+    ("cut", "cut the network link {}"),
+    (
+        "one-way",
+        "block the network link {} in that direction only",
+    ),
+    ("jam", "deliver the blocked packets when the fault ends"),
+    ("reset", "reset the open connections"),
+    ("link", "change the network link {}"),
+    ("throttle", "limit the bandwidth of {}"),
+    (
+        "drop",
+        "drop the next {}, and all that follows it on its connection",
+    ),
+    (
+        "hold",
+        "hold back the next {}, and all that follows it on its connection",
+    ),
+    ("slow-fsync", "make each fsync on {} slow"),
+    ("fail-fsync", "make fsync on {} fail"),
+    ("full", "fill the disk of {}"),
+    ("write-back", "write the page cache of {} to disk"),
+    ("clock", "change the wall clock of {}"),
+];
+
+/// Renders the report of a failed run of `plan`.
+pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
+    let (run, analysis) = (&data.run, RootCause::of(data, &RunTimeline::of(data)));
+    let mut text = format!(
+        "# {}\n\nRelease: {}\n\n{}\n\n",
+        cell(&capitalize(&analysis.headline(run))),
+        cell(&run.server),
+        cell(&run.message)
+    );
+    for proof in witness::of_run(run, &data.load) {
+        text += &format!("- {}\n", code(&proof.line()));
+    }
+    text += "\n## Cause\n\n";
+    for finding in &analysis.findings {
+        text += &format!(
+            "{}. Signature: {}\n\n",
+            cell(&finding.text()),
+            code(&finding.signature)
+        );
+    }
+    if analysis.findings.is_empty() {
+        let end = analysis.evidence_end.map(|end| format!(" {}.", cell(&end)));
+        text += &format!("Unknown.{}\n\n", end.unwrap_or_default());
+    }
+    let settings = plan.own.settings.config.iter();
+    let settings = String::from_iter(
+        settings.map(|(key, value)| format!(", {}", code(&format!("{key}={value}")))),
+    );
+    text += &format!(
+        "## Steps\n\n1. Start {} voters (n1, …) and {} observers with `tickTime={}`{settings}. Let {} \
+         clients send up to {} requests per second ({}).\n",
+        plan.nodes,
+        plan.observers,
+        plan.tick_us / 1000,
+        plan.clients,
+        plan.rate,
+        code(&plan.mix),
+    );
+    for (number, action) in (2..).zip(data.deeds.iter().filter(|action| action.ok)) {
+        let step = plan.steps.iter().find(|step| step.id == action.step);
+        let sentence =
+            step.map(describe_trigger).unwrap_or_default() + &describe_action(data, action);
+        let at = format_time_since_start(action.t_us);
+        let quoted = code(&action.resolved);
+        text += &format!(
+            "{number}. {} ({quoted} at {at}).\n",
+            cell(&capitalize(&sentence))
+        );
+    }
+    text += &format!(
+        "\n## Reproduce\n\nWith zklab, in this directory:\n\n    zklab run scenario.toml --seed {} \
+         --server {}\n\nThe failure can depend on timing, so it may need several attempts.\n\n\
+         ## Files\n\n- `scenario.toml`: the steps for zklab\n- `n1/log`, …: the server logs\n\
+         - `n1/data`, …: the data directories, if a guarantee was violated or a server exited\n\
+         - `history.ndjson`: the clients' requests and responses\n\
+         - `report.html`: the timeline, and the messages between the servers\n",
+        run.seed,
+        shell_path(&run.server_word),
+    );
+    text
+}
+
+/// Describes what a step waits for, as the start of a sentence.
+fn describe_trigger(step: &PlannedStep) -> String {
+    let condition = step.when.as_ref().map(|when| match when {
+        WhenCondition::Event { kind, node, .. } => {
+            let node = node.map(|node| format!(" on {node}")).unwrap_or_default();
+            format!("the event {kind} occurs{node}")
+        }
+        WhenCondition::State { node, state } => format!("the state of {node} is {state}"),
+        WhenCondition::Quorum(true) => "a quorum serves".to_owned(),
+        WhenCondition::Quorum(false) => "no quorum serves".to_owned(),
+        WhenCondition::Epoch(epoch) => format!("epoch {epoch} has begun"),
+        WhenCondition::Writes(count) => format!("{count} writes are acknowledged"),
+        WhenCondition::NewWrites(count) => format!("{count} more writes are acknowledged"),
+        WhenCondition::Wire(trigger) => {
+            let nth = (trigger.nth > 1).then(|| format!(" number {}", trigger.nth));
+            let from = trigger.from.as_ref().map(|node| format!(" from {node}"));
+            let to = trigger.to.as_ref().map(|node| format!(" to {node}"));
+            let details = String::from_iter([nth, from, to].into_iter().flatten());
+            format!("{}{details} is sent", trigger.message)
+        }
+    });
+    match (condition, &step.after) {
+        (Some(condition), _) => format!("when {condition}, "),
+        (None, Some(StepTrigger::Step(_, later_us @ 1..))) => {
+            format!("after {}, ", format_duration(*later_us))
+        }
+        _ => String::new(),
+    }
+}
+
+fn describe_action(data: &RunData, action: &RecordedAction) -> String {
+    let words = Vec::from_iter(action.resolved.split(' '));
+    let is_target = |word: &&str| {
+        word.contains([':', '>'])
+            || word
+                .strip_prefix('n')
+                .is_some_and(|number| number.parse::<u8>().is_ok())
+            || word.starts_with(|first: char| first.is_ascii_uppercase())
+            || ["all", "to", "from"].contains(word)
+    };
+    let target = Vec::from_iter(words[1..].iter().copied().take_while(is_target)).join(" ");
+    let target = if target == "all" {
+        "all servers"
+    } else {
+        &target
+    };
+    let meanings = words.iter().enumerate().filter_map(|(at, word)| {
+        // These words name an action only at the start, and an option elsewhere.
+        let is_option = at > 0 && ["drop", "hold", "cut"].contains(word);
+        let (_, meaning) = ACTION_WORDS
+            .iter()
+            .find(|(known, _)| known == word && !is_option)?;
+        Some(meaning.replace("{}", target))
+    });
+    match words[..] {
+        ["wait"] => "continue".to_owned(),
+        ["heal"] => "end all faults".to_owned(),
+        ["heal", what] => {
+            let mut faults = data.events.iter().filter(|event| event.kind == "fault.on");
+            let fault = faults.find(|event| event.text("id") == what);
+            fault.map_or(format!("end all {what} faults"), |it| {
+                format!("end the fault \"{}\"", it.text("fault"))
+            })
+        }
+        _ => match Vec::from_iter(meanings).join(", and ") {
+            meaning if meaning.is_empty() || target.is_empty() => action.resolved.clone(),
+            meaning => meaning,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn actions_are_described_in_plain_words() {
+        for (resolved, expected) in [
+            ("kill n1 n3", "kill n1 n3 with SIGKILL"),
+            (
+                "restart all hard",
+                "restart all servers, and use SIGKILL for that",
+            ),
+            (
+                "isolate n2 style drop",
+                "cut the network between n2 and the other servers",
+            ),
+            ("disk n1 fail-fsync eio", "make fsync on n1 fail"),
+            (
+                "hold ACK from n1",
+                "hold back the next ACK from n1, and all that follows it on its connection",
+            ),
+            ("heal net", "end all net faults"),
+            ("halves style jam", "halves style jam"),
+        ] {
+            let action = RecordedAction {
+                t_us: 0,
+                step: String::new(),
+                what: String::new(),
+                resolved: resolved.to_owned(),
+                ok: true,
+                text: String::new(),
+            };
+            assert_eq!(describe_action(&RunData::default(), &action), expected);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Tests what becomes of a failed case: its signature, its acceptance, and `zklab shrink`.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::ScenarioFixture;
+
+/// Without fsync, a power cut loses what the servers have acknowledged. The proxy shows their
+/// messages on every host.
+const NO_FSYNC: &str = r#"
+name = "no fsync"
+lab = { nodes = 3, tick = "1s", net = "proxy", set = { forceSync = "no" } }
+load = { clients = 2, rate = 200, via = "own", session_timeout = "20s", mix = "set=1" }
+step = [
+  { do = "disk all write-back" },
+  { when = { new_writes = 50 }, do = "kill all", lose_unsynced = true },
+  { do = "start all" },
+]
+"#;
+
+/// Fails because of its second step alone.
+const FAILING: &str = r#"
+name = "failing"
+lab = { nodes = 1, net = "loopback" }
+load = { clients = 1, rate = 10, via = "own" }
+step = [{ do = "pause n1", for = "10ms" }, { exec = "false" }]
+"#;
+
+#[test]
+fn find_fails_unless_its_signature_is_accepted() {
+    let fixture = ScenarioFixture::new();
+    fixture.file("cut.toml", NO_FSYNC);
+    let run = |signatures: &str| {
+        fixture.file("known.toml", signatures);
+        fixture.run(&[
+            "run",
+            "cut.toml",
+            "--accept",
+            "known.toml",
+            "--junit",
+            "junit.xml",
+        ])
+    };
+    let (code, output) = run("'omitted-txn/DIFF' = 'another bug'");
+    assert_eq!(code, 1, "{output}");
+    for part in [
+        "an acknowledged write was lost: n",
+        "signature: ack-not-on-disk/",
+        "model of a power cut",
+    ] {
+        assert!(output.contains(part), "{part} in {output}");
+    }
+    let steps = ["PROPOSAL", "COMMIT", "DIFF"];
+    let (code, output) = run(&steps
+        .map(|step| format!("'ack-not-on-disk/{step}' = 'no fsync'\n"))
+        .concat());
+    assert_eq!(code, 0, "{output}");
+    assert!(
+        output.contains("ACCEPTED") && output.contains("0 failed, 0 skipped, 1 accepted"),
+        "{output}"
+    );
+    let junit = std::fs::read_to_string(fixture.dir().join("junit.xml")).unwrap();
+    assert!(
+        junit.contains("accepted: no fsync") && !junit.contains("<failure"),
+        "{junit}"
+    );
+    let (code, output) = run("unknown = 'x'");
+    assert_eq!(code, 2, "{output}");
+}
+
+#[test]
+fn shrink_leaves_a_bug_report_even_if_it_is_interrupted() {
+    let fixture = ScenarioFixture::new();
+    fixture.file("failing.toml", FAILING);
+    let (code, output) = fixture.run(&["run", "failing.toml"]);
+    assert_eq!(code, 7, "{output}");
+    let report = fixture.dir().join("runs/last/bug-report");
+    let read = |name: &str| std::fs::read_to_string(report.join(name)).unwrap();
+    let mut command = fixture.fixture.command("shrink runs/last");
+    let mut shrink = command
+        .current_dir(fixture.dir())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    while !report.exists() {
+        assert_eq!(shrink.try_wait().unwrap(), None);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    kill(Pid::from_raw(shrink.id().cast_signed()), Signal::SIGINT).unwrap();
+    assert_eq!(shrink.wait().unwrap().code(), Some(130));
+    assert!(read("README.md").contains("Release: zkd") && report.join("n1/log").is_file());
+    let (code, output) = fixture.run(&["shrink", "runs/last"]);
+    assert_eq!(code, 0, "{output}");
+    assert!(
+        output.contains("2 steps → 1") && output.contains("continuing from"),
+        "{output}"
+    );
+    assert!(!read("scenario.toml").contains("pause") && !read("README.md").contains("SIGSTOP"));
+}
