@@ -23,7 +23,7 @@ pub mod pcapng;
 pub mod port_forward;
 pub mod proxy;
 mod rtnetlink;
-mod socket_destroy;
+mod sock_diag;
 mod system;
 mod tcp_state;
 

@@ -23,7 +23,7 @@ use super::loopback::claim_name;
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 use super::namespace::NamespaceWorker;
 use super::port_forward::{LocalhostPorts, PortForwarder, PortRequest};
-use super::socket_destroy::destroy_connections;
+use super::sock_diag::destroy_connections;
 use super::{NetKind, Network, UnconnectedSocket};
 use crate::error::LabError;
 use crate::id::NodeId;
