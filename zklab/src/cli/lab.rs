@@ -68,8 +68,8 @@ pub struct UpArgs {
     /// tmpfs, or disk if /dev/shm is small)
     #[arg(long, value_name = "LOCATION")]
     pub data: Option<String>,
-    /// Run your application in the lab: a shell command that gets ZK_HOSTS and its own links to the
-    /// servers (repeatable)
+    /// Run your application in the lab: a shell command that gets ZK_HOSTS, its own address in
+    /// ZKLAB_ADDR, and its own links to the servers and the other applications (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
     pub app: Vec<AppRequest>,
     /// Start with the relay for request faults and `trace`, at addresses of its own that `env`,

@@ -116,13 +116,13 @@ pub struct ThrottleArgs {
     \n  majority        cut off a minority; the leader stays with the majority\n  \
     minority        cut off a minority that includes the leader\
     \n  halves          split the nodes into two random halves\
-    \n  isolate NODE…   cut these nodes off from the others\
+    \n  isolate NODE…   cut these nodes or applications off from the (other) servers\
     \n  A,B C,D,E       split the nodes into these groups; any others form one more\
     \n  leader          cut the leader off from the others\
     \n  bridge          split into two halves, with one node connected to both\n  \
     ring            leave each node connected to a different majority\
     \n  one-way 'A>B'   block traffic from A to B\
-    \n  cut A:B         block traffic between A and B\
+    \n  cut A:B         block traffic between A and B; `cut web:apps` cuts web off from its peers\
     \n  firewall NODE   block new quorum and election connections to this node\
     \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times")]
 pub struct PartitionArgs {
@@ -135,9 +135,9 @@ pub struct PartitionArgs {
     pub style: PartitionStyle,
     /// By default, all traffic between the separated nodes is blocked. Clients still reach every
     /// node, unless they run as a part of a node (`zklab exec`).
-    /// include: also cut the isolated nodes off from their clients. exclude:
-    /// block only the quorum and election ports, so that clients started with `zklab exec` reach
-    /// every node too
+    /// include: also cut the isolated nodes or applications off from all clients and applications.
+    /// exclude: block only the quorum and election ports, so that clients started with `zklab exec`
+    /// reach every node too
     #[arg(long, value_parser = parse_clients, value_name = "include|exclude")]
     pub clients: Option<ClientScope>,
     /// For flap: mean time between two cuts (default: 1s)

@@ -1,7 +1,7 @@
 //! `zklab exec`: runs a program whose connections use the links of a node or an application.
 //!
 //! The program is a child of this command, so the terminal, pipes and Ctrl-C work as usual. If the
-//! lab has a PID namespace, the program and its descendants are killed when the lab stops.
+//! lab has namespaces, the program and its descendants are killed when the lab stops.
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
@@ -12,8 +12,8 @@ use nix::sched::{CloneFlags, setns};
 use super::Context;
 use crate::cli::ExecArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::net::NamespacePaths;
 use crate::net::proxy::extend_environment;
+use crate::net::{NamespacePaths, mount_own_proc};
 use crate::supervisor::protocol::{EndpointAccess, Request};
 
 /// Runs the program and exits with its exit code, or with 128 plus the signal number. Returns only
@@ -22,10 +22,16 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
     let access: EndpointAccess = context.request_supervisor(&Request::Door {
         node: args.node.clone(),
     })?;
-    access.namespaces.iter().try_for_each(enter_namespaces)?;
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let cannot = || format!("cannot run {}", program.display());
     let mut command = Command::new(program);
+    if let Some(paths) = &access.namespaces {
+        let has_own_pids = !paths.has_host_pids();
+        enter_namespaces(paths, has_own_pids)?;
+        if has_own_pids {
+            mount_own_proc(&mut command);
+        }
+    }
     extend_environment(&mut command, &access.environment);
     let status = command
         .args(arguments)
@@ -46,17 +52,21 @@ pub(super) fn shell(context: &Context, node: String) -> Result<Exit, LabError> {
 }
 
 /// Joins the node's namespaces, so that child processes start inside them.
-fn enter_namespaces(paths: &NamespacePaths) -> Result<(), LabError> {
+fn enter_namespaces(paths: &NamespacePaths, has_own_pids: bool) -> Result<(), LabError> {
     let spaces = [
         (paths.user.as_ref(), CloneFlags::CLONE_NEWUSER),
         (Some(&paths.net), CloneFlags::CLONE_NEWNET),
-        (Some(&paths.pid), CloneFlags::CLONE_NEWPID),
+        (has_own_pids.then_some(&paths.pid), CloneFlags::CLONE_NEWPID),
     ];
     // Open all files first, because the paths are valid only outside the namespaces.
     let mut files = Vec::new();
     for (path, kind) in spaces {
         if let Some(path) = path {
-            let space = File::open(path).doing(|| format!("cannot open {}", path.display()))?;
+            let space = File::open(path)
+                .doing(|| format!("cannot open {}", path.display()))
+                .map_err(|failure| {
+                    failure.hint("run this outside the lab, as the user who started the lab")
+                })?;
             files.push((space, kind));
         }
     }

@@ -131,7 +131,8 @@ pub(super) fn env(context: &Context, args: &EnvArgs) -> Result<Exit, LabError> {
         "nodes": info.nodes,
     });
     let export = if args.github { "" } else { "export " };
-    for (name, set) in variables(&info) {
+    let common = variables(&info).map(|(name, set)| (name.to_owned(), set));
+    for (name, set) in common.into_iter().chain(info.address_variables()) {
         context.out.line(&format!("{export}{name}={set}"));
         value[name] = set.into();
     }

@@ -29,7 +29,10 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
     }
     let out = &context.out;
     RuntimeDir::open()?.lab_dir(&context.lab)?;
-    let request = build_up_request(context, args)?;
+    let mut request = build_up_request(context, args)?;
+    if !request.apps.is_empty() {
+        request.allow_long_sessions();
+    }
     let (net, is_attached) = (request.net, request.lease);
     let request = Request::Up(request);
     let mut connection = Connection::launch(net)?;

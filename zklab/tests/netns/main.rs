@@ -19,6 +19,7 @@ mod apps;
 mod background_load;
 mod dissect;
 mod faults;
+mod hosts;
 mod lab;
 mod members;
 mod ports;
@@ -95,6 +96,10 @@ const COMMON_TESTS: &[Test] = tests![
     faults::flap_toggles_the_partition,
     faults::profiles_and_traces_are_followed,
     apps::outside_clients_can_be_delayed_and_partitioned,
+    hosts::all_programs_get_their_own_proc_and_the_same_variables,
+    hosts::application_is_cut_off_from_servers_peers_or_everything,
+    hosts::statically_linked_program_belongs_to_its_application,
+    hosts::checks_and_workload_reach_a_service,
     dissect::election_phases_come_from_packets_and_add_up,
     dissect::held_proposal_is_not_committed,
     dissect::messages_can_be_held_and_dropped,
@@ -112,6 +117,10 @@ fn tests_of(kind: NetKind) -> Vec<Test> {
         NetKind::Packet => tests![members::unprivileged_user_can_add_and_remove_nodes,],
         NetKind::Proxy => tests![
             members::active_faults_apply_to_added_nodes,
+            hosts::fault_that_the_proxy_cannot_inject_is_rejected,
+            hosts::cut_of_unused_links_is_inconclusive,
+            hosts::datagrams_reach_an_application,
+            hosts::programs_get_long_sessions,
             ports::settings_keep_all_faults_but_corruption,
         ],
         _ => &[],
@@ -139,6 +148,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.first().map(String::as_str) {
         Some("--echo") => return acceptance::echo(),
+        Some("--listen") => return hosts::listen(&args[1]),
         Some("--ping") => return acceptance::ping(&args[1], args[2].parse().unwrap()),
         Some("--expect-silence") => return apps::expect_silence(&args[1]),
         _ => {}

@@ -1,11 +1,14 @@
 //! User applications that run inside a lab. Like a node, each has its own address and a
-//! link to every server, so that its behavior under network faults can be tested.
+//! link to every server and application, so that its behavior under network faults can be tested.
 //!
 //! Applications have no vote, no role and no data managed by the lab, and their exit is not a
 //! server failure. In a lab without links, applications use the host's network.
 
+use std::fs::File;
+use std::io::Write;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -26,6 +29,10 @@ pub use crate::compat::in_ensemble_apps::*;
 
 /// Selector for all clients that connect from the host, outside the lab.
 pub const HOST_CLIENTS_SELECTOR: &str = "clients";
+/// Selector for all applications in a link, unless one of them has this name.
+pub(crate) const ALL_APPS_SELECTOR: &str = "apps";
+/// Interval at which the applications' new ports are made reachable from the host.
+const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of applications, limited by the available addresses.
 const APPS_MAX: usize = 200;
 /// Maximum length of an application name, in bytes.
@@ -78,7 +85,7 @@ impl AppRequest {
 /// Checks that these applications can run in one lab.
 ///
 /// # Errors
-/// Fails if two have the same name, or there are too many.
+/// Fails if two have the same name or address variable, or there are too many.
 pub fn check(apps: &[AppRequest]) -> Result<(), LabError> {
     let is_duplicate = |(index, app): (usize, &AppRequest)| {
         apps[..index].iter().any(|other| other.name == app.name)
@@ -89,12 +96,39 @@ pub fn check(apps: &[AppRequest]) -> Result<(), LabError> {
             app.name
         )));
     }
+    for (index, app) in apps.iter().enumerate() {
+        let (variable, _) = address_variable(&app.name, None);
+        let has_variable = |other: &&AppRequest| address_variable(&other.name, None).0 == variable;
+        if let Some(other) = apps[..index].iter().find(has_variable) {
+            let (one, other) = (&app.name, &other.name);
+            let cause = format!("the applications {other} and {one} would share ${variable}");
+            return Err(LabError::usage(cause).hint("rename one of them"));
+        }
+    }
     if apps.len() > APPS_MAX {
         return Err(LabError::usage(format!(
             "a lab supports at most {APPS_MAX} applications"
         )));
     }
     Ok(())
+}
+
+/// Returns the name and the value of the environment variable with an application's address. An
+/// application without its own address has that of the host.
+pub(crate) fn address_variable(app: &str, address: Option<String>) -> (String, String) {
+    (
+        format!("ZKLAB_ADDR_{}", app.replace(['-', '.'], "_")),
+        address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string()),
+    )
+}
+
+/// Makes the applications' ports reachable from the host, for as long as the lab exists.
+pub(crate) async fn forward_ports_periodically(lab: Weak<Ensemble>) {
+    while let Some(lab) = lab.upgrade().filter(|lab| lab.net.kind().has_namespaces()) {
+        lab.forward_app_ports();
+        drop(lab);
+        tokio::time::sleep(PORT_CHECK_INTERVAL).await;
+    }
 }
 
 /// Returns the network slot of the application with this index.
@@ -193,6 +227,34 @@ impl Ensemble {
         self.target_name(Target::from_slot(slot))
     }
 
+    /// Returns the environment variables for a program of the user that runs in this network slot.
+    pub(crate) fn program_variables(self: &Arc<Self>, slot: usize) -> Vec<(String, String)> {
+        let address = |slot| self.net.guest(slot).map(|address| address.to_string());
+        let (_, own_address) = address_variable("", address(slot));
+        let own = [
+            ("ZK_HOSTS", self.addresses_for_programs(true).join(",")),
+            ("ZKLAB_LAB", self.spec.name.clone()),
+            ("ZKLAB_NODE", self.slot_name(slot)),
+            ("ZKLAB_ADDR", own_address),
+        ];
+        let apps = self.apps.iter();
+        apps.map(|app| address_variable(&app.request.name, address(app.place)))
+            .chain(own.map(|(name, value)| (name.to_owned(), value)))
+            .collect()
+    }
+
+    /// Makes the ports on which the applications now listen reachable from the host. A failure is
+    /// reported in the application's log.
+    fn forward_app_ports(&self) {
+        for app in &self.apps {
+            for error in self.net.forward_app_ports(app.place) {
+                let log = File::options().append(true).create(true).open(&app.log);
+                // Ignore the error: the lab's directory may have just been removed.
+                let _ = log.and_then(|mut log| writeln!(log, "zklab: {error}"));
+            }
+        }
+    }
+
     /// Starts an application unless it is already running. Must be called on the supervisor's main
     /// thread.
     ///
@@ -207,10 +269,9 @@ impl Ensemble {
             return Ok(());
         }
         self.check_not_closing()?;
-        let environment = [
-            ("ZK_HOSTS", self.connect_string(app.place, name)?),
-            ("ZKLAB_LAB", self.spec.name.clone()),
-        ];
+        let variables = self.program_variables(app.place);
+        let environment = variables.iter();
+        let environment = Vec::from_iter(environment.map(|(name, value)| (&**name, value.clone())));
         let request = &app.request;
         let (child, handle) = process::spawn_app(
             &process::ShellCommand {
@@ -305,9 +366,10 @@ impl Ensemble {
         self.wait_for_target_exit(target, timeout).await
     }
 
-    /// Returns the current status of every application.
+    /// Returns the current status of every application. Their ports are then reachable.
     #[must_use]
     pub fn app_statuses(&self) -> Vec<AppStatus> {
+        self.forward_app_ports();
         self.apps.iter().map(|app| self.app_status(app)).collect()
     }
 
@@ -371,6 +433,13 @@ mod tests {
         ] {
             assert!(AppRequest::parse(invalid).is_err(), "{invalid}");
         }
+        let similar = ["a-b=x", "a.b=x"].map(|text| AppRequest::parse(text).unwrap());
+        assert!(
+            check(&similar)
+                .unwrap_err()
+                .cause
+                .contains("ZKLAB_ADDR_a_b")
+        );
         assert!(check(std::slice::from_ref(&app)).is_ok() && check(&[app.clone(), app]).is_err());
     }
 }

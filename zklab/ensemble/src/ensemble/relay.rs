@@ -1,7 +1,7 @@
 //! Connects the client relay to an ensemble: its ports, addresses and fault registry.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -18,6 +18,7 @@ use crate::event::FaultKind;
 use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
 use crate::net::port_forward::PortStatus;
+use crate::net::programs::ProgramTable;
 use crate::relay::{
     ClientGroup, OTHER_CLIENTS_APP_NAME, Relay, RelayHost, RelayInfo, WORKLOAD_APP_NAME,
 };
@@ -48,6 +49,31 @@ impl RelayHost for RelayHostAdapter {
             .net
             .port_forwarder()?
             .watch_status(node.index())
+    }
+
+    fn address_behind_links(&self, address: SocketAddr) -> SocketAddr {
+        (self.0.upgrade()).map_or(address, |lab| lab.net.address_behind_links(address))
+    }
+
+    fn route(&self, endpoint: usize, to: SocketAddr) -> io::Result<SocketAddr> {
+        let lab = self.0.upgrade().ok_or(io::ErrorKind::HostUnreachable)?;
+        lab.net.route(endpoint, to)
+    }
+
+    fn programs(&self) -> Option<Arc<ProgramTable>> {
+        self.0.upgrade()?.net.programs().cloned()
+    }
+
+    fn app_name(&self, endpoint: usize) -> Option<String> {
+        let lab = self.0.upgrade()?;
+        let app = lab.apps.iter().find(|app| app.place == endpoint)?;
+        Some(app.request.name.clone())
+    }
+
+    fn app_at(&self, address: IpAddr) -> Option<String> {
+        let lab = self.0.upgrade()?;
+        let mut slots = lab.apps.iter().map(|app| app.place);
+        self.app_name(slots.find(|slot| lab.net.guest(*slot).is_some_and(|own| own == address))?)
     }
 
     fn app_pid(&self, app: &str) -> Option<u32> {
@@ -152,35 +178,28 @@ impl Ensemble {
         if relay.trace_path().is_none() {
             return Ok(());
         }
+        let free_port = SocketAddr::from((self.net.address(node), 0));
+        let listen = |app, is_inside, address| {
+            (relay.listen(self.client_group(app, is_inside), node, address))
+                .doing(|| format!("cannot open the relay port {address} for {node}"))
+        };
+        listen(WORKLOAD_APP_NAME, false, free_port)?;
         if self.has_transparent_relay() {
-            let listen = |app, is_inside| {
-                let group = self.client_group(app, is_inside);
-                (relay.listen(group, node, (self.net.address(node), 0).into()))
-                    .doing(|| format!("cannot open a relay port for {node}"))
-            };
-            listen(WORKLOAD_APP_NAME, false)?;
-            let address = listen(OTHER_CLIENTS_APP_NAME, true)?;
+            let address = listen(OTHER_CLIENTS_APP_NAME, true, free_port)?;
             self.net.redirect_forwarded_ports(node, address.port());
             return Ok(());
         }
-        let on_host =
-            [OTHER_CLIENTS_APP_NAME, WORKLOAD_APP_NAME].map(|app| self.client_group(app, false));
-        let apps = self.apps.iter().map(|app| app.request.name.as_str());
-        let inside = (apps.chain([OTHER_CLIENTS_APP_NAME])).map(|app| self.client_group(app, true));
-        for group in on_host.into_iter().chain(inside) {
-            // Without links, a group on the host is also the group inside.
-            if relay.address(&group, node).is_some() {
-                continue;
-            }
-            let address = match relay.published_port.get() {
-                Some(first) if group.app == OTHER_CLIENTS_APP_NAME && !group.is_in_node_network => {
-                    let port = first.saturating_add(u16::from(node.0) - 1);
-                    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
-                }
-                _ => SocketAddr::from((self.net.address(node), 0)),
-            };
-            (relay.listen(group, node, address))
-                .doing(|| format!("cannot open the relay port {address} for {node}"))?;
+        if let Some(first) = relay.published_port.get() {
+            let port = first.saturating_add(u16::from(node.0) - 1);
+            listen(
+                OTHER_CLIENTS_APP_NAME,
+                false,
+                (Ipv4Addr::LOCALHOST, port).into(),
+            )?;
+        }
+        let common = listen(OTHER_CLIENTS_APP_NAME, false, free_port)?;
+        if self.net.links().is_some() {
+            listen(OTHER_CLIENTS_APP_NAME, true, common)?;
         }
         Ok(())
     }
@@ -198,48 +217,23 @@ impl Ensemble {
         Some(addresses.map(|address| address.to_string()).collect())
     }
 
-    /// Returns `ZK_HOSTS` for the programs of an endpoint, which the relay knows as `app`.
-    pub(crate) fn connect_string(
-        self: &Arc<Self>,
-        endpoint: usize,
-        app: &str,
-    ) -> Result<String, LabError> {
-        let group = self.client_group(app, true);
-        let address = |node| {
-            let relay = self
-                .relay()
-                .address(&group, node)
-                .filter(|_| !self.has_transparent_relay());
-            let server = (self.net.address(node), self.net.client_port()).into();
-            let routed = self.net.route(endpoint, relay.unwrap_or(server));
-            Ok(routed
-                .doing(|| format!("cannot open a route to {node}"))?
-                .to_string())
+    /// Returns the addresses of the servers for the user's programs, on the host or `inside` the
+    /// lab's network. The latter are valid on the host too.
+    pub(crate) fn addresses_for_programs(self: &Arc<Self>, is_inside: bool) -> Vec<String> {
+        let of_server = |node| match is_inside {
+            true => SocketAddr::from((self.net.address(node), self.net.client_port())).to_string(),
+            false => self.net.client(node).to_string(),
         };
-        let hosts: Result<Vec<String>, LabError> = self.ids().into_iter().map(address).collect();
-        Ok(hosts?.join(","))
+        (self.relay_addresses(OTHER_CLIENTS_APP_NAME, is_inside))
+            .unwrap_or_else(|| self.ids().into_iter().map(of_server).collect())
     }
 
     pub(crate) fn relay_info(self: &Arc<Self>) -> Option<RelayInfo> {
-        let trace = self.relay().trace_path()?.to_owned();
-        let addresses = |is_inside| {
-            let of_server = |node| {
-                let inside = SocketAddr::from((self.net.address(node), self.net.client_port()));
-                (if is_inside {
-                    inside
-                } else {
-                    self.net.client(node)
-                })
-                .to_string()
-            };
-            (self.relay_addresses(OTHER_CLIENTS_APP_NAME, is_inside))
-                .unwrap_or_else(|| self.ids().into_iter().map(of_server).collect())
-        };
         Some(RelayInfo {
-            hosts: addresses(false),
-            inside: addresses(true),
+            trace: self.relay().trace_path()?.to_owned(),
+            hosts: self.addresses_for_programs(false),
+            inside: self.addresses_for_programs(true),
             load: self.relay_addresses(WORKLOAD_APP_NAME, false)?,
-            trace,
         })
     }
 

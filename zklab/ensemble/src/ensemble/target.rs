@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
-use super::apps::{HOST_CLIENTS_SELECTOR, network_slot};
+use super::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR, network_slot};
 use super::status::Status;
 use super::{Ensemble, select};
 use crate::clock::now_us;
@@ -75,6 +75,9 @@ pub(crate) fn resolve(
     for selector in select::split(selectors) {
         let matched = match lab.non_node_target(selector) {
             Some(target) => vec![target],
+            None if selector == ALL_APPS_SELECTOR && !lab.apps.is_empty() => {
+                (0..lab.apps.len()).map(Target::App).collect()
+            }
             None => from_nodes(&resolve_nodes(lab, status, selector)?),
         };
         for target in matched {

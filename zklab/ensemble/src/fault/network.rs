@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::amount::Unit;
 use super::heal::{self, HealReport, HealScope};
 use super::links::active::{FaultLayer, HealOutcome, LinkEffect};
+use super::links::applications::check_coverage;
 use super::links::partition::{self, LATER_NODE, LinkEnds};
 use super::links::selector::{SelectorResolver, link_names};
 use super::links::{
@@ -23,7 +24,7 @@ use super::registry::{
 use super::{FaultContext, Request};
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::ensemble::apps::HOST_CLIENTS_SELECTOR;
+use crate::ensemble::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR};
 use crate::ensemble::faults::Fault;
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
@@ -122,6 +123,12 @@ pub struct FaultReport {
     pub of: usize,
     /// Time until the change took effect on all affected links, in microseconds.
     pub effective_us: u64,
+    /// Descriptions of the traffic that the fault does not affect, although it may seem to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// Whether the applications can bypass all of the links, and have not used one so far.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_unused_links: bool,
     /// Result of the heal, if the command waited for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healed: Option<HealReport>,
@@ -293,6 +300,8 @@ pub(super) async fn inject(
     duration: FaultDuration,
 ) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
+    let links = Vec::from_iter(layer.links.iter().map(|(ends, _)| *ends));
+    let coverage = check_coverage(ensemble, &links)?;
     let begin = now_us();
     let (replaced, applied_at) = lab.board.inject(&*ensemble.net, layer);
     let at_us = applied_at.await?;
@@ -302,6 +311,8 @@ pub(super) async fn inject(
     let mut report = fault_report(ensemble, cmd, fault.fault.clone(), fault.links.clone());
     report.effective_us = at_us.saturating_sub(begin);
     report.id = Some(fault.id.clone());
+    report.notes.extend(coverage.note);
+    report.has_only_unused_links = coverage.has_only_unused_links;
     let id = fault.id.clone();
     ensemble.register_active_fault(at_us, fault);
     if let Some(for_ms) = duration.for_ms {
@@ -448,6 +459,8 @@ pub(super) fn fault_report(
         links,
         of: count * (count - 1),
         effective_us: 0,
+        notes: Vec::new(),
+        has_only_unused_links: false,
         healed: None,
         exit: Exit::Ok,
     }
@@ -513,7 +526,7 @@ pub(super) async fn cut_links_for_host_failure(
     Ok(())
 }
 
-/// Validates link selectors. Endpoints may also be applications or `clients`.
+/// Validates link selectors. Endpoints may also be applications, `apps` or `clients`.
 pub(super) fn validate_links(
     selectors: &[&str],
     options: &StepOptions,
@@ -521,7 +534,8 @@ pub(super) fn validate_links(
 ) -> Result<Vec<String>, StepParseError> {
     for word in selectors {
         for end in word.split([':', '>', ',']).map(str::trim) {
-            if end != HOST_CLIENTS_SELECTOR && !options.has_app(end) {
+            let is_all_apps = end == ALL_APPS_SELECTOR && !options.apps.is_empty();
+            if end != HOST_CLIENTS_SELECTOR && !options.has_app(end) && !is_all_apps {
                 validate_node(end, node_count)?;
             }
         }

@@ -9,6 +9,7 @@ use zkd_proto::prng::Prng;
 
 use super::amount::Unit;
 use super::links::active::{FaultLayer, LinkEffect};
+use super::links::applications::describe_remaining_links;
 use super::links::partition::{self, LATER_NODE, LinkEnds};
 use super::links::selector::SelectorResolver;
 use super::links::selector::link_names;
@@ -27,6 +28,7 @@ use crate::ensemble::target::Target;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
+use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_partition::*;
@@ -111,14 +113,11 @@ pub async fn partition(
 ) -> Result<FaultReport, LabError> {
     let ensemble = &lab.ensemble;
     emulator(ensemble)?;
-    let plan = resolve_partition(lab, &request.words, request.clients).await?;
-    check_clients(request, &plan)?;
-    let is_flap = plan.brief == FLAP;
-    if request.period_ms.is_some() && !is_flap {
-        return Err(LabError::usage(format!(
-            "a period applies only to flap, not to {:?}",
-            request.words.join(" ")
-        )));
+    let mut plan = resolve_partition(lab, &request.words, request.clients).await?;
+    check_options(request)?;
+    if plan.brief == FIREWALL || request.clients == ClientScope::Exclude {
+        // These block the quorum and election ports, which only servers use.
+        (plan.links).retain(|(from, to)| *from.max(to) < FIRST_NON_NODE_ENDPOINT);
     }
     let blocks_clients =
         request.clients == ClientScope::Include && plan.isolated_servers().count() > 0;
@@ -150,7 +149,7 @@ pub async fn partition(
             .map(|id| (id, request.style.forward_state()))
             .collect();
     }
-    if is_flap {
+    if plan.brief == FLAP {
         let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS);
         let prng = lab.board.with_prng(Prng::fork);
         tokio::spawn(toggle_until_healed(
@@ -166,14 +165,23 @@ pub async fn partition(
     };
     let mut report = inject(lab, "partition", fault, layer, duration).await?;
     report.done = request.style.past_tense().to_owned();
+    let remaining = describe_remaining_links(ensemble, &plan.isolated_slots, &plan.links);
+    report.notes.extend(remaining);
     Ok(report)
 }
 
-/// Rejects a `--clients` option that the partition's kind or style does not support.
-fn check_clients(request: &PartitionRequest, plan: &PartitionPlan) -> Result<(), LabError> {
+/// Rejects an option that the partition's kind or style does not support.
+fn check_options(request: &PartitionRequest) -> Result<(), LabError> {
+    let kind = request.words.first().map_or("", String::as_str);
+    if request.period_ms.is_some() && kind != FLAP {
+        return Err(LabError::usage(format!(
+            "a period applies only to flap, not to {:?}",
+            request.words.join(" ")
+        )));
+    }
     let has_options =
         request.style != PartitionStyle::Drop || request.clients != ClientScope::Between;
-    if plan.brief == FIREWALL && has_options {
+    if kind == FIREWALL && has_options {
         return Err(LabError::usage(
             "firewall accepts neither --style nor --clients",
         ));
@@ -189,7 +197,9 @@ fn check_clients(request: &PartitionRequest, plan: &PartitionPlan) -> Result<(),
         ))
         .hint("use the style drop, jam or reset"));
     }
-    if request.clients == ClientScope::Include && plan.isolated_slots.is_empty() {
+    let names_link = request.words.iter().any(|word| word.contains([':', '>']));
+    if request.clients == ClientScope::Include && (names_link || matches!(kind, "bridge" | "ring"))
+    {
         return Err(LabError::usage(format!(
             "--clients include needs a partition that isolates nodes, which {:?} does not",
             request.words.join(" ")
@@ -335,6 +345,15 @@ fn isolation_plan(
     for group in groups {
         links.extend(between(group, &others));
         others.extend(group);
+    }
+    // Only with namespaces do the outside clients reach an application over a link.
+    if clients == ClientScope::Include
+        && lab.net.kind().has_namespaces()
+        && !isolated_slots.contains(&HOST_CLIENTS_ENDPOINT)
+    {
+        let apps = lab.apps.iter().map(|app| app.place);
+        let apps = Vec::from_iter(apps.filter(|app| isolated_slots.contains(app)));
+        links.extend(between(&apps, &[HOST_CLIENTS_ENDPOINT]));
     }
     let names: Vec<String> = isolated_slots.iter().map(|n| lab.slot_name(*n)).collect();
     PartitionPlan {
@@ -496,6 +515,10 @@ fn parse_step(
         for_ms: options.for_us.map(us_to_ms_ceil),
         wait: false,
     };
+    check_options(&request).map_err(|failure| StepParseError {
+        cause: failure.cause,
+        hint: failure.hint,
+    })?;
     Ok(ParsedStep {
         request: Request::Network(NetworkRequest::Partition(request)),
         needs: RequiredLabFeatures::emulated_links_only(),

@@ -218,7 +218,7 @@ pub fn spawn_app(
     attach_to_lab(&mut command, shell.log, shell.lab)?;
     set_pre_exec(&mut command, None, !net.ends_processes());
     let started_us = now_us();
-    let child = net.spawn(slot, command).doing(|| {
+    let child = net.spawn_program(slot, command).doing(|| {
         format!(
             "cannot start {:?} in {}",
             shell.command,

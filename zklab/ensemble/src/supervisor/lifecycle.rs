@@ -23,8 +23,8 @@ use crate::fault::signal::{self, Termination};
 use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
 use crate::net::NamespacePaths;
-use crate::node::ServerKind;
-use crate::relay::OTHER_CLIENTS_APP_NAME;
+use crate::net::programs::ProgramTable;
+use crate::node::{ServerKind, descendants};
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lifecycle::*;
@@ -41,10 +41,11 @@ pub struct RestartOptions {
 }
 
 /// Returns how to run a program as a part of the single node or application that the selector
-/// matches.
+/// matches. `caller` is the process that will start the program.
 pub(super) async fn endpoint_access(
     lab: &Arc<Ensemble>,
     selector: &str,
+    caller: Option<u32>,
 ) -> Result<EndpointAccess, LabError> {
     let slot = single_slot(lab, selector).await?;
     let mut environment = lab.net.environment(slot);
@@ -52,11 +53,20 @@ pub(super) async fn endpoint_access(
         .is_empty()
         .then(|| namespaces_of(lab, slot))
         .transpose()?;
-    // An inherited `ZK_HOSTS` may be unreachable from the endpoint, or bypass its links.
-    environment.push((
-        "ZK_HOSTS".to_owned(),
-        lab.connect_string(slot, OTHER_CLIENTS_APP_NAME)?,
-    ));
+    if let Some((programs, pid)) = lab.net.programs().zip(caller) {
+        programs.register(pid, slot);
+    }
+    environment.extend(lab.program_variables(slot));
+    environment.push(ProgramTable::marker(slot));
+    if lab
+        .net
+        .door(slot)
+        .is_some_and(|paths| paths.has_host_pids())
+    {
+        // The kernel will not kill the program when the lab stops.
+        let (name, value) = descendants::marker_env_var(std::process::id(), &lab.spec.data_dir);
+        environment.push((name.to_owned(), value));
+    }
     Ok(EndpointAccess {
         namespaces,
         environment,

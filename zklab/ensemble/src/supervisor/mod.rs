@@ -289,9 +289,8 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
                 .await
         }
         Request::Door { node } => {
-            connection
-                .send_final_response(lifecycle::endpoint_access(ensemble, &node).await)
-                .await
+            let access = lifecycle::endpoint_access(ensemble, &node, connection.peer_pid());
+            connection.send_final_response(access.await).await
         }
         Request::KillLeader(request) => {
             let work = kill_leader::run(&lab, &request, &progress);
@@ -528,6 +527,12 @@ impl CommandConnection {
 
     fn progress(&self) -> ProgressSink {
         ProgressSink(self.write_queue.clone())
+    }
+
+    /// Returns the process id of the command.
+    fn peer_pid(&self) -> Option<u32> {
+        let stream: &UnixStream = self.reader.get_ref().as_ref();
+        stream.peer_cred().ok()?.pid()?.try_into().ok()
     }
 
     /// Reads the request. Returns `None` at end of file, or after responding to an invalid request.

@@ -23,7 +23,7 @@ use crate::clock::now_us;
 
 use crate::disk::InterceptMode;
 
-use crate::ensemble::apps::{AppRequest, AppStatus};
+use crate::ensemble::apps::{AppRequest, AppStatus, address_variable};
 
 use crate::event::{LabEvent, Role};
 
@@ -75,6 +75,9 @@ pub use crate::compat::in_supervisor_protocol::*;
 
 /// Message for the user after [`Request::InterceptDisks`] or the first disk fault.
 pub const INTERCEPTION_NOTE: &str = "the servers were restarted once to intercept their disk calls";
+
+/// Longest session timeout that the servers grant to the user's programs, in milliseconds.
+const SESSION_TIMEOUT_MAX_MS: u64 = 3_600_000;
 
 /// Request from a command to the supervisor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -217,6 +220,17 @@ impl UpRequest {
             settings: Settings::default(),
             from: None,
             apps: Vec::new(),
+        }
+    }
+
+    /// Makes the servers grant the session timeouts that the user's programs request, unless the
+    /// user has set a limit. ZooKeeper's default of 20 ticks would shorten them without notice.
+    pub fn allow_long_sessions(&mut self) {
+        const KEY: &str = "maxSessionTimeout";
+        let config = &mut self.settings.config;
+        if config.iter().all(|(key, _)| key != KEY) {
+            let limit = SESSION_TIMEOUT_MAX_MS.max(self.tick_ms.saturating_mul(20));
+            config.insert(0, (KEY.to_owned(), limit.to_string()));
         }
     }
 }
@@ -476,13 +490,23 @@ pub struct LabInfo {
 }
 
 impl LabInfo {
-    /// Returns the addresses for the user's programs: the relay's, if the lab has one.
+    /// Returns the addresses for the user's programs: the relay's, if the lab has one. In a lab
+    /// with applications, they are the addresses that the applications get.
     #[must_use]
     pub fn addresses_for_programs(&self) -> Vec<String> {
-        match &self.relay {
-            Some(relay) => relay.hosts.clone(),
-            None => self.nodes.iter().map(|node| node.addr.clone()).collect(),
+        let nodes = self.nodes.iter();
+        match (&self.relay, self.apps.is_empty()) {
+            (Some(relay), true) => relay.hosts.clone(),
+            (Some(relay), false) => relay.inside.clone(),
+            (None, true) => nodes.map(|node| node.addr.clone()).collect(),
+            (None, false) => nodes.map(|node| node.inside.clone()).collect(),
         }
+    }
+
+    /// Returns the environment variables that hold the addresses of the applications.
+    pub fn address_variables(&self) -> impl Iterator<Item = (String, String)> {
+        let apps = self.apps.iter();
+        apps.map(|app| address_variable(&app.name, app.addr.clone()))
     }
 
     /// Returns the client address of each node.

@@ -247,6 +247,7 @@ async fn start_apps(ensemble: &Arc<Ensemble>, apps: &[AppRequest]) -> Result<(),
     for app in apps {
         ensemble.start_app(&app.name)?;
     }
+    tokio::spawn(apps::forward_ports_periodically(Arc::downgrade(ensemble)));
     let any_exited = |lab: &Ensemble| {
         lab.apps
             .iter()

@@ -39,6 +39,14 @@ pub struct LinkTraffic {
     pub first_us: u64,
 }
 
+impl LinkTraffic {
+    /// Returns true if no packet has entered the link.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.sent + self.dropped + self.held == 0
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct LinkCounters {
     pub(super) sent: AtomicU64,

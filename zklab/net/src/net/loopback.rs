@@ -9,9 +9,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener};
+use std::sync::Arc;
 
 use tokio::process::{Child, Command};
 
+use super::programs::ProgramTable;
 use super::{CLIENT_PORT, ELECTION_PORT, NetKind, Network, QUORUM_PORT, port_candidates};
 use crate::error::LabError;
 use crate::id::NodeId;
@@ -23,6 +25,7 @@ pub struct Loopback {
     lab_number: u8,
     /// The client, quorum and election port.
     ports: [u16; 3],
+    programs: Arc<ProgramTable>,
     /// Socket that reserves the lab number.
     _claim: UnixListener,
 }
@@ -49,6 +52,7 @@ impl Loopback {
                     return Ok(Self {
                         lab_number: number,
                         ports,
+                        programs: Arc::default(),
                         _claim: claim,
                     });
                 }
@@ -115,6 +119,10 @@ impl Network for Loopback {
 
     fn peer_ports(&self) -> (u16, u16) {
         (self.ports[1], self.ports[2])
+    }
+
+    fn programs(&self) -> Option<&Arc<ProgramTable>> {
+        Some(&self.programs)
     }
 
     fn spawn(&self, _endpoint: usize, mut command: Command) -> io::Result<Child> {

@@ -21,6 +21,7 @@ mod namespace;
 mod namespaced;
 pub mod pcapng;
 pub mod port_forward;
+pub mod programs;
 pub mod proxy;
 mod rtnetlink;
 mod sock_diag;
@@ -30,6 +31,7 @@ mod tcp_state;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
@@ -42,6 +44,8 @@ pub use self::namespace::{enter_user_namespace, is_in_own_user_namespace, needs_
 pub use self::namespaced::{NamespacePaths, NamespacedNetwork};
 pub use self::port_forward::ForwardState;
 use self::port_forward::PortForwarder;
+use self::programs::ProgramTable;
+pub use self::system::mount_own_proc;
 use crate::error::{LabError, closest_match};
 use crate::id::NodeId;
 
@@ -190,6 +194,23 @@ pub trait Network: Send + Sync {
         Ok(to)
     }
 
+    /// Returns the address on which to listen for the connections that cross a link to `address`,
+    /// which is in use on the host.
+    fn address_behind_links(&self, address: SocketAddr) -> SocketAddr {
+        address
+    }
+
+    /// Returns the table of the user's programs, if they share the host's network.
+    fn programs(&self) -> Option<&Arc<ProgramTable>> {
+        None
+    }
+
+    /// Makes the ports on which an application now listens reachable from the host, if they are not
+    /// anyway. Returns the errors that are new. Must be called inside a tokio runtime.
+    fn forward_app_ports(&self, _endpoint: usize) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the environment variables that make a process a part of `endpoint`.
     fn environment(&self, _endpoint: usize) -> Vec<(String, String)> {
         Vec::new()
@@ -228,6 +249,20 @@ pub trait Network: Send + Sync {
     /// # Errors
     /// Fails if the network cannot be entered or the process cannot be started.
     fn spawn(&self, endpoint: usize, command: Command) -> io::Result<Child>;
+
+    /// Like [`Self::spawn`], for a program of the user. It finds its own processes in `/proc`, and
+    /// its connections count as those of the endpoint.
+    ///
+    /// # Errors
+    /// Fails if the network cannot be entered or the process cannot be started.
+    fn spawn_program(&self, endpoint: usize, mut command: Command) -> io::Result<Child> {
+        command.envs([ProgramTable::marker(endpoint)]);
+        let child = self.spawn(endpoint, command)?;
+        if let Some((programs, pid)) = self.programs().zip(child.id()) {
+            programs.register(pid, endpoint);
+        }
+        Ok(child)
+    }
 
     /// Returns true if the kernel kills all processes of this network when the supervisor exits.
     fn ends_processes(&self) -> bool {

@@ -17,7 +17,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::{Mutex, MutexGuard, mpsc};
+use std::sync::{Mutex, MutexGuard, OnceLock, mpsc};
 
 use nix::fcntl::OFlag;
 use nix::sched::{CloneFlags, setns, unshare};
@@ -135,6 +135,7 @@ pub(super) struct NamespaceWorker {
     /// The hub namespace, which holds one end of every veth pair, and its next interface index.
     hub_netns_and_next_index: Option<(OwnedFd, AtomicI32)>,
     init_pid: Pid,
+    can_mount_proc: OnceLock<bool>,
     /// Write end of the pipe that keeps the init process alive.
     _init_pipe: OwnedFd,
 }
@@ -184,6 +185,7 @@ impl NamespaceWorker {
             hub_netns_and_next_index: created.hub.map(|hub| (hub, AtomicI32::new(next))),
             namespaces: Mutex::new(created.namespaces.into_iter().map(Some).collect()),
             init_pid: created.init_pid,
+            can_mount_proc: OnceLock::new(),
             _init_pipe: created.init_pipe,
         };
         Ok((worker, created.devices))
@@ -261,6 +263,15 @@ impl NamespaceWorker {
         let namespaces = self.namespaces();
         let netns = namespaces.get(endpoint)?.as_ref()?;
         Some(netns.as_raw_fd())
+    }
+
+    /// Returns true if a process in the PID namespace can mount its own `/proc`. Most containers
+    /// forbid that, because they hide parts of theirs.
+    pub(super) fn can_mount_proc(&self) -> bool {
+        *self.can_mount_proc.get_or_init(|| {
+            let attempt = self.run_on_worker(|| system::try_in_child(system::remount_proc));
+            matches!(attempt, Ok(Ok(())))
+        })
     }
 
     /// Returns the pid of the PID namespace's init process, as seen from this process.

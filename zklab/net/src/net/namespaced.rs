@@ -5,12 +5,15 @@
 //! An address therefore identifies the same node inside the lab, outside it, and in
 //! `/zookeeper/config`, which some clients follow. No packet to it can leave the host.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use serde::{Deserialize, Serialize};
@@ -22,9 +25,10 @@ use super::emulator::Emulator;
 use super::loopback::claim_name;
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 use super::namespace::NamespaceWorker;
+use super::port_forward::apps::AppPorts;
 use super::port_forward::{LocalhostPorts, PortForwarder, PortRequest};
-use super::sock_diag::destroy_connections;
-use super::{NetKind, Network, UnconnectedSocket};
+use super::sock_diag::{self, destroy_connections};
+use super::{NetKind, Network, UnconnectedSocket, system};
 use crate::error::LabError;
 use crate::id::NodeId;
 
@@ -40,8 +44,18 @@ pub struct NamespacePaths {
     pub user: Option<PathBuf>,
     /// Network namespace of the node.
     pub net: PathBuf,
-    /// PID namespace of the lab. Processes in it are killed when the lab stops.
+    /// PID namespace of the lab. Processes in it are killed when the lab stops. It is the host's if
+    /// a program could not mount a matching `/proc`.
     pub pid: PathBuf,
+}
+
+impl NamespacePaths {
+    /// Returns true if the PID namespace is that of the calling process.
+    #[must_use]
+    pub fn has_host_pids(&self) -> bool {
+        let name = |path: &Path| std::fs::read_link(path).ok();
+        name(&self.pid) == name(Path::new("/proc/self/ns/pid"))
+    }
 }
 
 /// Network of nodes in separate namespaces, connected by an [`Emulator`].
@@ -50,6 +64,8 @@ pub struct NamespacedNetwork {
     kind: NetKind,
     nodes: Vec<NodeId>,
     port_forwarder: Option<PortForwarder>,
+    /// The forwarded ports of the applications, by endpoint.
+    app_ports: Mutex<BTreeMap<usize, AppPorts>>,
     emulator: Emulator,
     namespaces: Arc<NamespaceWorker>,
     runtime: Option<Handle>,
@@ -118,6 +134,7 @@ impl NamespacedNetwork {
             kind,
             nodes: nodes.to_vec(),
             port_forwarder: None,
+            app_ports: Mutex::default(),
             emulator: Emulator::start(devices, &addresses, None, seed)?,
             namespaces: Arc::new(namespaces),
             runtime: Handle::try_current().ok(),
@@ -147,14 +164,15 @@ impl NamespacedNetwork {
             .collect();
         self.admit(HOST_CLIENTS_ENDPOINT)?;
         let namespaces = Arc::clone(&self.namespaces);
-        let dial = move |to: SocketAddrV4| {
-            let socket = tcp_socket(&namespaces, HOST_CLIENTS_ENDPOINT)?;
+        let dial = move |from: usize, to: SocketAddrV4| {
+            let socket = tcp_socket(&namespaces, from)?;
             Ok(UnconnectedSocket {
                 socket,
                 to: to.into(),
             })
         };
-        self.port_forwarder = Some(PortForwarder::start(ports, &addresses, Arc::new(dial))?);
+        let forwarder = PortForwarder::start(ports, &addresses, Arc::new(dial), None)?;
+        self.port_forwarder = Some(forwarder);
         Ok(())
     }
 
@@ -194,6 +212,40 @@ impl Network for NamespacedNetwork {
             let _inside = runtime.enter();
             command.spawn()
         })
+    }
+
+    fn spawn_program(&self, endpoint: usize, mut command: Command) -> io::Result<Child> {
+        if self.namespaces.can_mount_proc() {
+            system::mount_own_proc(command.as_std_mut());
+            return self.spawn(endpoint, command);
+        }
+        // The host's `/proc` is correct only for a process that stays in the host's PID namespace.
+        let paths = self.door(endpoint).ok_or(io::ErrorKind::NotFound)?;
+        system::start_in_netns(command.as_std_mut(), File::open(paths.net)?.into());
+        command.spawn()
+    }
+
+    fn forward_app_ports(&self, endpoint: usize) -> Vec<String> {
+        let Some(forwarder) = &self.port_forwarder else {
+            return Vec::new();
+        };
+        let mut apps = (self.app_ports.lock()).unwrap_or_else(PoisonError::into_inner);
+        let ports = match apps.entry(endpoint) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => match self.namespaces.run_in(endpoint, sock_diag::open) {
+                Ok(diag) => new.insert(AppPorts::new(self.subnet.address(endpoint), diag)),
+                // The next call tries again.
+                Err(_) => return Vec::new(),
+            },
+        };
+        let (matrix, host) = (self.emulator.matrix(), HOST_CLIENTS_ENDPOINT);
+        let is_cut = |(from, to): (usize, usize)| {
+            matrix.has(from) && matrix.has(to) && matrix.link(from, to).is_blocked()
+        };
+        ports.update(
+            forwarder,
+            is_cut((host, endpoint)) || is_cut((endpoint, host)),
+        )
     }
 
     fn ends_processes(&self) -> bool {
@@ -244,7 +296,10 @@ impl Network for NamespacedNetwork {
     fn door(&self, endpoint: usize) -> Option<NamespacePaths> {
         let own_pid = std::process::id();
         let netns = self.namespaces.netns_fd(endpoint)?;
-        let init = self.namespaces.init_pid();
+        let init = match self.namespaces.can_mount_proc() {
+            true => self.namespaces.init_pid().to_string(),
+            false => own_pid.to_string(),
+        };
         // A privileged supervisor creates no user namespace.
         let is_rootless = super::is_in_own_user_namespace();
         Some(NamespacePaths {

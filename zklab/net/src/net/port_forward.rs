@@ -5,10 +5,13 @@
 //! 127.0.0.1:2181 for n1, 2182 for n2, and so on.
 //!
 //! The inner connection originates from the endpoint that all host clients share
-//! (`HOST_CLIENTS_ENDPOINT`) and passes through the emulator, so link faults apply to it. Each
-//! node also has a [`ForwardState`], which can block both directions entirely, including the close.
+//! (`HOST_CLIENTS_ENDPOINT`), or from that of the program that connected, and passes through the
+//! emulator, so link faults apply to it. Each node also has a [`ForwardState`], which can block
+//! both directions entirely, including the close.
 //! While the node is unreachable in either way, connection attempts get no response. While its
 //! server is not running, they are refused.
+
+pub(super) mod apps;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -22,6 +25,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::gate::{GateState, GatedListener};
+use super::matrix::HOST_CLIENTS_ENDPOINT;
+use super::programs::ProgramTable;
 use super::{CLIENT_PORT, UnconnectedSocket, port_candidates};
 use crate::error::{ErrorContext, LabError};
 
@@ -101,8 +106,8 @@ pub struct NodePort {
     pub host: u16,
 }
 
-/// Function that prepares a connection from the host's clients to an address inside the lab.
-type Dialer = Arc<dyn Fn(SocketAddrV4) -> io::Result<UnconnectedSocket> + Send + Sync>;
+/// Function that prepares a connection from an endpoint to an address inside the lab.
+type Dialer = Arc<dyn Fn(usize, SocketAddrV4) -> io::Result<UnconnectedSocket> + Send + Sync>;
 
 /// Forwards host ports to the nodes of a lab.
 pub struct PortForwarder {
@@ -113,6 +118,8 @@ pub struct PortForwarder {
     /// The client port comes first.
     node_ports: Vec<NodePort>,
     dial: Dialer,
+    /// The programs that run on the host, but belong to another endpoint.
+    programs: Option<Arc<ProgramTable>>,
     /// By node index.
     nodes: Mutex<BTreeMap<usize, ForwardedNode>>,
 }
@@ -146,6 +153,7 @@ impl PortForwarder {
         request: &PortRequest,
         addresses: &[Ipv4Addr],
         dial: Dialer,
+        programs: Option<Arc<ProgramTable>>,
     ) -> Result<Self, LabError> {
         let localhost = bind_localhost(request.localhost, addresses.len())?;
         let mut forwarder = Self {
@@ -153,6 +161,7 @@ impl PortForwarder {
             is_base_port_user_chosen: matches!(request.localhost, LocalhostPorts::From(_)),
             node_ports: Vec::new(),
             dial,
+            programs,
             nodes: Mutex::default(),
         };
         // The configured ports come first, so that the search for the client port avoids them.
@@ -216,13 +225,12 @@ impl PortForwarder {
         }
         let route = ForwardRoute {
             dial: Arc::clone(&self.dial),
+            programs: self.programs.clone(),
             target,
             is_client_port: target.port() == self.client_port(),
             status: node.status.subscribe(),
         };
-        let forward = move |client| drop(tokio::spawn(forward_connection(client, route.clone())));
-        let serve = listener.serve(node.status.subscribe(), PortStatus::gate_on_host, forward);
-        node.tasks.push(tokio::spawn(serve));
+        node.tasks.push(route.serve(listener));
     }
 
     /// Stops forwarding to a node.
@@ -352,20 +360,35 @@ fn bind_node_addresses(
 #[derive(Clone)]
 struct ForwardRoute {
     dial: Dialer,
+    programs: Option<Arc<ProgramTable>>,
     target: SocketAddrV4,
     is_client_port: bool,
     status: watch::Receiver<PortStatus>,
 }
 
+impl ForwardRoute {
+    /// Starts the task that forwards the connections of a listener.
+    fn serve(self, listener: GatedListener) -> JoinHandle<()> {
+        let status = self.status.clone();
+        let forward = move |client| drop(tokio::spawn(forward_connection(client, self.clone())));
+        tokio::spawn(listener.serve(status, PortStatus::gate_on_host, forward))
+    }
+}
+
 /// Forwards one connection until both directions are closed.
 async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
+    let from = match &route.programs {
+        Some(programs) => programs.endpoint_of(&client).await,
+        None => None,
+    };
+    let from = from.unwrap_or(HOST_CLIENTS_ENDPOINT);
     let mut status = route.status;
     wait_until_open(&mut status).await;
     let generation = status.borrow().host_failure_count;
     let redirect_of = |now: &PortStatus| now.redirected_to.filter(|_| route.is_client_port);
     let redirected_to = redirect_of(&status.borrow());
     let port = redirected_to.unwrap_or(route.target.port());
-    let connected = match (route.dial)(SocketAddrV4::new(*route.target.ip(), port)) {
+    let connected = match (route.dial)(from, SocketAddrV4::new(*route.target.ip(), port)) {
         Ok(dial) => dial.socket.connect(dial.to).await,
         Err(error) => Err(error),
     };

@@ -1,10 +1,11 @@
-//! Destroys the TCP sockets of a network namespace, as a power loss of its host would.
+//! Lists the TCP sockets of a network namespace, or destroys them as a power loss would.
 //!
 //! The sockets are listed and destroyed through netlink; see sock_diag(7), and
 //! `include/uapi/linux/inet_diag.h` for the layout. The kernel responds to later segments of such a
 //! connection with an RST.
 
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::libc;
@@ -22,8 +23,39 @@ const ID_BYTES: usize = 48;
 /// Offset of the socket id in the body of a request and of a reply.
 const REQUEST_SOCKET_ID_OFFSET: usize = 8;
 const REPLY_SOCKET_ID_OFFSET: usize = 4;
-/// Mask of all TCP states except `TCP_LISTEN` (10).
-const NON_LISTEN_STATES_MASK: u32 = !(1 << 10);
+/// Mask of the TCP state `TCP_LISTEN` (10).
+const LISTEN_STATE_MASK: u32 = 1 << 10;
+const FAMILIES: [u8; 2] = [libc::AF_INET as u8, libc::AF_INET6 as u8];
+
+/// Opens a socket for requests about the calling thread's network namespace.
+pub(super) fn open() -> io::Result<OwnedFd> {
+    Ok(socket(
+        AddressFamily::Netlink,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::NetlinkSockDiag,
+    )?)
+}
+
+/// Returns the addresses on which TCP sockets listen in the network namespace of `diag`.
+pub(super) fn listening_addresses(diag: &OwnedFd) -> io::Result<Vec<SocketAddr>> {
+    let mut found = Vec::new();
+    for family in FAMILIES {
+        for id in list_sockets(diag, (family, LISTEN_STATE_MASK))? {
+            // The id starts with two ports, followed by the local address.
+            let bytes: [u8; 16] = std::array::from_fn(|index| id[4 + index]);
+            let ip = match i32::from(family) {
+                libc::AF_INET => IpAddr::from([bytes[0], bytes[1], bytes[2], bytes[3]]),
+                _ => IpAddr::from(bytes).to_canonical(),
+            };
+            found.push((ip, u16::from_be_bytes([id[0], id[1]])).into());
+        }
+    }
+    Ok(found)
+}
+
+/// An address family, and a mask of TCP states.
+type SocketFilter = (u8, u32);
 
 /// Destroys all TCP connections in the calling thread's network namespace. The peers get an RST
 /// unless the links are cut.
@@ -31,17 +63,11 @@ const NON_LISTEN_STATES_MASK: u32 = !(1 << 10);
 /// # Errors
 /// Fails if the kernel does not support or permit it.
 pub(super) fn destroy_connections() -> io::Result<()> {
-    let diag = socket(
-        AddressFamily::Netlink,
-        SockType::Raw,
-        SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkSockDiag,
-    )?;
-    for family in [libc::AF_INET, libc::AF_INET6] {
-        let family = u8::try_from(family).expect("families are small numbers");
-        for id in list_sockets(&diag, family)? {
+    let diag = open()?;
+    for filter in FAMILIES.map(|family| (family, !LISTEN_STATE_MASK)) {
+        for id in list_sockets(&diag, filter)? {
             let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK;
-            send_request(&diag, SOCK_DESTROY, flags, family, &id)?;
+            send_request(&diag, SOCK_DESTROY, flags, filter, &id)?;
             let mut reply = [0; 4096];
             let count = recv(diag.as_raw_fd(), &mut reply, MsgFlags::empty())?;
             // ENOENT means that the connection has closed in the meantime.
@@ -55,13 +81,13 @@ pub(super) fn destroy_connections() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the socket ids of all TCP connections of an address family.
-fn list_sockets(diag: &OwnedFd, family: u8) -> io::Result<Vec<[u8; ID_BYTES]>> {
+/// Returns the ids of the TCP sockets that match the filter.
+fn list_sockets(diag: &OwnedFd, filter: SocketFilter) -> io::Result<Vec<[u8; ID_BYTES]>> {
     send_request(
         diag,
         SOCK_DIAG_BY_FAMILY,
         libc::NLM_F_REQUEST | libc::NLM_F_DUMP,
-        family,
+        filter,
         &[0; ID_BYTES],
     )?;
     let mut found = Vec::new();
@@ -115,17 +141,18 @@ fn send_request(
     diag: &OwnedFd,
     kind: u16,
     flags: i32,
-    family: u8,
+    filter: SocketFilter,
     id: &[u8; ID_BYTES],
 ) -> io::Result<()> {
-    let message = build_request(kind, flags, family, id);
+    let message = build_request(kind, flags, filter, id);
     let kernel = NetlinkAddr::new(0, 0);
     sendto(diag.as_raw_fd(), &message, &kernel, MsgFlags::empty())?;
     Ok(())
 }
 
 /// Builds a netlink header followed by a `struct inet_diag_req_v2`.
-fn build_request(kind: u16, flags: i32, family: u8, id: &[u8; ID_BYTES]) -> Vec<u8> {
+fn build_request(kind: u16, flags: i32, filter: SocketFilter, id: &[u8; ID_BYTES]) -> Vec<u8> {
+    let (family, states) = filter;
     let length = u32::try_from(HEADER_BYTES + REQUEST_SOCKET_ID_OFFSET + ID_BYTES)
         .expect("a message of 72 bytes");
     let flags = u16::try_from(flags).expect("flags of 16 bits");
@@ -137,7 +164,7 @@ fn build_request(kind: u16, flags: i32, family: u8, id: &[u8; ID_BYTES]) -> Vec<
     // Sequence number and port id.
     message.extend([0; 8]);
     message.extend([family, tcp, 0, 0]);
-    message.extend(NON_LISTEN_STATES_MASK.to_ne_bytes());
+    message.extend(states.to_ne_bytes());
     message.extend(id);
     message
 }
@@ -148,7 +175,12 @@ mod tests {
 
     #[test]
     fn request_length_matches_header() {
-        let message = build_request(SOCK_DIAG_BY_FAMILY, libc::NLM_F_REQUEST, 2, &[7; ID_BYTES]);
+        let message = build_request(
+            SOCK_DIAG_BY_FAMILY,
+            libc::NLM_F_REQUEST,
+            (2, 0),
+            &[7; ID_BYTES],
+        );
         assert_eq!(message.len(), 72);
         let (kind, whole, remaining) = split_message(&message).unwrap();
         assert_eq!(
@@ -161,7 +193,7 @@ mod tests {
 
     #[test]
     fn splits_messages_and_ignores_truncated_ones() {
-        let one = build_request(SOCK_DIAG_BY_FAMILY, 0, 2, &[1; ID_BYTES]);
+        let one = build_request(SOCK_DIAG_BY_FAMILY, 0, (2, 0), &[1; ID_BYTES]);
         let two = [&one[..], &one[..]].concat();
         assert_eq!(split_message(&two).unwrap().2.len(), 72);
         assert!(split_message(&one[..71]).is_none() && split_message(&[0; 16]).is_none());

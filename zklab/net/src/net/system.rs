@@ -1,5 +1,5 @@
 //! Safe wrappers for the networking system calls that need `unsafe`: ioctls on sockets and TUN
-//! devices, packet sockets, and a fork without exec. Everything else uses `nix`.
+//! devices, packet sockets, and code that runs after a fork. Everything else uses `nix`.
 //!
 //! The wrappers contain no policy.
 
@@ -11,9 +11,13 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use nix::fcntl::OFlag;
 use nix::libc;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use nix::unistd::{ForkResult, Pid, fork};
 
@@ -257,6 +261,29 @@ fn set_ip_option(socket: impl AsFd, option: libc::c_int, value: libc::c_int) {
             size,
         )
     };
+}
+
+/// Gives the calling process a mount namespace in which `/proc` shows its own PID namespace.
+pub(super) fn remount_proc() -> nix::Result<()> {
+    const NONE: Option<&std::ffi::CStr> = None;
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    // The host's later mounts still appear here, but this one must not appear on the host.
+    let one_way = MsFlags::MS_REC | MsFlags::MS_SLAVE;
+    mount(NONE, c"/", NONE, one_way, NONE)?;
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    mount(Some(c"proc"), c"/proc", Some(c"proc"), flags, NONE)
+}
+
+/// Makes `/proc` show the PID namespace in which a command starts.
+pub fn mount_own_proc(command: &mut Command) {
+    // SAFETY: the closure only makes system calls, so it may run in the child of a fork.
+    unsafe { command.pre_exec(|| Ok(remount_proc()?)) };
+}
+
+/// Makes a command start in a network namespace.
+pub(super) fn start_in_netns(command: &mut Command, netns: OwnedFd) {
+    // SAFETY: the closure only makes a system call, so it may run in the child of a fork.
+    unsafe { command.pre_exec(move || Ok(setns(&netns, CloneFlags::CLONE_NEWNET)?)) };
 }
 
 /// Runs `attempt` in a forked child, and returns its result. The attempt may only make system calls.

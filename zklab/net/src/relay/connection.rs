@@ -18,7 +18,7 @@ use super::pipe::{ConnectionDirection, HeldMessage};
 use super::record::{TraceKind, TraceRecord};
 use super::rules::RuleHit;
 use super::spec::ClientAction;
-use super::{ClientGroup, Relay, actions, decode, lock};
+use super::{ClientGroup, Relay, actions, decode, lock, origin};
 use crate::id::NodeId;
 
 /// Lengths of a first frame that are taken as a connect request.
@@ -44,6 +44,8 @@ enum CloseCause {
 /// State of one relayed connection.
 struct Connection {
     relay: Arc<Relay>,
+    /// The group whose port has accepted the connection.
+    port_group: ClientGroup,
     group: ClientGroup,
     node: NodeId,
     handle: Arc<ConnectionHandle>,
@@ -61,11 +63,14 @@ struct Connection {
 pub(super) async fn serve(
     relay: Arc<Relay>,
     mut client: TcpStream,
-    group: ClientGroup,
+    port_group: ClientGroup,
     node: NodeId,
 ) {
     // Setting TCP_NODELAY cannot fail on a connected socket.
     let _ = client.set_nodelay(true);
+    let Some(group) = origin::identify(&relay, &mut client, port_group.clone(), node).await else {
+        return;
+    };
     let mut input = BytesMut::new();
     match read_if_connect_request(&mut client, &mut input).await {
         Ok(true) => {}
@@ -87,6 +92,7 @@ pub(super) async fn serve(
     let node = apply_connection_rule(&relay, open, &mut input);
     let mut connection = Connection {
         relay,
+        port_group,
         group,
         node,
         handle,
@@ -338,7 +344,7 @@ impl Connection {
         {
             return None;
         }
-        decode::rewrite_config_addresses(frame, |node| self.relay.address(&self.group, node))
+        decode::rewrite_config_addresses(frame, |node| self.relay.address(&self.port_group, node))
             .map(Bytes::from)
     }
 

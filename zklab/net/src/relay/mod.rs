@@ -1,14 +1,15 @@
 //! The client relay: a proxy in front of the client ports that records requests and injects faults
 //! into them.
 //!
-//! The relay needs no privileges and works with any server. Each group of clients has its own port
-//! at every node, so the port identifies the application. The servers' own client ports stay open,
-//! and the lab's probes use those.
+//! The relay needs no privileges and works with any server. At every node, it has one address for
+//! all of the user's programs (see `origin`), and one for the lab's workload. The servers' own
+//! client ports stay open, and the lab's probes use those.
 
 mod actions;
 mod clients;
 mod connection;
 mod decode;
+mod origin;
 mod pipe;
 mod process;
 mod record;
@@ -19,7 +20,7 @@ pub mod trace;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -43,6 +44,7 @@ use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
 use crate::net::gate::{GatedListener, host_socket};
 use crate::net::port_forward::PortStatus;
+use crate::net::programs::ProgramTable;
 
 /// Name of the trace file in a lab directory and in a run directory.
 pub const TRACE_FILE: &str = "traffic.ndjson";
@@ -56,7 +58,7 @@ pub const WORKLOAD_APP_NAME: &str = "workload";
 pub struct RelayInfo {
     /// Addresses for clients on the host.
     pub hosts: Vec<String>,
-    /// Addresses for programs that run in a node's network namespace.
+    /// Addresses for programs that run in the lab's network.
     pub inside: Vec<String>,
     /// Addresses for the lab's own workload.
     pub load: Vec<String>,
@@ -75,6 +77,21 @@ pub trait RelayHost: Send + Sync + std::fmt::Debug {
 
     /// Returns a receiver of whether a node is running and reachable, if its network tracks that.
     fn watch_status(&self, node: NodeId) -> Option<watch::Receiver<PortStatus>>;
+
+    /// Returns the address on which to listen for the connections that cross a link to `address`.
+    fn address_behind_links(&self, address: SocketAddr) -> SocketAddr;
+
+    /// Returns the address through which an endpoint reaches `to` over its own link.
+    fn route(&self, endpoint: usize, to: SocketAddr) -> io::Result<SocketAddr>;
+
+    /// Returns the table of the user's programs, if they share the host's network.
+    fn programs(&self) -> Option<Arc<ProgramTable>>;
+
+    /// Returns the name of the application that is this endpoint.
+    fn app_name(&self, endpoint: usize) -> Option<String>;
+
+    /// Returns the name of the application that has this address.
+    fn app_at(&self, address: IpAddr) -> Option<String>;
 
     /// Returns the process id of a running application of the lab.
     fn app_pid(&self, app: &str) -> Option<u32>;
@@ -115,7 +132,7 @@ pub struct Relay {
     /// Origin of the event timeline on the system clock, in microseconds.
     start_us: u64,
     trace: OnceLock<Arc<TraceWriter>>,
-    ports: Mutex<BTreeMap<(ClientGroup, NodeId), RelayPort>>,
+    ports: Mutex<BTreeMap<(ClientGroup, NodeId), Vec<RelayPort>>>,
     rules: Mutex<RuleTable>,
     rules_changed: watch::Sender<()>,
     clients: Mutex<ClientTable>,
@@ -169,7 +186,7 @@ impl Relay {
     }
 
     /// Opens a port that relays the group's connections to `node`, and returns its address. Port 0
-    /// selects a free one.
+    /// selects a free one. A port in a node's network may have the address of one on the host.
     pub fn listen(
         self: &Arc<Self>,
         group: ClientGroup,
@@ -181,8 +198,12 @@ impl Relay {
             true => SockRef::from(&self.host.dial(node, true)?.socket).try_clone(),
             false => host_socket(),
         };
-        let listener = GatedListener::bind_with(new_socket, address)?;
-        let address = listener.address();
+        let real_address = match is_inside && address.port() != 0 {
+            true => self.host.address_behind_links(address),
+            false => address,
+        };
+        let listener = GatedListener::bind_with(new_socket, real_address)?;
+        let address = SocketAddr::new(address.ip(), listener.address().port());
         let always_open = || watch::channel(PortStatus::default()).1;
         let status = self.host.watch_status(node).unwrap_or_else(always_open);
         let gate = if is_inside {
@@ -199,7 +220,8 @@ impl Relay {
                 node,
             ));
         }));
-        lock(&self.ports).insert((group, node), RelayPort { address, task });
+        let port = RelayPort { address, task };
+        (lock(&self.ports).entry((group, node)).or_default()).push(port);
         Ok(address)
     }
 
@@ -208,10 +230,10 @@ impl Relay {
         lock(&self.ports).retain(|(_, other), _| *other != node);
     }
 
-    /// Returns the address at which the group reaches a node.
+    /// Returns the first address at which the group reaches a node.
     pub fn address(&self, group: &ClientGroup, node: NodeId) -> Option<SocketAddr> {
         let ports = lock(&self.ports);
-        ports.get(&(group.clone(), node)).map(|port| port.address)
+        Some(ports.get(&(group.clone(), node))?.first()?.address)
     }
 
     /// Returns the number of TLS connections that were forwarded without decoding.

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
+use crate::net::programs::stat_field;
 use crate::probe::open_sockets;
 
 /// Fields of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
@@ -132,13 +133,6 @@ impl Relay {
 
 fn is_in_group(pid: u32, group: u32) -> bool {
     stat_field(pid, GROUP_FIELD) == Some(u64::from(group))
-}
-
-fn stat_field(pid: u32, number: usize) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Field 2, the command, may contain any character.
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    fields.nth(number - 3)?.parse().ok()
 }
 
 /// Returns the roots with their descendants and the members of their process groups.

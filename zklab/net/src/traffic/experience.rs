@@ -198,11 +198,11 @@ impl fmt::Display for ExperiencedFaultCounts {
 pub fn run_limitation_notices(trace: &[TraceRecord]) -> Vec<String> {
     let has_tls = trace.iter().any(|record| record.kind == TraceKind::Tls);
     let tls = has_tls.then(|| "request faults are unavailable for TLS connections".to_owned());
-    shortened_timeout(trace).into_iter().chain(tls).collect()
+    changed_timeout(trace).into_iter().chain(tls).collect()
 }
 
-/// Returns a notice if a server granted a session a shorter timeout than the client requested.
-fn shortened_timeout(trace: &[TraceRecord]) -> Option<String> {
+/// Returns a notice if a server granted a session another timeout than the client requested.
+fn changed_timeout(trace: &[TraceRecord]) -> Option<String> {
     let mut requested = HashMap::new();
     for record in trace.iter().filter(|record| op(record) == "connect") {
         if record.kind == TraceKind::Request {
@@ -210,11 +210,15 @@ fn shortened_timeout(trace: &[TraceRecord]) -> Option<String> {
         } else if completes_handshake(record)
             && let (Some(Some(wanted)), Some(granted)) =
                 (requested.remove(&record.conn), record.timeout_ms)
-            && granted < wanted
+            && granted != wanted
         {
+            let (verb, key) = match granted < wanted {
+                true => ("raise", "maxSessionTimeout"),
+                false => ("lower", "minSessionTimeout"),
+            };
             return Some(format!(
                 "the application requested a session timeout of {wanted} ms and was granted \
-                 {granted} ms; raise the servers' limit with --set maxSessionTimeout={wanted}"
+                 {granted} ms; {verb} the servers' limit with --set {key}={wanted}"
             ));
         }
     }

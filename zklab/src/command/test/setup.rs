@@ -148,7 +148,7 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
     }
     apply_lab_options(&mut scenario, &args.lab)?;
     let lab = &mut scenario.lab;
-    // In a namespace, the service's ports would be out of the test's reach.
+    // In a namespace, the service's ports would not be on the test's 127.0.0.1.
     if args.service.has_checks() && !lab.own.apps.is_empty() && lab.net == "auto" {
         "proxy".clone_into(&mut lab.net);
     }
@@ -174,7 +174,9 @@ fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), 
         LinkProfile::open(profile)?;
         lab.profile = vec![profile.clone()];
     }
-    if args.profile.is_some() || args.publish.is_some() && args.no_relay || !args.app.is_empty() {
+    let needs_links =
+        args.profile.is_some() || args.publish.is_some() && args.no_relay || !args.app.is_empty();
+    if needs_links && lab.net == "loopback" {
         "auto".clone_into(&mut lab.net);
     }
     let settings = &mut lab.own.settings;

@@ -48,6 +48,9 @@ pub fn fault(out: &Printer, report: &FaultReport) {
         report.of,
         format_us(report.effective_us)
     ));
+    for note in &report.notes {
+        out.line(&format!("note: {note}"));
+    }
     if let Some(healed) = &report.healed {
         heal_line(out, healed);
     }

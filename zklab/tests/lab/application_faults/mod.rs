@@ -248,6 +248,9 @@ fn session_timeout_is_kept_or_the_limit_is_reported() {
     let limited = [&options[..], &["--set", "maxSessionTimeout=5000"]].concat();
     let text = test_script(&lab, 0, &limited, "zk ls /");
     assert!(text.contains("30000 ms and was granted 5000 ms"), "{text}");
+    let raised = [&options[..], &["--set", "minSessionTimeout=40000"]].concat();
+    let text = test_script(&lab, 0, &raised, "zk ls /");
+    assert!(text.contains("--set minSessionTimeout=30000"), "{text}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! injected and healed in any order, and healing one leaves the others intact.
 
 pub mod active;
+pub(super) mod applications;
 pub mod change;
 pub mod partition;
 pub mod profile;

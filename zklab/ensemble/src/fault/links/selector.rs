@@ -1,11 +1,12 @@
 //! Resolves link selectors: `n1:n2` (both directions), `n1>n2` (one direction) and `n1` (all links
 //! to other nodes).
 //!
-//! An endpoint can also be a role, an application (`web:n1`), or `clients` for all connections from
-//! the host.
+//! An endpoint can also be a role, an application (`web:n1`), `apps` for all applications, or
+//! `clients` for all connections from the host.
 
 use super::partition::{self, LATER_NODE, LinkEnds};
 use crate::ensemble::Ensemble;
+use crate::ensemble::apps::ALL_APPS_SELECTOR;
 use crate::ensemble::status::{self, Status};
 use crate::ensemble::target::{self, Target};
 use crate::error::LabError;
@@ -24,7 +25,7 @@ impl<'a> SelectorResolver<'a> {
     pub async fn new(lab: &'a Ensemble, selectors: &[String]) -> Self {
         let has_no_role = |word: &String| {
             word.split([':', '>', ',']).map(str::trim).all(|part| {
-                part == "all"
+                ["all", ALL_APPS_SELECTOR].contains(&part)
                     || part.parse::<NodeId>().is_ok()
                     || lab.non_node_target(part).is_some()
             })

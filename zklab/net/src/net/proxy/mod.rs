@@ -41,6 +41,7 @@ use super::emulator::Emulator;
 use super::matrix::HOST_CLIENTS_ENDPOINT;
 use super::namespaced::SubnetClaim;
 use super::port_forward::{PortForwarder, PortRequest};
+use super::programs::ProgramTable;
 use super::{ELECTION_PORT, NetKind, Network, QUORUM_PORT, UnconnectedSocket, port_candidates};
 use crate::error::{ErrorContext, LabError};
 use crate::id::NodeId;
@@ -58,6 +59,7 @@ pub struct ProxyNetwork {
     port_forwarder: PortForwarder,
     emulator: Emulator,
     routes: Arc<Routes>,
+    programs: Arc<ProgramTable>,
     /// The preloaded library. It is in memory, because temporary directories may forbid execution.
     library: File,
     subnet: SubnetClaim,
@@ -74,8 +76,14 @@ impl ProxyNetwork {
         library.write_all(PRELOAD_LIBRARY).doing(context)?;
         let addresses = Vec::from_iter(nodes.iter().map(|node| subnet.address(node.index())));
         let for_clients = Arc::clone(&routes);
-        let dial = move |to| unconnected(for_clients.route(HOST_CLIENTS_ENDPOINT, to)?);
-        let port_forwarder = PortForwarder::start(ports, &addresses, Arc::new(dial))?;
+        let dial = move |from, to| unconnected(for_clients.route(from, to)?);
+        let programs = Arc::<ProgramTable>::default();
+        let port_forwarder = PortForwarder::start(
+            ports,
+            &addresses,
+            Arc::new(dial),
+            Some(Arc::clone(&programs)),
+        )?;
         for port in port_forwarder.node_ports() {
             routes.move_port(port.inside, port.host);
         }
@@ -90,6 +98,7 @@ impl ProxyNetwork {
             port_forwarder,
             emulator: Emulator::start(Vec::new(), &[], Some(carrier), seed)?,
             routes,
+            programs,
             library,
             subnet,
         };
@@ -164,6 +173,17 @@ impl Network for ProxyNetwork {
             SocketAddr::V4(to) => self.routes.route(endpoint, to).map(Into::into),
             SocketAddr::V6(_) => Ok(to),
         }
+    }
+
+    fn address_behind_links(&self, address: SocketAddr) -> SocketAddr {
+        match address {
+            SocketAddr::V4(address) => self.routes.move_address(address).into(),
+            SocketAddr::V6(_) => address,
+        }
+    }
+
+    fn programs(&self) -> Option<&Arc<ProgramTable>> {
+        Some(&self.programs)
     }
 
     fn internal_addresses(&self) -> Vec<String> {

@@ -19,6 +19,9 @@ const SYS_CONNECT: c_long = SYSCALLS[1];
 const AF_INET: u16 = 2;
 const AF_INET6: u16 = 10;
 const SOCK_DGRAM_CLOEXEC: c_int = 2 | 0o2_000_000;
+const SOCK_STREAM: c_int = 1;
+const SOL_SOCKET: c_int = 1;
+const SO_TYPE: c_int = 3;
 const POLLIN: i16 = 1;
 /// Sizes of `struct sockaddr_in` and `struct sockaddr_in6`.
 const SOCKADDR_BYTES: [usize; 2] = [16, 28];
@@ -37,6 +40,8 @@ unsafe extern "C" {
     fn atoi(text: *const c_char) -> c_int;
     fn syscall(number: c_long, ...) -> c_long;
     fn socket(domain: c_int, kind: c_int, protocol: c_int) -> c_int;
+    fn getsockopt(fd: c_int, level: c_int, name: c_int, value: *mut c_int, size: *mut u32)
+    -> c_int;
     fn send(fd: c_int, bytes: *const u8, length: usize, flags: c_int) -> isize;
     fn recv(fd: c_int, bytes: *mut u8, length: usize, flags: c_int) -> isize;
     fn poll(fds: *mut PollFd, count: c_ulong, timeout_ms: c_int) -> c_int;
@@ -72,7 +77,7 @@ unsafe fn call(number: c_long, kind: u8, fd: c_int, address: *const u8, length: 
         unsafe { address.copy_to_nonoverlapping(copy.as_mut_ptr(), copied) };
     }
     let (address, length) = match lab_address_offset(&copy) {
-        Some(at) => {
+        Some(at) if is_stream(fd) => {
             let mut message = [kind; 7];
             message[1..3].copy_from_slice(&copy[2..4]);
             message[3..].copy_from_slice(&copy[at..at + 4]);
@@ -83,10 +88,18 @@ unsafe fn call(number: c_long, kind: u8, fd: c_int, address: *const u8, length: 
             copy[at..at + 4].copy_from_slice(&message[3..]);
             (copy.as_ptr(), copied)
         }
-        None => (address, length),
+        _ => (address, length),
     };
     // SAFETY: the kernel validates the arguments, and `copy` outlives the call.
     unsafe { syscall(number, c_long::from(fd), address, length) as c_int }
+}
+
+/// Returns true for a TCP socket. The lab carries no other kind.
+fn is_stream(fd: c_int) -> bool {
+    let (mut kind, mut size) = (0, 4);
+    // SAFETY: both pointers refer to live integers, and `size` is the size of `kind`.
+    unsafe { getsockopt(fd, SOL_SOCKET, SO_TYPE, &raw mut kind, &raw mut size) };
+    kind == SOCK_STREAM
 }
 
 /// Returns the offset of the IPv4 address in a `struct sockaddr`, if it belongs to a lab.

@@ -8,7 +8,7 @@
 //! A connection goes to a *route*: a listener for one source endpoint and one destination. The
 //! route thus identifies the link, and can be silent for one source only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -111,6 +111,10 @@ struct RouteTable {
     endpoints: BTreeMap<usize, (Ipv4Addr, UdpSocket)>,
     /// The real port for each port that the servers cannot bind at their own addresses.
     moved_ports: BTreeMap<u16, u16>,
+    /// Further addresses of nodes that lead to the same port at [`server_ip`].
+    moved_addresses: BTreeSet<SocketAddrV4>,
+    /// The nodes whose servers have exited.
+    stopped: BTreeSet<usize>,
     routes: Vec<Route>,
     matrix: Arc<LinkMatrix>,
 }
@@ -127,6 +131,9 @@ impl RouteTable {
             self.moved_ports.get(&address.port()),
         ) {
             (Some(_), Some(port)) => SocketAddrV4::new(server_ip(*address.ip()), *port),
+            _ if self.moved_addresses.contains(&address) => {
+                SocketAddrV4::new(server_ip(*address.ip()), address.port())
+            }
             _ => address,
         }
     }
@@ -152,6 +159,8 @@ impl Routes {
             table: Mutex::new(RouteTable {
                 endpoints: BTreeMap::new(),
                 moved_ports: BTreeMap::new(),
+                moved_addresses: BTreeSet::new(),
+                stopped: BTreeSet::new(),
                 routes: Vec::new(),
                 matrix: Arc::new(LinkMatrix::fault_free(0)),
             }),
@@ -177,6 +186,13 @@ impl Routes {
     /// Makes a server that binds `port` at its own address bind `real_port` at [`server_ip`].
     pub(super) fn move_port(&self, port: u16, real_port: u16) {
         self.table().moved_ports.insert(port, real_port);
+    }
+
+    /// Makes the routes to one address of a node lead to [`server_ip`], and returns that address.
+    pub(super) fn move_address(&self, address: SocketAddrV4) -> SocketAddrV4 {
+        let mut table = self.table();
+        table.moved_addresses.insert(address);
+        table.server_address(address)
     }
 
     /// Returns the ports on which the servers listen at [`server_ip`].
@@ -217,7 +233,8 @@ impl Routes {
             });
         }
         let route = &mut table.routes[index];
-        route.is_listening = has_listener(server)?;
+        // The relay keeps the ports of a stopped node bound.
+        route.is_listening = !table.stopped.contains(&to) && has_listener(server)?;
         route.update(&table.matrix);
         let port = route.listener.address().port();
         Ok(SocketAddrV4::new(*destination.ip(), port))
@@ -226,6 +243,11 @@ impl Routes {
     /// Opens or closes the routes to an endpoint, for clients that connect without a lookup.
     pub(super) fn set_running(&self, endpoint: usize, is_running: bool) {
         let table = &mut *self.table();
+        if is_running {
+            table.stopped.remove(&endpoint);
+        } else {
+            table.stopped.insert(endpoint);
+        }
         for route in &mut table.routes {
             if route.ends.endpoints[1] == endpoint {
                 route.is_listening = is_running;

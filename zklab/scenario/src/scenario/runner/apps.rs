@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use super::effect::StepAttempt;
 use super::executor::Executor;
 use super::program;
 use crate::clock::ms;
@@ -10,7 +11,7 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::node::process::ExitReason;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::record::ProgramResult;
-use crate::supervisor::protocol::LabInfo;
+use crate::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
 
 /// Prefix of an application's name in [`ProgramResult::step`].
 pub(super) const STEP_PREFIX: &str = "application ";
@@ -49,6 +50,23 @@ pub(super) fn save_logs_and_record_crashes(
         executor.records().programs.push((result, true));
     }
     Ok(())
+}
+
+/// Marks the faults between applications as ineffective whose links no connection has used.
+pub(super) async fn resolve_link_effects(executor: &Executor) {
+    let links: Vec<String> = (executor.records().effects.iter())
+        .flat_map(StepAttempt::awaited_links)
+        .cloned()
+        .collect();
+    if links.is_empty() {
+        return;
+    }
+    let request = Request::Fault(Fault::Network(NetworkRequest::LinkShow { links }));
+    let report = executor.lab.call::<LinksReport>(request).await;
+    let traffic = report.map(|report| report.links).unwrap_or_default();
+    for effect in &mut executor.records().effects {
+        effect.apply_link_traffic(&traffic);
+    }
 }
 
 /// Returns how an application first crashed, and for how many microseconds it had run.

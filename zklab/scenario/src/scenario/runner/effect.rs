@@ -18,7 +18,8 @@ use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::{PlannedStep, random_faults};
 use crate::scenario::verdict::exits::injected_errors;
 use crate::supervisor::protocol::{
-    ActionReport, DropOrHoldReport, Fault, FaultReport, HealReport, MemberReport, NetworkRequest,
+    ActionReport, DropOrHoldReport, Fault, FaultReport, HealReport, LinkReport, MemberReport,
+    NetworkRequest,
 };
 
 /// Maximum number of ineffective steps that a verdict lists.
@@ -35,6 +36,8 @@ pub(crate) enum ObservedEffect {
     IfMessageIntercepted(String),
     /// The step has its full effect if the client fault with this id fires this many times.
     IfClientFaultFired(String, u32),
+    /// The step has an effect if a connection uses one of these links between applications.
+    IfLinksUsed(Vec<String>),
     /// The step had only a part of its effect, as described.
     Partial(String),
     /// The step has an effect if one of these nodes, which are down, starts while the fault is
@@ -122,8 +125,10 @@ impl StepSummary {
         } = report;
         let (id, count) = (report.id.as_deref().unwrap_or_default(), report.links.len());
         let text = format!("{id} {what}: {count} links {done} in {effective_us} µs");
+        let text = [&[text], &report.notes[..]].concat().join("; ");
         let effect = match count {
             0 => ObservedEffect::None("it affects no link in this lab".to_owned()),
+            _ if report.has_only_unused_links => ObservedEffect::IfLinksUsed(report.links.clone()),
             _ => ObservedEffect::Certain,
         };
         Self {
@@ -258,6 +263,27 @@ impl StepAttempt {
             Some((0, Some(error))) => ObservedEffect::None(error.clone()),
             _ => return,
         };
+    }
+
+    /// Resolves the effect of a fault between applications from the final traffic of their links.
+    pub(super) fn apply_link_traffic(&mut self, traffic: &[LinkReport]) {
+        let ObservedEffect::IfLinksUsed(links) = &self.effect else {
+            return;
+        };
+        let is_used = |link: &LinkReport| !link.traffic.is_empty() && links.contains(&link.link);
+        if !traffic.iter().any(is_used) {
+            let reason = "the proxy network saw no connection to $ZKLAB_ADDR_NAME on its links; \
+                `--net packet` gives each application its own network";
+            self.effect = ObservedEffect::None(reason.to_owned());
+        }
+    }
+
+    /// Returns the links whose traffic decides whether the step had an effect.
+    pub(super) fn awaited_links(&self) -> &[String] {
+        match &self.effect {
+            ObservedEffect::IfLinksUsed(links) => links,
+            _ => &[],
+        }
     }
 
     pub(crate) fn new(step: &PlannedStep, line: usize, effect: ObservedEffect) -> Self {

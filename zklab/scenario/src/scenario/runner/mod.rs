@@ -301,7 +301,7 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
     } else {
         ZKD_STARTUP_TIMEOUT
     };
-    UpRequest {
+    let mut request = UpRequest {
         observers: plan.observers,
         version_of: others.collect(),
         tick_ms: (plan.tick_us / 1000).max(1),
@@ -329,7 +329,11 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
             .and_then(|word| LinkProfile::open(word).ok())
             .map(Box::new),
         ..UpRequest::new(lab_name(case), plan.nodes, case.servers.server.clone())
+    };
+    if !plan.own.apps.is_empty() || plan.steps.iter().any(|step| step.exec_command().is_some()) {
+        request.allow_long_sessions();
     }
+    request
 }
 
 /// Returns the initial record of a case, before it runs.
@@ -658,6 +662,7 @@ async fn stop_load_and_compare_trees(
     mut convergence: Convergence,
 ) -> (Convergence, Result<LoadSummary, LabError>) {
     executor.load.stop();
+    apps::resolve_link_effects(executor).await;
     let load = match load {
         Ok(load) => join_load(load, executor.lab.scale_timeout(LOAD_STOP_TIMEOUT)).await,
         Err(failure) => Err(failure),

@@ -78,14 +78,15 @@ pub fn run_watchdog(marker: &str) -> Result<(), LabError> {
 /// Launcher of a run's user programs.
 #[derive(Clone, Debug)]
 pub(crate) struct ProgramRunner {
-    variables: Vec<(&'static str, String)>,
+    variables: Vec<(String, String)>,
     run_dir: PathBuf,
 }
 
 impl ProgramRunner {
     pub(crate) fn new(info: &LabInfo, run_dir: &Path) -> Self {
+        let common = variables(info).map(|(name, value)| (name.to_owned(), value));
         Self {
-            variables: variables(info).into(),
+            variables: info.address_variables().chain(common).collect(),
             run_dir: run_dir.to_owned(),
         }
     }
@@ -100,7 +101,7 @@ impl ProgramRunner {
 
     /// Sets a further variable for all programs.
     pub(super) fn set_variable(&mut self, name: &'static str, value: String) {
-        self.variables.push((name, value));
+        self.variables.push((name.to_owned(), value));
     }
 
     /// Runs the command of an `exec` step in a shell. Its output goes to a file in the run

@@ -48,8 +48,9 @@ pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<Sock
         || !info.apps.is_empty()
         || plan.steps.iter().any(|step| step.exec_command().is_some());
     let is_named = client_faults(plan).any(|fault| fault.app.as_deref() == Some(WORKLOAD_APP_NAME));
+    let servers = || info.nodes.iter().map(|node| &node.addr);
     let shares_ports = case.subject.is_some()
-        && (info.addresses_for_programs().iter()).eq(info.nodes.iter().map(|node| &node.addr));
+        && (info.relay.as_ref()).is_some_and(|relay| relay.hosts.iter().eq(servers()));
     match &info.relay {
         Some(relay) if is_named || shares_ports || !has_programs && is_needed(plan) => {
             let addresses = relay.load.iter().map(|address| address.parse());

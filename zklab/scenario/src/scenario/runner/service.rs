@@ -98,6 +98,8 @@ impl ServiceChecks {
             let left = limit.saturating_sub(begin.elapsed()).max(RETRY_INTERVAL);
             let attempt = executor.programs.run_step(name, command, left).await;
             let end = if attempt.ok {
+                // After this request, the host reaches every port that the service has opened.
+                let _ = executor.lab.status().await;
                 return Ok(());
             } else if let Some(app) = exited_app(executor).await {
                 format!("the application {app} had exited")

@@ -9,10 +9,6 @@ use crate::supervisor::import::ImportSource;
 use crate::supervisor::lab_dir::DataLocation;
 use crate::supervisor::protocol::UpRequest;
 
-/// Longest session timeout that the servers grant, in milliseconds. ZooKeeper's default of 20 ticks
-/// would shorten the application's timeout, especially with the short tick of a scenario.
-const SESSION_TIMEOUT_MAX_MS: u64 = 3_600_000;
-
 /// Additions to the case of `zklab test`.
 #[derive(Clone, Debug, Default)]
 pub struct TestOptions {
@@ -53,10 +49,7 @@ impl TestOptions {
         request.no_wire |= self.disables_packet_decoding;
         request.disks = request.disks.max(self.disk_intercept_mode);
         request.from.clone_from(&self.from);
-        // A later entry takes precedence, so the user's own setting applies.
-        let limit = SESSION_TIMEOUT_MAX_MS.max(20 * request.tick_ms);
-        let entry = ("maxSessionTimeout".to_owned(), limit.to_string());
-        request.settings.config.insert(0, entry);
+        request.allow_long_sessions();
         request
     }
 }

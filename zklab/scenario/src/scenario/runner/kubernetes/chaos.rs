@@ -127,6 +127,8 @@ impl ClusterLab {
         }
         let count = usize::from(self.target.replicas);
         Ok(json!(FaultReport {
+            notes: Vec::new(),
+            has_only_unused_links: false,
             v: 1,
             cmd: String::new(),
             lab: self.target.name(),
