@@ -110,6 +110,11 @@ impl Ephemerals {
         znode.is_some_and(|(created_us, _)| *created_us == record.t_us)
     }
 
+    /// Returns true if the session owns the znode.
+    pub(crate) fn is_owned_by(&self, path: &str, session: HexSessionId) -> bool {
+        self.owners.get(path) == Some(&session)
+    }
+
     /// Returns the creation time of a session's oldest ephemeral znode.
     pub fn oldest_us(&self, session: HexSessionId) -> Option<u64> {
         let znodes = self.owned.get(&session)?.values();

@@ -204,11 +204,15 @@ fn lock_of((path, is_sequential): (&str, bool)) -> String {
     if is_sequential { parent(path) } else { path }.to_owned()
 }
 
-/// Returns true if the record is a successful write that no version check protects.
-fn is_unfenced_write(record: &TraceRecord) -> bool {
+/// Returns true if the record is a successful write that no version check protects. A session's own
+/// ephemeral znode needs no protection, because it ends with the session.
+fn is_unfenced_write(record: &TraceRecord, ephemerals: &Ephemerals) -> bool {
     let writes = applied_writes(record);
-    let is_exempt =
-        |write: &AppliedWrite<'_>| is_versioned(write.version) || is_ephemeral(write.mode);
+    let is_exempt = |write: &AppliedWrite<'_>| {
+        is_versioned(write.version)
+            || is_ephemeral(write.mode)
+            || (record.session).is_some_and(|id| ephemerals.is_owned_by(write.path, id))
+    };
     !writes.is_empty() && !writes.iter().any(is_exempt)
 }
 
@@ -233,15 +237,19 @@ fn stale_lock_holders(
     let mut locks: HashMap<String, LockUsage> = HashMap::new();
     let mut lost: HashMap<HexSessionId, Vec<String>> = HashMap::new();
     let mut ephemerals = Ephemerals::default();
+    // The session, the connection and the number of each unfenced request.
+    let mut unfenced = HashSet::new();
     for record in trace {
         let Some(id) = record.session else { continue };
+        let is_unfenced = is_unfenced_write(record, &ephemerals);
+        unfenced.extend(is_unfenced.then_some((record.session, record.conn, record.xid)));
         if is_expiry(record) {
             let held = ephemerals.owned_by(Some(id)).map(lock_of);
             lost.entry(id).or_default().extend(held);
         }
         ephemerals.observe(record);
         for lock in ephemerals.owned_by(Some(id)).map(lock_of) {
-            let is_guarded = is_unfenced_write(record) && parent(path(record)) != lock;
+            let is_guarded = is_unfenced && parent(path(record)) != lock;
             let usage = locks.entry(lock).or_default();
             usage.contenders.insert(id);
             usage
@@ -249,6 +257,7 @@ fn stale_lock_holders(
                 .extend(is_guarded.then(|| key(record)));
         }
     }
+    let lifetimes: HashMap<_, _> = sessions.iter().map(|one| (one.id, lifetime(one))).collect();
     let mut warnings = Vec::new();
     for session in sessions {
         let Some(old) = session.replaces else {
@@ -258,12 +267,18 @@ fn stale_lock_holders(
             let Some(usage) = locks.get(lock) else {
                 continue;
             };
-            let mut contenders = usage.contenders.iter();
-            let is_contended = contenders.any(|id| ![old, session.id].contains(id));
+            // The client's own earlier and later sessions do not contend with it.
+            let (from_us, to_us) = (lifetimes[&old].0, lifetimes[&session.id].1);
+            let is_contended = usage.contenders.iter().any(|id| {
+                let overlaps = |other: &(u64, u64)| other.0 <= to_us && from_us <= other.1;
+                ![old, session.id].contains(id) && lifetimes.get(id).is_some_and(overlaps)
+            });
             let records = session.records.iter();
             let mut unlocked = records.take_while(|record| !is_acquisition(record, lock));
             let stale = unlocked.find(|record| {
-                is_unfenced_write(record) && usage.writes_under_lock.contains(&key(record))
+                is_success(record)
+                    && unfenced.contains(&(record.session, record.conn, record.xid))
+                    && usage.writes_under_lock.contains(&key(record))
             });
             warnings.extend(stale.filter(|_| is_contended).map(|write| TrafficWarning {
                 kind: WarningKind::StaleLockHolder,
@@ -280,6 +295,12 @@ fn stale_lock_holders(
         }
     }
     warnings
+}
+
+/// Returns the times of a session's first and last record.
+fn lifetime(session: &SessionHistory<'_>) -> (u64, u64) {
+    let time = |record: Option<&&TraceRecord>| record.map_or(0, |record| record.t_us);
+    (time(session.records.first()), time(session.records.last()))
 }
 
 /// Returns true if the record creates a znode of this lock.
@@ -457,6 +478,39 @@ mod tests {
             kinds(|t| lose_lock(t).push_successful_request(3, "setData /other")),
             []
         );
+    }
+
+    #[test]
+    fn member_may_update_its_own_znode_after_losing_the_lock() {
+        for write in ["setData /members/a", "delete /members/a"] {
+            for (mode, count) in [("ephemeral", 0), ("persistent", 1)] {
+                let register = format!("create /members/a {mode}");
+                let warnings = kinds(|t| {
+                    t.push_successful_request(1, &register)
+                        .push_successful_request(1, "create /leader ephemeral")
+                        .push_successful_request(1, write)
+                        .expire(1, 3)
+                        .push_successful_request(2, "create /leader ephemeral")
+                        .push_successful_request(3, &register)
+                        .push_successful_request(3, write)
+                });
+                assert_eq!(warnings.len(), count, "{write}, {mode}");
+            }
+        }
+    }
+
+    #[test]
+    fn later_sessions_of_one_client_do_not_contend() {
+        let warnings = kinds(|t| {
+            for (old, new) in [(1, 3), (3, 4), (4, 5)] {
+                t.push_successful_request(old, "create /members/a ephemeral")
+                    .push_successful_request(old, "setData /status")
+                    .expire(old, new)
+                    .push_successful_request(new, "setData /status");
+            }
+            t
+        });
+        assert_eq!(warnings, []);
     }
 
     #[test]
