@@ -8,12 +8,14 @@
 //! up to 53 bits.
 
 pub mod election;
+pub mod owner;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 use zkd_proto::ids::Zxid;
 
 use self::election::ElectionRecord;
+use self::owner::OwnerChange;
 use crate::id::{NodeId, VotingRole};
 
 #[doc(hidden)]
@@ -255,8 +257,8 @@ pub struct WireMessageDetails {
     pub fate: DeliveryStatus,
 }
 
-/// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`]. The
-/// length is part of a released type.
+/// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`] and
+/// [`owner::OWNER_KIND`]. The length is part of a released type.
 pub const KINDS: [&str; 33] = [
     "node.added",
     "node.removed",
@@ -401,6 +403,9 @@ pub enum LabEventKind {
         /// Whether the lab caused the exit.
         expected: bool,
     },
+    /// An ephemeral znode or a lock has another owner, or none.
+    #[serde(rename = "owner.changed")]
+    OwnerChanged(Box<OwnerChange>),
     /// The server entered an election.
     #[serde(rename = "election.started")]
     ElectionStarted {

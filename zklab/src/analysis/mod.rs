@@ -4,6 +4,7 @@
 
 pub(crate) mod elections;
 mod history_entry;
+pub(crate) mod owners;
 pub(crate) mod root_cause;
 pub(crate) mod rule_text;
 pub(crate) mod time_text;

@@ -243,7 +243,12 @@ pub(crate) fn describe_expectation_key(name: &str) -> String {
         "core serves" => "time until the healed servers were serving",
         "all serve" => "time until all servers were serving",
         "digest equal" => "time until all data trees were equal",
-        other => return other.replace('_', " "),
+        other => {
+            return match other.strip_prefix(crate::scenario::spec::expect::NO_OWNER_MAX) {
+                Some(path) => format!("longest time without an owner of{path}"),
+                None => other.replace('_', " "),
+            };
+        }
     };
     known.to_owned()
 }

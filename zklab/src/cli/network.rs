@@ -43,8 +43,12 @@ pub struct LinkSetArgs {
     /// Links to change: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
     /// nodes), clients:n1 (all clients outside the lab) or web:n1 (an application in the lab);
     /// roles also work
-    #[arg(required = true, value_name = "LINK")]
+    #[arg(required_unless_present = "owner", value_name = "LINK")]
     pub links: Vec<String>,
+    /// Select the application that owns this ephemeral znode, or the first child of this lock. As
+    /// one end of a link, its name is `owner`
+    #[arg(long, value_name = "PATH")]
+    pub(crate) owner: Option<String>,
     /// One-way delay of every packet
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub delay: Option<Duration>,
@@ -94,11 +98,16 @@ pub struct LinkSetArgs {
     zklab throttle leader 64kbit\n  \
     zklab throttle n1:n2 1mbit --for 10s"
 )]
+#[command(allow_missing_positional = true)]
 pub struct ThrottleArgs {
     /// Links to throttle: n1 (all links to other nodes), n1:n2 (both directions), 'n1>n2' (one
     /// direction), clients:n1 or web:n1; roles also work
-    #[arg(required = true, value_name = "LINK")]
+    #[arg(required_unless_present = "owner", value_name = "LINK")]
     pub links: Vec<String>,
+    /// Select the application that owns this ephemeral znode, or the first child of this lock. As
+    /// one end of a link, its name is `owner`
+    #[arg(long, value_name = "PATH")]
+    pub(crate) owner: Option<String>,
     /// Bandwidth limit, such as 64kbit or 10mbit
     #[arg(value_parser = change::parse_rate, value_name = "RATE")]
     pub rate: u64,
@@ -129,6 +138,10 @@ pub struct PartitionArgs {
     /// The kind of partition, followed by its nodes or roles
     #[arg(required = true, value_name = "KIND")]
     pub kind: Vec<String>,
+    /// Select the application that owns this ephemeral znode, or the first child of this lock. As
+    /// one end of a link, its name is `owner`
+    #[arg(long, value_name = "PATH")]
+    pub(crate) owner: Option<String>,
     /// What happens to packets: drop (discard them), jam (delay them until healed), slow (delay
     /// them by 500 ms) or reset (reset TCP connections, then drop)
     #[arg(long, default_value = "drop", value_parser = partition::parse_style, value_name = "STYLE")]

@@ -12,6 +12,11 @@ use crate::supervisor::protocol::FailureMode;
 /// Arguments of `zklab kill-leader`.
 #[derive(Debug, Args)]
 pub struct KillLeaderArgs {
+    /// Kill your application's leader instead: the application that owns this ephemeral znode, or
+    /// the first child of this lock. --budget then limits the time until another takes over, and
+    /// --timeout is added to the session timeout
+    #[arg(long, value_name = "PATH")]
+    pub(crate) owner: Option<String>,
     /// Number of kills; with 2 or more, each killed node is restarted
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -75,8 +80,11 @@ pub struct RmArgs {
 pub struct NodesArgs {
     /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
     /// any-follower, not-leader, all
-    #[arg(required = true, value_name = "NODE")]
+    #[arg(required_unless_present = "owner", value_name = "NODE")]
     pub nodes: Vec<String>,
+    /// Select the application that owns this ephemeral znode, or the first child of this lock
+    #[arg(long, value_name = "PATH")]
+    pub(crate) owner: Option<String>,
 }
 
 /// Arguments of `zklab kill`.
@@ -109,6 +117,7 @@ pub struct KillArgs {
 
 /// Arguments of `zklab disk`.
 #[derive(Debug, Args)]
+#[command(mut_arg("owner", |arg| arg.hide(true)))]
 pub struct DiskArgs {
     /// The nodes whose disks are affected.
     #[command(flatten)]
@@ -143,6 +152,7 @@ pub struct DiskArgs {
         The skew survives a restart of the node, until `zklab heal clock`.\n\n\
         Example: zklab clock leader --jump +1h --for 10s"
 )]
+#[command(mut_arg("owner", |arg| arg.hide(true)))]
 pub struct ClockArgs {
     /// The nodes whose clocks are affected.
     #[command(flatten)]

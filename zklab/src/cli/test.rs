@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use regex::Regex;
 
-use super::run::FirstSeed;
+use super::run::{FirstSeed, KeepPolicy};
 use super::value::{duration, parse_node_server};
 use crate::ensemble::apps::AppRequest;
 use crate::id::NodeId;
@@ -80,10 +80,13 @@ pub struct TestArgs {
     /// Seed for the fault schedule, such as 8f21c0, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,
-    /// Directory for the results of a sweep, or of a run that did not pass
+    /// Directory for the results of a sweep, or of a run that is kept
     #[arg(long, default_value = "runs", value_name = "DIR")]
     #[arg(hide_short_help = true)]
     pub runs: PathBuf,
+    /// When to keep the run's report and logs (default: on-fail)
+    #[arg(long, value_name = "WHEN", conflicts_with = "per_request")]
+    pub(crate) keep: Option<KeepPolicy>,
     /// Inject only these faults: drop-response, expire, outage. With --sweep also drop-request,
     /// disconnect, pause-client; without it also election, no-quorum, kill-leader
     #[arg(long, value_name = "LIST", value_delimiter = ',')]

@@ -6,6 +6,7 @@ use super::{Context, hangup};
 use crate::cli::EventsArgs;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::election::{CatchUp, RESULT_KIND};
+use crate::event::owner::OWNER_KIND;
 use crate::event::{
     DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent, LabEventKind, WireMessageDetails,
 };
@@ -167,7 +168,7 @@ fn matches_kind(kind: &str, filter: &str) -> bool {
 }
 
 fn check_kind(filter: &str) -> Result<(), LabError> {
-    let known = || KINDS.into_iter().chain([RESULT_KIND, "all"]);
+    let known = || KINDS.into_iter().chain([RESULT_KIND, OWNER_KIND, "all"]);
     if known().any(|kind| matches_kind(kind, filter)) {
         return Ok(());
     }
@@ -191,6 +192,7 @@ fn format_line(context: &Context, event: &LabEvent) -> String {
         | LabEventKind::LeaderElected { .. }
         | LabEventKind::QuorumRegained { .. }
         | LabEventKind::WriteAcked { .. } => paint.green(&kind),
+        LabEventKind::OwnerChanged(ref change) if change.live_owner().is_none() => paint.red(&kind),
         LabEventKind::FaultOn(_)
         | LabEventKind::NodeExited { .. }
         | LabEventKind::QuorumLost { .. } => paint.red(&kind),
@@ -288,6 +290,7 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::NodeNotServing { why } => why.clone(),
         K::NodeStopping { why, code } => format!("{why}, exit code {code}"),
         K::NodeExited { .. } | K::AppStarted { .. } | K::AppEnded { .. } => describe_process(kind),
+        K::OwnerChanged(change) => format!("{}: {}", change.path, change.describe()),
         K::ElectionStarted { reason } => reason.clone(),
         K::ElectionVote {
             round,

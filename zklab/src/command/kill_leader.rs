@@ -15,6 +15,9 @@ use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{KillLeaderRequest, KillReport, ProgressMessage, Request};
 
 pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabError> {
+    if let Some(path) = &args.owner {
+        return super::kill_owner::run(context, args, path);
+    }
     let out = &context.out;
     let at_once = (args.restart || args.times > 1).then_some(0);
     let request = Request::KillLeader(KillLeaderRequest {

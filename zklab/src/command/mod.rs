@@ -19,6 +19,7 @@ mod external;
 mod hangup;
 mod interrupt;
 mod kill_leader;
+mod kill_owner;
 mod labs;
 mod load;
 mod logs;
@@ -46,11 +47,12 @@ use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
 
 use crate::bench::baseline;
-use crate::cli::{Cli, Color, Command, command_with_grouped_help, suggest_partition};
+use crate::cli::{Cli, Color, Command, NodesArgs, command_with_grouped_help, suggest_partition};
 use crate::clock::now_us;
 use crate::ensemble::select;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::fault::owner::{self, OWNER, OwnerReport};
 use crate::id::NodeId;
 use crate::report::Printer;
 use crate::scenario::runner::kubernetes;
@@ -78,6 +80,33 @@ impl Context {
     /// Sends a request to the lab's supervisor and returns its response.
     fn request_supervisor<T: DeserializeOwned>(&self, request: &Request) -> Result<T, LabError> {
         call_supervisor(&self.lab, request)
+    }
+
+    fn find_owner(&self, path: &str) -> Result<OwnerReport, LabError> {
+        let path = path.to_owned();
+        self.request_supervisor(&Request::Owner { path })
+    }
+
+    /// Adds the application that `--owner` selects to a command's targets, and prints its name.
+    fn with_owner(
+        &self,
+        targets: Vec<String>,
+        path: Option<String>,
+        may_have_exited: bool,
+    ) -> Result<Vec<String>, LabError> {
+        let Some(path) = path else {
+            return Ok(targets);
+        };
+        let report = self.find_owner(&path)?;
+        let app = report.application(may_have_exited)?;
+        self.out.line(&format!("{app} owns {}", report.path));
+        let words = targets.iter().map(String::as_str).chain([OWNER, &path]);
+        Ok(owner::substitute(&Vec::from_iter(words), app))
+    }
+
+    /// Returns the selectors of a command that needs running targets.
+    fn targets(&self, args: NodesArgs) -> Result<Vec<String>, LabError> {
+        self.with_owner(args.nodes, args.owner, false)
     }
 
     /// Resolves node selectors; no selectors means all nodes. Queries the lab's status only if a
@@ -223,10 +252,10 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Clock(args) => nodes::clock(context, args),
         Command::Start(args) => start::run(context, args),
         Command::Stop(args) => nodes::stop(context, args),
-        Command::Resume(args) => nodes::execute(
-            context,
-            &Request::Fault(Fault::Resume { nodes: args.nodes }),
-        ),
+        Command::Resume(args) => {
+            let nodes = context.targets(args)?;
+            nodes::execute(context, &Request::Fault(Fault::Resume { nodes }))
+        }
         Command::Pause(args) => nodes::pause(context, args),
         Command::Restart(args) => nodes::restart(context, args),
         Command::Logs(args) => logs::run(context, &args),

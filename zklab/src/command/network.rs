@@ -34,6 +34,7 @@ pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, LabE
 pub(super) fn throttle(context: &Context, args: ThrottleArgs) -> Result<Exit, LabError> {
     let args = LinkSetArgs {
         links: args.links,
+        owner: args.owner,
         rate: Some(args.rate),
         for_: args.for_,
         wait: args.wait,
@@ -70,7 +71,7 @@ fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, LabError> {
     }
     let report: FaultReport =
         context.request_supervisor(&Request::Fault(Fault::Network(NetworkRequest::LinkSet {
-            links: args.links,
+            links: context.with_owner(args.links, args.owner, false)?,
             change,
             profile: profile.map(Box::new),
             trace,
@@ -83,7 +84,7 @@ fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, LabError> {
 
 pub(super) fn partition(context: &Context, args: PartitionArgs) -> Result<Exit, LabError> {
     let request = NetworkRequest::Partition(PartitionRequest {
-        words: args.kind,
+        words: context.with_owner(args.kind, args.owner, false)?,
         style: args.style,
         clients: args.clients.unwrap_or_default(),
         period_ms: args.period.map(millis),

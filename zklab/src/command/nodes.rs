@@ -40,7 +40,7 @@ pub(super) fn execute(context: &Context, request: &Request) -> Result<Exit, LabE
 
 pub(super) fn kill(context: &Context, args: KillArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Kill {
-        nodes: args.nodes.nodes,
+        nodes: context.targets(args.nodes)?,
         signal: fatal_signal(&args.signal)? as i32,
         restart_after_ms: args.restart_after.map(millis),
         lose_unsynced: args.lose_unsynced,
@@ -53,7 +53,7 @@ pub(super) fn kill(context: &Context, args: KillArgs) -> Result<Exit, LabError> 
 
 pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Stop {
-        nodes: args.nodes.nodes,
+        nodes: context.targets(args.nodes)?,
         for_ms: args.for_.map(millis),
         wait: args.wait,
     });
@@ -63,7 +63,7 @@ pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, LabError> 
 pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Disk(DiskRequest {
         write_back: false,
-        nodes: args.nodes.nodes,
+        nodes: context.targets(args.nodes)?,
         slow_fsync_ms: args.slow_fsync.map_or(0, millis),
         fail_every: args.fail_fsync.map_or(0, |_| args.every),
         full: args.full,
@@ -80,7 +80,7 @@ pub(super) fn clock(context: &Context, args: ClockArgs) -> Result<Exit, LabError
         args.rate.unwrap_or(1.0)
     };
     let request = Request::Fault(Fault::Clock(ClockRequest {
-        nodes: args.nodes.nodes,
+        nodes: context.targets(args.nodes)?,
         jump_us: args.jump.unwrap_or(0),
         rate,
         reset: args.reset,
@@ -114,7 +114,7 @@ fn fatal_signal(name: &str) -> Result<Signal, LabError> {
 
 pub(super) fn pause(context: &Context, args: PauseArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Pause {
-        nodes: args.nodes.nodes,
+        nodes: context.targets(args.nodes)?,
         for_ms: args.for_.map(millis),
         wait: args.wait,
     });
@@ -127,7 +127,7 @@ pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, LabE
         Some(wanted) => Some(ServerKind::find(Some(&wanted))?),
     };
     let request = Request::Fault(Fault::Restart {
-        nodes: args.nodes.nodes,
+        nodes: context.targets(args.nodes)?,
         rolling: args.rolling,
         hard: args.hard,
         server,

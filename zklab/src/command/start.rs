@@ -13,7 +13,8 @@ use crate::observe::election_recorder::ElectionRecorder;
 use crate::supervisor::protocol::{Fault, Request};
 
 pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> {
-    let request = Request::Fault(Fault::Start { nodes: args.nodes });
+    let nodes = context.with_owner(args.nodes, args.owner, true)?;
+    let request = Request::Fault(Fault::Start { nodes });
     if context.out.json || context.out.quiet {
         return nodes::execute(context, &request);
     }

@@ -11,7 +11,7 @@ use zkd_proto::prng::Prng;
 use super::run::{assign_run_dirs, network_for_plan, update_last_symlink};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
-use crate::cli::run::FirstSeed;
+use crate::cli::run::{FirstSeed, KeepPolicy};
 use crate::clock::now_us;
 use crate::error::{Exit, LabError};
 use crate::fault::amount::AmountDistribution;
@@ -44,7 +44,7 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
         .is_ok_and(|mut files| files.next().is_none());
     if verdict
         .as_ref()
-        .is_ok_and(|verdict| *verdict != Verdict::Pass || args.sweep.sweep)
+        .is_ok_and(|verdict| is_kept(&args, *verdict) || args.sweep.sweep)
         && !is_empty
     {
         update_last_symlink(&args.runs, &home);
@@ -56,6 +56,10 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
         }
     }
     Ok(verdict?.exit())
+}
+
+fn is_kept(args: &TestArgs, verdict: Verdict) -> bool {
+    (args.keep.unwrap_or(KeepPolicy::OnFail)).keeps(verdict == Verdict::Pass)
 }
 
 /// Builds the case that the arguments describe, without its run directory.
@@ -119,7 +123,7 @@ fn run_once(
         apply_strict(&mut record, &summary);
         RunDir::create(&case.folder)?.write_json("run.json", &record)?;
     }
-    let is_kept = record.verdict != Verdict::Pass;
+    let is_kept = is_kept(args, record.verdict);
     // A failure to write the report must not lose the verdict.
     let _ = is_kept.then(|| page::write_html(&case.folder));
     report::print_result_with(&context.out, &record, &summary, is_kept);

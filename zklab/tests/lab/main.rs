@@ -16,6 +16,7 @@ mod lifecycle;
 mod load;
 mod load_servers;
 mod members;
+mod owners;
 mod power;
 mod relay;
 mod scripts;

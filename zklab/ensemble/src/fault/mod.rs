@@ -14,6 +14,7 @@ pub mod links;
 pub mod members;
 pub mod message;
 pub mod network;
+pub mod owner;
 pub mod partition;
 pub mod process;
 pub mod registry;

@@ -156,6 +156,9 @@ impl StepParseError {
 /// # Errors
 /// Fails if a token is unknown, or an option does not apply to the action.
 pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep, StepParseError> {
+    if let Some((text, options)) = super::owner::with_placeholder(text, options)? {
+        return parse(&text, &options, nodes);
+    }
     let mut words: Vec<&str> = text.split_whitespace().collect();
     let options = &take_trailing_options(&mut words, options)?;
     let Some(verb) = words.first() else {

@@ -3,6 +3,7 @@
 
 pub mod election_recorder;
 pub mod elections;
+pub mod ownership;
 pub mod stall;
 #[doc(hidden)]
 pub mod tree_readers;

@@ -12,7 +12,7 @@ use super::election_results::CATCH_UP_TIMEOUT;
 use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
-use crate::ensemble::status::DigestStatus;
+use crate::ensemble::status::{DigestStatus, NodeState, Status};
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, status};
 use crate::error::{ErrorContext, Exit, LabError};
@@ -20,8 +20,9 @@ use crate::event::election::ElectionRecord;
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::signal::{self, Termination};
 use crate::fault::{HealTimer, process};
-use crate::id::NodeId;
+use crate::id::{NodeId, VotingRole};
 use crate::load::writers::{ContinuousWriters, ReadBack};
+use crate::net::emulator::Emulator;
 use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
 
 /// Maximum time to wait for the clients' first acknowledged write, before any kill.
@@ -147,15 +148,14 @@ async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> 
                 .unwrap_or_else(|| "`zklab events` shows what happened".to_owned()),
         ));
     };
-    if status.have - 1 < status.need {
+    let left = count_electors(ensemble, &status, leader);
+    if left < status.need {
         return Err(LabError::new(
             Exit::Missed,
             format!(
-                "without {leader}, only {} of {} voters would be serving and {} are needed to \
-                 elect a leader; nothing was killed",
-                status.have - 1,
-                status.voters,
-                status.need
+                "without {leader}, only {left} of {} voters could vote together and {} are needed \
+                 to elect a leader; nothing was killed",
+                status.voters, status.need
             ),
         )
         .hint(
@@ -167,6 +167,33 @@ async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> 
     }
     let view = ensemble.reported_state(leader);
     Ok((leader, status.epoch.unwrap_or(0).max(view.epoch)))
+}
+
+/// Returns the most votes that a voter other than `leader` could get. A voter that is LOOKING can
+/// vote, provided that its links to the candidate are open.
+fn count_electors(ensemble: &Ensemble, status: &Status, leader: NodeId) -> usize {
+    let voters = status.nodes.iter().filter(|node| {
+        matches!(node.state, NodeState::Serving | NodeState::Looking)
+            && node.membership == VotingRole::Voter
+            && node.id != leader
+    });
+    let slots = Vec::from_iter(voters.map(|node| node.id.index()));
+    let matrix = ensemble.net.links().map(Emulator::matrix);
+    let is_blocked = |from: usize, to: usize| {
+        matrix
+            .as_ref()
+            .filter(|_| from != to)
+            .is_some_and(|matrix| {
+                let link = matrix.link(from, to);
+                link.cut || link.jam || link.cut_servers || link.jam_servers
+            })
+    };
+    let votes = slots.iter().map(|&candidate| {
+        let is_connected =
+            |other: &&usize| !is_blocked(candidate, **other) && !is_blocked(**other, candidate);
+        slots.iter().filter(is_connected).count()
+    });
+    votes.max().unwrap_or(0)
 }
 
 async fn kill_once(
@@ -181,7 +208,7 @@ async fn kill_once(
         .await;
     let (tally, seq) = (clients.stats(), ensemble.journal.last_seq());
     let (survivors, absent) = split_other_nodes(ensemble, victim);
-    let at = format_utc_time_of_day();
+    let at = format_utc_time_of_day(now_us());
     let (killed_us, fault_id) = kill_node(lab, victim, request).await?;
     let timeout = Duration::from_millis(request.timeout_ms);
     let ack = clients
@@ -380,7 +407,7 @@ impl Reelection {
 
 /// Compares a write pause with the budget. The result is inconclusive if a host stall can explain
 /// the excess.
-fn budget_verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> BudgetVerdict {
+pub fn budget_verdict(budget_ms: Option<u64>, pause_us: u64, stall_us: u64) -> BudgetVerdict {
     let budget_us = budget_ms.map_or(u64::MAX, |budget| budget.saturating_mul(1000));
     if pause_us <= budget_us {
         BudgetVerdict::Pass
@@ -429,11 +456,13 @@ async fn heal_kill_and_await_serving(
     .hint(format!("see `zklab logs {node}`")))
 }
 
-/// Returns the UTC time of day, such as `12:00:04.118`, for comparison with other logs.
-fn format_utc_time_of_day() -> String {
+/// Formats a past time on the system clock as the UTC time of day, such as `12:00:04.118`, for
+/// comparison with other logs.
+pub(super) fn format_utc_time_of_day(at_us: u64) -> String {
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
+        .unwrap_or_default()
+        .saturating_sub(Duration::from_micros(now_us().saturating_sub(at_us)));
     let seconds = since.as_secs() % 86_400;
     format!(
         "{:02}:{:02}:{:02}.{:03}",

@@ -26,6 +26,7 @@ pub mod protocol;
 pub mod reaper;
 mod startup_logs;
 pub mod up;
+mod znode_owners;
 
 use std::fs::{self, File};
 use std::os::fd::AsFd;
@@ -83,6 +84,7 @@ pub struct Lab {
     profile: Option<LinkProfile>,
     /// Serializes the adding and removing of nodes.
     membership_lock: tokio::sync::Mutex<()>,
+    znode_owners: znode_owners::OwnerTracker,
     root: RuntimeDir,
     dir: LabDir,
     /// Lock that marks the lab as owned by this process.
@@ -296,6 +298,10 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             let work = kill_leader::run(&lab, &request, &progress);
             connection.respond_unless_disconnected(work).await;
         }
+        Request::Owner { path } => {
+            let report = lab.znode_owners.find(path).await;
+            connection.send_final_response(report).await;
+        }
         Request::Pcap(request) => pcap::handle(&lab, request, connection).await,
         Request::Events { follow } => connection.stream_events(ensemble, follow).await,
         Request::Down { keep_data } => {
@@ -369,6 +375,7 @@ impl Lab {
             wire,
             profile: request.profile.as_deref().cloned(),
             membership_lock: tokio::sync::Mutex::default(),
+            znode_owners: znode_owners::OwnerTracker::start(&ensemble),
             ensemble,
             stall,
             root,

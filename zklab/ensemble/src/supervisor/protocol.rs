@@ -102,6 +102,11 @@ pub enum Request {
     },
     /// Kill the leader and measure the failover.
     KillLeader(KillLeaderRequest),
+    /// Return the owner of a znode or a lock, and report its changes from now on.
+    Owner {
+        /// A pattern of `--owner`.
+        path: String,
+    },
     /// Capture the packets that pass through the emulator.
     Pcap(PcapRequest),
     /// Stream the lab's events from the beginning.

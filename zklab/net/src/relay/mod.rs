@@ -10,6 +10,7 @@ mod clients;
 mod connection;
 mod decode;
 mod origin;
+pub mod owners;
 mod pipe;
 mod process;
 mod record;

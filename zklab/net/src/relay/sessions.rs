@@ -15,8 +15,8 @@ use zkd_proto::password::session_password;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
+use super::owners::{first_owned, parse_clients, parse_dump};
 use super::record::HexSessionId;
-use super::spec::is_glob_match;
 use super::{Relay, lock};
 use crate::error::{Exit, LabError};
 use crate::id::NodeId;
@@ -30,8 +30,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Session timeout that is requested when a session is taken over in order to close it.
 const TAKEOVER_SESSION_TIMEOUT_MS: i32 = 10_000;
-/// Number of digits in the suffix of a sequential znode.
-const SEQUENCE_DIGITS: usize = 10;
 
 /// One client session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,9 +81,14 @@ impl Relay {
                 .hint("wait for a quorum with `zklab wait`, and keep `dump` and `cons` enabled"));
         };
         let mut sessions = SessionMap::new();
-        parse_ephemerals(dump, &mut sessions);
+        for (path, id) in parse_dump(dump).unwrap_or_default() {
+            entry(&mut sessions, id).ephemerals.push(path);
+        }
         for (node, [_, _, cons]) in &replies {
-            parse_connections(cons, *node, &mut sessions);
+            for connection in parse_clients(cons) {
+                let status = entry(&mut sessions, connection.session);
+                (status.server, status.timeout_ms) = (Some(*node), connection.timeout_ms);
+            }
         }
         let now = self.timeline_now_us();
         for (id, relayed) in &lock(&self.clients).sessions {
@@ -106,16 +109,11 @@ impl Relay {
     /// Fails if there is no such ephemeral znode.
     pub async fn ephemeral_owner_of(&self, pattern: &str) -> Result<HexSessionId, LabError> {
         let sessions = self.sessions().await?;
-        let children = format!("{}/*", pattern.trim_end_matches('/'));
-        let holder = |pattern: &str| {
-            let all = sessions.iter();
-            all.flat_map(|session| session.ephemerals.iter().map(|path| (path, session.id)))
-                .filter(|(path, _)| is_glob_match(pattern, path))
-                .min_by_key(|(path, _)| (sequence_number(path), *path))
-                .map(|(_, id)| id)
-        };
-        holder(pattern)
-            .or_else(|| holder(&children))
+        let ephemerals = sessions.iter().flat_map(|session| {
+            (session.ephemerals.iter()).map(|path| (path.as_str(), session.id))
+        });
+        first_owned(pattern, ephemerals)
+            .map(|(_, id)| id)
             .ok_or_else(|| {
                 let cause = format!("no session owns {pattern} or a child of it");
                 LabError::new(Exit::Missed, cause)
@@ -178,44 +176,5 @@ async fn close_session(dial: UnconnectedSocket, id: HexSessionId) -> Result<bool
     match ReplyHeader::decode(&mut Reader::new(&frame))?.err {
         0 => Ok(true),
         code => Err(SessionError::Refused(code)),
-    }
-}
-
-fn sequence_number(path: &str) -> Option<u64> {
-    let digits = path.get(path.len().checked_sub(SEQUENCE_DIGITS)?..)?;
-    digits.parse().ok()
-}
-
-/// Adds the ephemeral znodes from the output of `dump`.
-fn parse_ephemerals(dump: &str, sessions: &mut SessionMap) {
-    let lines = dump.lines();
-    let section = lines.skip_while(|line| !line.starts_with("Sessions with Ephemerals"));
-    let mut owner = None;
-    for line in section.skip(1) {
-        if let (Some(path), Some(id)) = (line.strip_prefix('\t'), owner) {
-            entry(sessions, id).ephemerals.push(path.to_owned());
-        } else {
-            owner = line.strip_suffix(':').and_then(|id| id.parse().ok());
-            if owner.is_none() {
-                break;
-            }
-        }
-    }
-    (sessions.values_mut()).for_each(|session| session.ephemerals.sort());
-}
-
-/// Adds the connected sessions from the output of `cons`.
-fn parse_connections(cons: &str, node: NodeId, sessions: &mut SessionMap) {
-    for line in cons.lines() {
-        let field = |key: &str| {
-            line.split([',', '(', ')'])
-                .find_map(|f| f.strip_prefix(key))
-        };
-        let id = field("sid=").and_then(|id| id.parse::<HexSessionId>().ok());
-        if let Some(id) = id.filter(|id| id.0 != 0) {
-            let status = entry(sessions, id);
-            status.server = Some(node);
-            status.timeout_ms = field("to=").and_then(|ms| ms.parse().ok());
-        }
     }
 }

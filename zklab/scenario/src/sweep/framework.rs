@@ -223,6 +223,7 @@ impl Framework {
                 ok: end == "passed",
                 end,
                 ms: ms(effects.end_us - begin_us),
+                ended_us: None,
                 tail: Vec::new(),
             },
             verification: None,

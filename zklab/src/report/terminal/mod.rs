@@ -12,3 +12,4 @@ pub mod progress;
 pub(crate) mod relay;
 pub(crate) mod sweep;
 pub mod test;
+mod test_failure;

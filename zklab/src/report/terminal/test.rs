@@ -6,12 +6,14 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::test_failure::FailureContext;
 use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
 use crate::report::{Printer, format_ms};
 use crate::scenario::runner::application_faults::count_lost_responses;
 use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
 use crate::scenario::runner::test_options::TestOptions;
+use crate::scenario::spec::expect::NO_OWNER_MAX;
 use crate::scenario::{Case, RunRecord, Verdict};
 use crate::traffic::count_noun;
 use crate::traffic::experience::ExperiencedFaultCounts;
@@ -153,6 +155,7 @@ pub(crate) fn print_result_with(
     );
     let won = won_elections(&timeline);
     let command = record.programs.iter().find(|ran| ran.step.is_empty());
+    let context = FailureContext::of(record, &timeline.faults);
     out.json(&json!({
         "v": 1,
         "cmd": "test",
@@ -162,6 +165,8 @@ pub(crate) fn print_result_with(
         "command": command,
         "programs": record.programs,
         "faults": record.faults,
+        "active_faults": context.active_faults,
+        "app_output": context.app_output,
         "elections": won.iter().map(|won| json!({"leader": won.leader, "epoch": won.epoch, "ms": won.ms})).collect::<Vec<_>>(),
         "experience": summary.experience,
         "warnings": summary.warnings,
@@ -187,21 +192,24 @@ pub(crate) fn print_result_with(
     } else {
         print_programs(out, record, summary);
         print_ensemble(out, record, summary);
+        context.print(out, record);
     }
+    print_warnings(out, summary, command.is_some_and(|ran| ran.ok));
+    if is_dir_kept {
+        out.stderr_line(&format!("report: {}/report.html", record.folder));
+    }
+    if record.verdict != Verdict::Pass {
+        out.stderr_line(&format!("reproduce: {}", record.repro));
+    }
+}
+
+fn print_warnings(out: &Printer, summary: &ApplicationSummary, has_command_passed: bool) {
     let warnings = summary.warnings.iter().map(|one| one.message.clone());
-    let untested = summary
-        .untested_reason()
-        .filter(|_| command.is_some_and(|ran| ran.ok));
+    let untested = summary.untested_reason().filter(|_| has_command_passed);
     for warning in warnings.chain(untested) {
         out.stderr_line(&format!(
             "{} {warning}",
             out.stderr_colorizer().yellow("WARN")
-        ));
-    }
-    if is_dir_kept {
-        out.stderr_line(&format!(
-            "report: {}/report.html\nreproduce: {}",
-            record.folder, record.repro
         ));
     }
 }
@@ -254,17 +262,23 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
 fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummary) {
     let problems = record.ensemble_problems();
     let is_only_untested = summary.untested_reason().as_ref() == Some(&record.message);
+    let is_about_owners = problems.iter().all(|one| one.starts_with(NO_OWNER_MAX));
+    let subject = match record.verdict {
+        Verdict::Bug | Verdict::Died => "the ensemble",
+        _ if is_about_owners && !problems.is_empty() => "the application",
+        _ => "the ensemble",
+    };
     let line = match record.verdict {
         Verdict::Failed if !problems.is_empty() => {
-            format!("{} the ensemble: {}", mark(out, false), problems.join("; "))
+            format!("{} {subject}: {}", mark(out, false), problems.join("; "))
         }
         Verdict::Inconclusive if !is_only_untested => {
             let mark = out.stderr_colorizer().yellow("INCONCLUSIVE");
-            format!("{mark} the ensemble: {}", record.message)
+            format!("{mark} {subject}: {}", record.message)
         }
         Verdict::Pass if !record.message.is_empty() => format!("note: {}", record.message),
         Verdict::Pass | Verdict::Failed | Verdict::Inconclusive => return,
-        _ => format!("{} the ensemble: {}", mark(out, false), record.message),
+        _ => format!("{} {subject}: {}", mark(out, false), record.message),
     };
     out.stderr_line(&line);
 }

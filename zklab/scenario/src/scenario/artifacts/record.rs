@@ -217,6 +217,9 @@ pub struct ProgramResult {
     pub ok: bool,
     /// Duration of the program, in milliseconds.
     pub ms: f64,
+    /// When the program ended, in microseconds on the clock of [`RunRecord::lab_start_us`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_us: Option<u64>,
     /// The last lines of its output. The complete output is in the run directory.
     pub tail: Vec<String>,
 }

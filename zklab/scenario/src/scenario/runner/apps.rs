@@ -1,6 +1,7 @@
 //! Collects the results and the output of the applications that ran in a case's lab.
 
 use std::fs;
+use std::ops::Range;
 
 use super::effect::StepAttempt;
 use super::executor::Executor;
@@ -32,7 +33,7 @@ pub(super) fn save_logs_and_record_crashes(
         fs::create_dir_all(&dir).doing(|| format!("cannot create {}", dir.display()))?;
         // Ignore the error: an application that was never started has no log.
         let _ = fs::copy(&app.log, dir.join(format!("{}.log", app.name)));
-        let Some((end, ran_us)) = first_crash(&app.name, events) else {
+        let Some((end, period)) = first_crash(&app.name, events) else {
             continue;
         };
         let mut requests = executor.plan.own.apps.iter();
@@ -44,7 +45,8 @@ pub(super) fn save_logs_and_record_crashes(
                 .clone(),
             end: end.to_string(),
             ok: false,
-            ms: ms(ran_us),
+            ms: ms(period.end.saturating_sub(period.start)),
+            ended_us: Some(executor.lab.start_us + period.end),
             tail: program::tail(&app.log),
         };
         executor.records().programs.push((result, true));
@@ -69,8 +71,8 @@ pub(super) async fn resolve_link_effects(executor: &Executor) {
     }
 }
 
-/// Returns how an application first crashed, and for how many microseconds it had run.
-pub(super) fn first_crash(name: &str, events: &[LabEvent]) -> Option<(ExitReason, u64)> {
+/// Returns how an application first crashed, and when it had run, on the event timeline.
+pub(super) fn first_crash(name: &str, events: &[LabEvent]) -> Option<(ExitReason, Range<u64>)> {
     let mut started_us = 0;
     events.iter().find_map(|event| match &event.kind {
         LabEventKind::AppStarted { app, .. } if app == name => {
@@ -87,7 +89,7 @@ pub(super) fn first_crash(name: &str, events: &[LabEvent]) -> Option<(ExitReason
                 code: *code,
                 signal: *signal,
             };
-            Some((end, event.t_us.saturating_sub(started_us)))
+            Some((end, started_us..event.t_us))
         }
         _ => None,
     })

@@ -85,6 +85,9 @@ impl Executor {
                     self.wait_converged(None, self.converge_timeout()).await;
             }
         }
+        // The final conditions may pause the applications.
+        let owners = self.evaluate_owner_limits(result.begin_us.unwrap_or(0));
+        result.conditions.extend(owners.await);
         for condition in self.plan.then.clone() {
             self.evaluate_condition(&condition, &mut result).await;
         }

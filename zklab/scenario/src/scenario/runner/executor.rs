@@ -1,7 +1,7 @@
 //! Executes a plan: runs each step when its triggers fire, and samples the nodes' states while the
 //! workload runs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -54,6 +54,8 @@ pub(crate) struct Executor {
     pub(crate) begin_us: u64,
     /// Whether clients are moved to the leader before its faults.
     pub(super) moves_clients: bool,
+    /// The expectation `no_owner_max` for the case's servers.
+    pub(super) owner_limits: BTreeMap<String, u64>,
     /// Set to true to stop execution. No step starts after that.
     stop: watch::Sender<bool>,
     /// The highest node id that a step may name.
@@ -105,6 +107,7 @@ impl Executor {
             load,
             programs,
             moves_clients: false,
+            owner_limits: BTreeMap::new(),
             stop: watch::Sender::default(),
             records: Mutex::default(),
         }
@@ -240,22 +243,29 @@ impl Executor {
     }
 
     async fn run_step(&self, round: &Round, step: PlannedStep) {
+        let due = async {
+            self.await_triggers(round, &step).await?;
+            self.with_resolved_owner(&step).await
+        };
         let waited = tokio::select! {
             biased;
             () = self.stopped() => return,
-            waited = self.await_triggers(round, &step) => waited,
+            waited = due => waited,
         };
-        let (line, effect) = match waited {
-            Ok(()) => match step.exec_command() {
+        let (mut line, effect) = match waited {
+            Ok(resolved) => match step.exec_command() {
                 Some(command) => tokio::select! {
                     line = self.run_program(&step, command) => (line, ObservedEffect::Certain),
                     // Leftover processes are killed when the run ends.
                     () = self.stopped() => return,
                 },
-                None => self.run_action(&step).await,
+                None => self.run_action(&resolved).await,
             },
             Err(why) => self.record_failure(&step, why),
         };
+        if action::healed_step(&step.do_).is_none() {
+            line.do_ = step.text();
+        }
         let t_us = self.lab.timeline_now_us();
         let mut records = self.records();
         let effect = StepAttempt::new(&step, records.schedule.len(), effect);

@@ -360,6 +360,9 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
                     )
                 });
             }
+            LabEventKind::OwnerChanged(change) => current.retain(
+                |other| !matches!(&other.kind, LabEventKind::OwnerChanged(old) if old.path == change.path),
+            ),
             _ => continue,
         }
         if !matches!(event.kind, LabEventKind::NodeExited { .. }) {

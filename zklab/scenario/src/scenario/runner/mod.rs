@@ -14,6 +14,7 @@ mod initial_leader;
 pub mod kubernetes;
 pub(crate) mod lab;
 pub(crate) mod message;
+mod owners;
 mod placement;
 pub mod program;
 mod relay;
@@ -592,6 +593,9 @@ async fn execute(
     scratch.pass_to_programs(&mut programs);
     let mut stage = Executor::new(lab, case.plan.clone(), handle, programs);
     stage.moves_clients = case.subject.is_some() && info.relay.is_some();
+    let expect = case.plan.expect.for_server(case.servers.has_apache());
+    stage.owner_limits = expect.no_owner_max;
+    stage.follow_owners().await;
     let stage = Arc::new(stage);
     stage.record_failed_key("lab.leader", elected);
     stage.record_failed_key("lab.data", written_back);

@@ -127,6 +127,7 @@ impl ProgramRunner {
             end,
             ok: succeeded,
             ms: ms(now_us() - start_us),
+            ended_us: Some(now_us()),
             tail: tail(&log),
         }
     }
@@ -202,7 +203,7 @@ pub(crate) fn signal_group(child: &Child, signal: Signal) {
 }
 
 /// Returns the last lines of a program's output.
-pub(super) fn tail(log: &Path) -> Vec<String> {
+pub fn tail(log: &Path) -> Vec<String> {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = File::open(log)?;
         let length = file.metadata()?.len();

@@ -309,6 +309,7 @@ impl UserCommand {
                 end,
                 ok: succeeded,
                 ms: ms(now_us() - start_us),
+                ended_us: Some(now_us()),
                 tail: Vec::new(),
             },
             is_interrupted,

@@ -3,6 +3,8 @@
 //! An expectation is a limit on a time or a count, and can be missed without any guarantee being
 //! violated. A check verifies a safety guarantee. Only a failed check counts as a bug.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::reader::{Section, Value};
@@ -27,11 +29,17 @@ pub struct Expectations {
     pub quorum_regained_within: Option<u64>,
     /// Minimum number of successful operations.
     pub ops_min: Option<u64>,
+    /// Maximum time without an owner, by the path of an ephemeral znode or a lock.
+    pub(crate) no_owner_max: BTreeMap<String, u64>,
     /// Overrides for ensembles that include Apache ZooKeeper.
     pub apache: Option<Box<Self>>,
 }
 
-const KEYS: [&str; 7] = [
+/// Key of the limits on the time without an owner. It also starts the names of their results.
+pub const NO_OWNER_MAX: &str = "no_owner_max";
+
+const KEYS: [&str; 8] = [
+    NO_OWNER_MAX,
     "no_writes_max",
     "p99_max",
     "sessions_lost",
@@ -72,8 +80,28 @@ fn parse_limits(section: &Section<'_>) -> Result<Expectations, LabError> {
         converge_within: amount("converge_within", Unit::Time)?,
         quorum_regained_within: amount("quorum_regained_within", Unit::Time)?,
         ops_min: amount("ops_min", Unit::Count)?,
+        no_owner_max: parse_owner_limits(section)?,
         apache: None,
     })
+}
+
+fn parse_owner_limits(section: &Section<'_>) -> Result<BTreeMap<String, u64>, LabError> {
+    let Some(table) = section.get(NO_OWNER_MAX) else {
+        return Ok(BTreeMap::new());
+    };
+    let example = r#"for example: no_owner_max = { "/service/leader" = "10s" }"#;
+    let entries = (table.key_value_entries()).map_err(|failure| failure.hint(example))?;
+    let limits = entries.iter().map(|(entry, _)| {
+        let path = entry.key();
+        let is_name = |name: &str| !name.is_empty() && !name.contains(['*', '?']);
+        if path != "/" && !(path.strip_prefix('/')).is_some_and(|rest| rest.split('/').all(is_name))
+        {
+            let cause = format!("{path:?} is not the path of one znode");
+            return Err(entry.error(cause).hint(example));
+        }
+        Ok((path.to_owned(), entry.amount(Unit::Time)?))
+    });
+    limits.collect()
 }
 
 impl Expectations {
@@ -97,6 +125,9 @@ impl Expectations {
                 .quorum_regained_within
                 .or(self.quorum_regained_within),
             ops_min: apache.ops_min.or(self.ops_min),
+            no_owner_max: (self.no_owner_max.clone().into_iter())
+                .chain(apache.no_owner_max.clone())
+                .collect(),
             apache: None,
         }
     }
@@ -307,23 +338,46 @@ pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<Ex
     results
 }
 
-fn evaluate_durations(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
+/// Evaluates `no_owner_max` for one path, given its longest gap or the reason why that is unknown.
+pub(crate) fn evaluate_owner_gap(
+    path: &str,
+    limit_us: u64,
+    got: Result<u64, &str>,
+) -> ExpectationResult {
+    evaluate_duration(
+        &format!("{NO_OWNER_MAX} {path}"),
+        limit_us,
+        got,
+        Period::Workload,
+    )
+}
+
+fn evaluate_duration(
+    what: &str,
+    limit_us: u64,
+    got: Result<u64, &str>,
+    during: Period,
+) -> ExpectationResult {
     let time = |us: u64| match us {
         ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
         _ => Unit::Time.render(us / 1000 * 1000),
     };
+    ExpectationResult {
+        what: what.to_owned(),
+        wanted: format!("at most {}", Unit::Time.render(limit_us)),
+        got: got.map_or_else(str::to_owned, time),
+        ok: got.is_ok_and(|got_us| got_us <= limit_us),
+        timing: Timing::Duration {
+            during,
+            limit_us,
+            got_us: got.ok(),
+        },
+    }
+}
+
+fn evaluate_durations(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
     let at_most = |what: &str, limit_us: Option<u64>, got_us: Option<u64>, during| {
-        limit_us.map(|limit_us| ExpectationResult {
-            what: what.to_owned(),
-            wanted: format!("at most {}", Unit::Time.render(limit_us)),
-            got: got_us.map_or_else(|| "never".to_owned(), time),
-            ok: got_us.is_some_and(|got_us| got_us <= limit_us),
-            timing: Timing::Duration {
-                during,
-                limit_us,
-                got_us,
-            },
-        })
+        limit_us.map(|limit_us| evaluate_duration(what, limit_us, got_us.ok_or("never"), during))
     };
     let results = [
         at_most(

@@ -51,6 +51,7 @@ pub fn schema() -> Value {
     let expect = json!({
         "no_writes_max": time, "p99_max": time, "sessions_lost": { "type": "integer" }, "epoch_bumps": count,
         "converge_within": time, "quorum_regained_within": time, "ops_min": { "type": "integer" },
+        "no_owner_max": { "type": "object", "additionalProperties": time },
     });
     let mut with_apache = expect.clone();
     with_apache["apache"] = table(expect);

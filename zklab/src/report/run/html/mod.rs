@@ -10,6 +10,7 @@ mod compare;
 mod diagram;
 mod election_summary;
 mod index;
+mod owners;
 mod plots;
 mod root_cause;
 pub(super) mod sweep;
@@ -22,6 +23,7 @@ pub use self::compare::{ComparisonRow, compare};
 pub(super) use self::compare::{rows, titles};
 pub use self::index::{RunIndex, write_index, write_index_as};
 
+use crate::analysis::owners::OwnerHistory;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::time_text::{format_duration, format_time_since_start};
 use crate::analysis::timeline::RunTimeline;
@@ -49,8 +51,10 @@ pub fn page(run_dir: &RunData) -> String {
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::header(&mut page, run_dir, &analysis);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
+    let owners = OwnerHistory::all_of(run_dir, timeline.end_us);
+    owners::section(&mut page, &owners, &timeline);
     applications::section(&mut page, run_dir);
-    if has_only_command_failed(run) {
+    if has_only_command_failed(run) && owners.is_empty() {
         tables::steps(&mut page, run_dir);
         tables::environment(&mut page, run_dir);
         end(&mut page);
@@ -60,7 +64,7 @@ pub fn page(run_dir: &RunData) -> String {
     if !timeline.lanes.is_empty() || !run_dir.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
         page.element("h2", &[], "Timeline");
-        timeline::draw(&mut page, run_dir, &timeline, &witness);
+        timeline::draw(&mut page, run_dir, &timeline, &witness, &owners);
         page.close("section");
     }
     diagram::elections_section(&mut page, &run_dir.events, &timeline);

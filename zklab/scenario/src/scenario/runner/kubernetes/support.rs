@@ -126,6 +126,10 @@ impl ClusterTarget {
         if !plan.own.apps.is_empty() {
             return Err(unsupported("a scenario's applications run only in a lab"));
         }
+        let expect = [Some(&plan.expect), plan.expect.apache.as_deref()];
+        if (expect.iter().flatten()).any(|expect| !expect.no_owner_max.is_empty()) {
+            return Err(unsupported("no_owner_max works only in a lab"));
+        }
         if plan.canaries.is_some() || plan.own.leader.is_some() {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }

@@ -9,7 +9,9 @@ use serde_json::json;
 
 use self::faults::FaultRows;
 use super::canvas::{Canvas, TimeScale};
+use super::owners;
 use super::plots::Plots;
+use crate::analysis::owners::OwnerHistory;
 use crate::analysis::timeline::{NodeDisplayState, RunTimeline};
 use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::Markup;
@@ -67,6 +69,7 @@ pub(super) fn draw(
     run_dir: &RunData,
     timeline: &RunTimeline,
     witness: &[WitnessEntry],
+    histories: &[OwnerHistory],
 ) {
     let scale = TimeScale {
         from_us: 0,
@@ -84,12 +87,15 @@ pub(super) fn draw(
     } else {
         ELECTION_NUMBERS_HEIGHT
     };
-    let plots = Plots::new(run_dir, timeline, layout.end + marks);
+    let owners_y = layout.end + marks;
+    let plots_y = owners_y + owners::lanes_height(histories);
+    let plots = Plots::new(run_dir, timeline, plots_y);
     let height = plots.end() + 6.0;
     legend(page, &[timeline], !timeline.elections.is_empty());
     write_zoom_controls(page);
     let mut canvas = Canvas::new(scale, height);
     draw_run(&mut canvas, timeline, &layout, height);
+    owners::draw_lanes(&mut canvas, histories, timeline.end_us, owners_y);
     plots.draw(&mut canvas);
     marks::elections(&mut canvas, &timeline.elections, (layout.lanes, layout.end));
     marks::draw_witness_ops(&mut canvas, witness, height);

@@ -1,0 +1,61 @@
+//! Reconstructs who owned each followed znode or lock during a run.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use serde::Deserialize;
+
+use crate::event::owner::{OWNER_KIND, OwnerChange, ZnodeOwner};
+use crate::observe::ownership::gaps;
+use crate::scenario::artifacts::read::RunData;
+use crate::scenario::spec::expect::NO_OWNER_MAX;
+
+/// The owners of one path over time.
+#[derive(Debug)]
+pub(crate) struct OwnerHistory {
+    pub(crate) path: String,
+    /// The changes in time order, each with its time on the event timeline.
+    pub(crate) changes: Vec<(u64, OwnerChange)>,
+    /// The periods without an owner that is running.
+    pub(crate) gaps: Vec<Range<u64>>,
+    /// Whether the scenario names the path, or several applications have owned it.
+    pub(crate) is_prominent: bool,
+}
+
+impl OwnerHistory {
+    /// Returns the histories up to `end_us`: first those that the scenario names, and then by the
+    /// number of applications that have owned them.
+    pub(crate) fn all_of(run_dir: &RunData, end_us: u64) -> Vec<Self> {
+        let mut by_path: BTreeMap<String, Vec<(u64, OwnerChange)>> = BTreeMap::new();
+        for event in run_dir.events.iter().filter(|one| one.kind == OWNER_KIND) {
+            if let Ok(change) = OwnerChange::deserialize(&event.rest) {
+                (by_path.entry(change.path.clone()).or_default()).push((event.t_us, change));
+            }
+        }
+        let mut ranked = Vec::from_iter(by_path.into_iter().map(|(path, changes)| {
+            let mut steps = run_dir.deeds.iter().flat_map(|step| step.what.split(' '));
+            let expectation = format!("{NO_OWNER_MAX} {path}");
+            let is_named = steps.any(|word| word == path)
+                || (run_dir.run.expects.iter()).any(|one| one.what == expectation);
+            let owners = changes.iter().filter_map(|(_, one)| one.owner.as_ref());
+            let count = BTreeSet::from_iter(owners.map(ZnodeOwner::name)).len();
+            let history = Self {
+                gaps: gaps(&changes, &(0..end_us)),
+                is_prominent: is_named || count > 1,
+                path,
+                changes,
+            };
+            (Reverse((is_named, count)), history)
+        }));
+        ranked.sort_by_key(|(rank, _)| *rank);
+        Vec::from_iter(ranked.into_iter().map(|(_, history)| history))
+    }
+
+    /// Returns each change with the period until the next one, or until `end_us`.
+    pub(crate) fn spans(&self, end_us: u64) -> impl Iterator<Item = (Range<u64>, &OwnerChange)> {
+        let ends = self.changes.iter().skip(1).map(|(t_us, _)| *t_us);
+        let changes = self.changes.iter().zip(ends.chain([end_us]));
+        changes.map(|((from_us, change), to_us)| (*from_us..to_us.max(*from_us), change))
+    }
+}
