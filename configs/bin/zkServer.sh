@@ -178,7 +178,11 @@ case ${2:-} in
 esac
 select_config
 server_log=$ZOO_LOG_DIR/zookeeper-$USER-server-$HOSTNAME.out
-echo "Using config: $ZOOCFG" >&2
+if [ ${#config[@]} = 0 ] && [ ! -e "$ZOOCFG" ]; then
+    echo "Using config: the container's variables" >&2
+else
+    echo "Using config: $ZOOCFG" >&2
+fi
 
 case ${1:-} in
     start-foreground)

@@ -1,36 +1,42 @@
-# zkd in place of the official ZooKeeper image, and a second image that also has zklab.
+# zkd in place of the official, Bitnami's or Confluent's ZooKeeper image, and a second image that also
+# has zklab.
 #
-#   docker build -t zkd -f configs/container/Dockerfile .
+#   docker build -t zkd --target server -f configs/container/Dockerfile .
 #   docker build -t zklab --target lab -f configs/container/Dockerfile .
 #
 # To use binaries that are already built, put them into the directory prebuilt/ of the build context
 # and add --build-arg BINARIES=prebuilt. scripts/images does so.
+#
+# Docker without buildx runs every stage up to the target, and has no --chmod or --mount. The stages
+# of the lab therefore come after those of the server.
 ARG BASE=debian:bookworm-slim
+ARG RUST=rust:1.95-bookworm
 ARG BINARIES=compiled
 
-FROM rust:1.95-bookworm AS compiled-zkd
+FROM ${RUST} AS compiled
+FROM ${BASE} AS prebuilt
+
+FROM ${BINARIES} AS builder
+ARG BINARIES
+ENV BINARIES=${BINARIES}
+COPY configs/container/build-step /
+WORKDIR /src
+
+FROM builder AS context
+COPY . .
+RUN sh /build-step split
+
+FROM builder AS zkd-dependencies
+COPY --from=context /stubs/ ./
+RUN sh /build-step dependencies zkd
+
+FROM zkd-dependencies AS zkd-binary
 # The commit for --version, because the build context has no .git.
 ARG ZKD_COMMIT
-WORKDIR /src
-COPY . .
-# A checkout on Windows has plain files in place of these links.
-RUN ln -sfn ../zkd/build.rs zklab/build.rs && ln -sfn ../../configs/scenarios zklab/scenario/scenarios
-RUN cargo build --profile dist --locked --workspace --bin zkd && strip -o /zkd target/dist/zkd
+COPY --from=context /sources/ ./
+RUN sh /build-step program zkd
 
-FROM compiled-zkd AS compiled-zklab
-ARG ZKD_COMMIT
-RUN cargo build --profile dist --locked --workspace --bin zklab && strip -o /zklab target/dist/zklab
-
-FROM scratch AS prebuilt-zkd
-COPY --chmod=755 prebuilt/zkd /
-
-FROM scratch AS prebuilt-zklab
-COPY --chmod=755 prebuilt/zkd prebuilt/zklab /
-
-FROM ${BINARIES}-zkd AS zkd-binary
-FROM ${BINARIES}-zklab AS zklab-binaries
-
-FROM ${BASE} AS runtime
+FROM ${BASE} AS server
 # Health checks written for the official image call nc, curl, wget and pgrep.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates curl libgssapi-krb5-2 libssl3 netcat-openbsd procps wget \
@@ -40,7 +46,8 @@ RUN apt-get update \
  && install -d -o zookeeper -g zookeeper /conf /opt/zkd \
  && ln -s /conf /opt/zkd/conf \
  && ln -s /opt/zkd /apache-zookeeper-3.9.5-bin \
- && install -d -o zookeeper -g root -m 775 /data /datalog /logs
+ && install -d -o zookeeper -g root -m 775 /data /datalog /logs \
+    /bitnami/zookeeper /bitnami/zookeeper/data /var/lib/zookeeper/data /var/lib/zookeeper/log
 # zkd configures itself from these variables, unless /conf/zoo.cfg exists.
 ENV ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
@@ -60,12 +67,28 @@ VOLUME ["/data", "/datalog", "/logs"]
 EXPOSE 2181 2888 3888 8080
 # Probes written for the official image run bin/zkServer.sh and bin/zkCli.sh.
 WORKDIR /opt/zkd
-HEALTHCHECK CMD ["zkd-healthcheck"]
+HEALTHCHECK --interval=2s --timeout=10s --retries=30 CMD ["zkd-healthcheck"]
 ENTRYPOINT ["/docker-entrypoint.sh"]
 CMD ["zkServer.sh", "start-foreground"]
-COPY --chmod=755 configs/bin/ /opt/zkd/bin/
-COPY --chmod=755 configs/container/docker-entrypoint.sh /
-COPY --chmod=755 configs/container/zkd-healthcheck /usr/local/bin/
+COPY configs/bin/ /opt/zkd/bin/
+COPY configs/container/docker-entrypoint.sh /
+COPY configs/container/zkd-healthcheck configs/container/confluent-commands /usr/local/bin/
+# A login shell resets the PATH. The other links are the commands of the other images.
+RUN chmod 755 /docker-entrypoint.sh /opt/zkd/bin /opt/zkd/bin/* /usr/local/bin/* \
+ && ln -s /opt/zkd/bin/zkServer.sh /opt/zkd/bin/zkCli.sh /opt/zkd/bin/zkCleanup.sh /usr/local/bin/ \
+ && mkdir -p /opt/bitnami/zookeeper /etc/confluent/docker \
+ && ln -s /opt/zkd/bin /opt/bitnami/zookeeper/bin \
+ && for name in /usr/bin/cub /usr/bin/zookeeper-shell /etc/confluent/docker/run; do \
+        ln -s /usr/local/bin/confluent-commands "$name"; \
+    done
+COPY --from=zkd-binary /zkd /usr/local/bin/
+
+FROM zkd-dependencies AS zklab-binary
+COPY --from=context /stubs/ ./
+RUN sh /build-step dependencies zklab
+ARG ZKD_COMMIT
+COPY --from=context /sources/ ./
+RUN sh /build-step program zklab
 
 FROM ${BASE} AS lab
 RUN apt-get update \
@@ -73,12 +96,14 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /var/cache/apt/archives/*.deb \
  && useradd --uid 1000 --user-group --home-dir /lab --no-create-home lab \
  && install -d -o lab -g root -m 775 /lab
+COPY configs/container/zklab-publish /usr/local/bin/
+RUN chmod 755 /usr/local/bin/zklab-publish
 USER 1000
 WORKDIR /lab
 EXPOSE 12181-12185
 CMD ["zklab-publish"]
-COPY --chmod=755 configs/container/zklab-publish /usr/local/bin/
-COPY --from=zklab-binaries /zkd /zklab /usr/local/bin/
-
-FROM runtime AS server
 COPY --from=zkd-binary /zkd /usr/local/bin/
+COPY --from=zklab-binary /zklab /usr/local/bin/
+
+# The default target.
+FROM server

@@ -1,6 +1,6 @@
 # An ensemble of three servers on one host, at localhost:2181,localhost:2182,localhost:2183.
 #
-#   docker build -t zkd -f configs/container/Dockerfile .
+#   docker build -t zkd --target server -f configs/container/Dockerfile .
 #   docker compose -f configs/container/compose.yaml up --wait
 #
 # Set ZKD_IMAGE to use another image.

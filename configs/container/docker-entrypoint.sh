@@ -6,27 +6,54 @@
 # generated file would receive each reconfigured member list and lose it with the container.
 set -eu
 
+# other_volume NAME: prints data_dir or data_log_dir if zkd has chosen another image's volume. The
+# paths are fixed, because root must not change the owner of any path that zoo.cfg names.
+other_volume() {
+    zkd script-settings 2>/dev/null | sed -n "s/^$1=//p" |
+        grep -xE '/bitnami/zookeeper/data|/var/lib/zookeeper/(data|log)' || true
+}
+
 [ $# -gt 0 ] || exit 0
 case "$(id -u) ${1##*/}" in
     '0 zkd' | '0 zkServer.sh')
+        user=$(id -u zookeeper) group=$(id -g zookeeper) groups=--init-groups
+        data=$(other_volume data_dir) log=$(other_volume data_log_dir)
+        # The data of another image keeps its owner, so that the other image can open it again.
+        if [ -n "$data" ] && owner=$(stat -c %u:%g "$data/version-2" 2>/dev/null); then
+            case ${owner%:*} in
+                0 | "$user") ;;
+                *) user=${owner%:*} group=${owner#*:} groups=--clear-groups ;;
+            esac
+        fi
         for dir in "${ZOO_DATA_DIR:-}" "${ZOO_DATA_LOG_DIR:-}" "${ZOO_LOG_DIR:-}"; do
             [ -n "$dir" ] || continue
             # A directory may be read-only. zkd reports the ones that it needs and cannot write.
-            { mkdir -p "$dir" && find -H "$dir" ! -user zookeeper -exec chown -h zookeeper {} +; } || true
+            { mkdir -p "$dir" && find -H "$dir" ! -user "$user" -exec chown -h "$user" {} +; } || true
         done
-        exec setpriv --reuid zookeeper --regid zookeeper --init-groups "$0" "$@"
+        for dir in $data $log; do
+            { mkdir -p "$dir" && find "$dir" ! -user "$user" -exec chown -h "$user" {} +; } || true
+        done
+        exec setpriv --reuid "$user" --regid "$group" "$groups" "$0" "$@"
         ;;
 esac
 
-# An invalid id is not stored, so that correcting the variable is enough. zkd reports it.
-# Nor is the default stored if the variable of another image was meant to set the id.
-foreign_id=${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-}}
-myid=${ZOO_DATA_DIR:-/data}/myid
-if [ "${1##*/}" = zkServer.sh ] && [ ! -e "$myid" ] && [ -w "${myid%/*}" ]; then
-    case ${ZOO_MY_ID:-${foreign_id:+unknown}} in
-        *[!0-9]*) ;;
-        *) echo "${ZOO_MY_ID:-1}" >"$myid" ;;
-    esac
+if [ "${1##*/}" = zkServer.sh ]; then
+    is_valid=yes
+    zkd script-settings --for-start >/dev/null 2>&1 || is_valid=
+    # An invalid id is not stored, so that correcting the variable is enough. zkd reports it.
+    id=${ZOO_MY_ID:-${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-}}}
+    [ -n "$is_valid" ] || id=${ZOO_MY_ID:-${id:+invalid}}
+    data=$(other_volume data_dir)
+    [ -n "$data" ] || id=${id:-1}
+    myid=${data:-${ZOO_DATA_DIR:-/data}}/myid
+    if [ ! -e "$myid" ] && [ -w "${myid%/*}" ]; then
+        case $id in
+            '' | *[!0-9]*) ;;
+            *) echo "$id" >"$myid" ;;
+        esac
+    fi
+    # The other images log to stdout, where test suites wait for a line. A rejection stays on stderr.
+    [ "$is_valid $*" != 'yes zkServer.sh start-foreground' ] || exec 2>&1
 fi
 
 # A relative dataDir must stay in the volume, which was the working directory of release 0.1.0.

@@ -1,5 +1,5 @@
 //! Loads a configuration from this host: `zoo.cfg` and the files it names, environment scripts,
-//! JVM flags and the variables of the official container image.
+//! JVM flags and the variables of the container image.
 //!
 //! Invariant: files and the environment are read, and only an operator's script can write
 //! anything. The `config` module interprets the text.
@@ -10,6 +10,7 @@ mod client;
 mod running_server;
 mod scripts;
 mod trust;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,10 +21,11 @@ use nix::unistd::{User, getuid};
 pub use self::client::{ClientConfigError, ClientOptions, load_client_login};
 pub use self::running_server::compare_with_running_apache;
 pub use self::scripts::script_assignments;
+use self::volumes::Volumes;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, Jaas, ParsedConfig,
-    Property, SourceLocation, check_variables_of_other_images, client_flags, jvm_flags,
-    system_properties,
+    Property, SourceLocation, apply_variables_of_other_images, check_variables_of_other_images,
+    client_flags, jvm_flags, system_properties,
 };
 
 #[doc(hidden)]
@@ -124,12 +126,7 @@ fn load_with(
         let properties = system_properties(&flags, "");
         return load_referenced_files(load_default(flags)?, warnings, &properties, options);
     };
-    let mut parsed = load_image(image, options, variables)?;
-    if options.mode == LoadMode::Start {
-        let ignored = check_variables_of_other_images(&variable_names(), variables, &parsed.config);
-        parsed.warnings.extend(ignored?);
-    }
-    Ok(parsed)
+    load_image(image, options, variables)
 }
 
 /// Returns the names in this process's environment, because an [`EnvLookup`] cannot be listed.
@@ -140,24 +137,41 @@ fn variable_names() -> Vec<String> {
 
 /// Loads the container image's `zoo.cfg`, or its variables if that file is missing.
 fn load_image(
-    image: ContainerEnvConfig,
+    mut image: ContainerEnvConfig,
     options: &LoadOptions<'_>,
     variables: EnvLookup<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
+    let (names, volumes) = (variable_names(), Volumes::of_this_process());
+    let image_flags = apply_variables_of_other_images(&names, variables, &mut image);
     let options = LoadOptions {
         my_id: Some(&image.my_id),
         ..*options
     };
-    let file = Path::new(&image.folder).join("zoo.cfg");
-    if file.exists() {
-        return load_file(&file, &options, variables);
+    let (mut file, mut warnings) = (Path::new(&image.folder).join("zoo.cfg"), Vec::new());
+    match volumes.bitnami_config_file().filter(|_| !file.exists()) {
+        Some(Ok(mounted)) => file = mounted,
+        Some(Err(warning)) => warnings.push(warning),
+        None => {}
     }
-    let (flags, warnings) = load_flags(Some(&file), options.mode, variables)?;
-    let properties = system_properties(&flags, "");
-    let mut parsed =
-        Config::parse_with_extra("", "the ZOO_ variables", [flags, image.properties].concat())?;
-    parsed.config.file = file.display().to_string();
-    load_referenced_files(parsed, warnings, &properties, &options)
+    let has_file = file.exists();
+    let mut parsed = if has_file {
+        load_file(&file, &options, variables)?
+    } else {
+        let (flags, more) = load_flags(Some(&file), options.mode, variables)?;
+        let flags = [image_flags, flags].concat();
+        let properties = system_properties(&flags, "");
+        let settings = [flags, image.properties].concat();
+        let mut parsed = Config::parse_with_extra("", "the ZOO_ variables", settings)?;
+        parsed.config.file = file.display().to_string();
+        warnings.extend(more);
+        warnings.extend(volumes.select(&mut parsed.config)?);
+        load_referenced_files(parsed, warnings, &properties, &options)?
+    };
+    if options.mode == LoadMode::Start {
+        let ignored = check_variables_of_other_images(&names, variables, &parsed.config, has_file);
+        parsed.warnings.extend(ignored?);
+    }
+    Ok(parsed)
 }
 
 /// Returns the JVM flags from the environment and from the scripts beside `file`.

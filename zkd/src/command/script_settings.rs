@@ -56,8 +56,9 @@ fn format_settings(config: &Config) -> String {
         None => (tls.client_port_address.as_deref(), tls.client_port),
     };
     format!(
-        "data_dir={}\nclient_port={}\nclient_address={}\nclient_tls={}\n",
+        "data_dir={}\ndata_log_dir={}\nclient_port={}\nclient_address={}\nclient_tls={}\n",
         config.data_dir.display(),
+        config.data_log_dir.display(),
         port.map(|port| port.to_string()).unwrap_or_default(),
         address.filter(|at| *at != "0.0.0.0").unwrap_or("localhost"),
         plain.is_none(),

@@ -34,13 +34,13 @@ const IMAGE_VARIABLES: [(&str, &str, &str); 10] = [
     ("ZOO_ADMINSERVER_ENABLED", "admin.enableServer", "false"),
 ];
 /// Variable with the space-separated `server.N` lines.
-const SERVERS_VAR: &str = "ZOO_SERVERS";
+pub(super) const SERVERS_VAR: &str = "ZOO_SERVERS";
 /// The image's default for `ZOO_SERVERS`.
 const DEFAULT_SERVERS: &str = "server.1=localhost:2888:3888;2181";
 /// Variable with the enabled four-letter words.
 const WHITELIST_VAR: &str = "ZOO_4LW_COMMANDS_WHITELIST";
 /// Variable with extra space-separated `zoo.cfg` lines.
-const CFG_EXTRA_VAR: &str = "ZOO_CFG_EXTRA";
+pub(super) const CFG_EXTRA_VAR: &str = "ZOO_CFG_EXTRA";
 /// Variable with this server's id.
 const MY_ID_VAR: &str = "ZOO_MY_ID";
 /// Variable with the directory that contains the image's `zoo.cfg`.
@@ -52,6 +52,17 @@ pub type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// Returns true if the official image turns the variable `name` into one key of `zoo.cfg`.
 pub(super) fn is_image_setting(name: &str) -> bool {
     name == WHITELIST_VAR || IMAGE_VARIABLES.iter().any(|it| it.0 == name)
+}
+
+/// Returns true if `property` is a variable of the official image that has its default value.
+pub(super) fn is_image_default(property: &Property) -> bool {
+    let mut variables = IMAGE_VARIABLES.iter();
+    match variables.find(|it| it.0 == property.place.name) {
+        // Only the image enables the admin server by default.
+        Some((_, "admin.enableServer", _)) => property.value == "true",
+        Some((_, _, default)) => property.value == *default,
+        None => false,
+    }
 }
 
 /// Returns the `-D` flags in `SERVER_JVMFLAGS` and `JVMFLAGS`, in the order in which the JVM reads

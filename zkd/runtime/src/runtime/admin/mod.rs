@@ -14,10 +14,12 @@ mod http;
 mod local_socket;
 mod socket_directory;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::{Method, Response, StatusCode};
 use parking_lot::Mutex;
+use zkd_proto::log;
 
 use crate::config::MetricsProvider;
 use crate::status::{PrometheusExporter, StatusQuery};
@@ -84,8 +86,24 @@ pub(super) async fn start_http_services(
             https_hint: "admin.portUnification, admin.forceHttps",
         };
         let address = (admin.address.clone(), admin.port);
-        let port = bind("admin", address, "admin.serverPort").await?;
+        let port = match bind("admin", address, "admin.serverPort").await {
+            // As in `QuorumPeer.start`. Members that share a host often leave this port alone.
+            Err(error) if status.startup_config.is_distributed() => {
+                log::warn!("Problem starting AdminServer: {}", error.message);
+                return Ok(());
+            }
+            port => port?,
+        };
         event_log.emit_listening("admin", &port.addresses());
+        let number = port
+            .addresses()
+            .first()
+            .map_or(admin.port, SocketAddr::port);
+        log::info!(
+            "Started AdminServer on address {}, port {number} and command URL {}",
+            admin.address,
+            admin.command_url
+        );
         let server = AdminServer::new(diagnostics, snapshots, client_trust_store(status)?);
         http::spawn_http_server(port, acceptor, Arc::new(server), status, CONNECTIONS_MAX);
     }

@@ -181,6 +181,10 @@ impl ClientPortKind {
         let backlog = config
             .client_port_listen_backlog
             .map_or(BACKLOG, |n| i32::try_from(n).unwrap_or(BACKLOG));
+        // Test suites wait for this phrase, some with the address as Java formats it.
+        let (host, port) = &endpoint;
+        let name = if host == "0.0.0.0" { host.as_str() } else { "" };
+        log::info!("binding to port {name}/{host}:{port}");
         PortListener::open(self.name(), &[endpoint], backlog, attempts)
             .await
             .map(Some)

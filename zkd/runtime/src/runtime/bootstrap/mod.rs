@@ -360,7 +360,10 @@ fn spawn_signal_handler(
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
     let mut step_down = signal(SignalKind::user_defined1()).map_err(failed)?;
     if let Some(user) = &auditor {
+        log::info!("ZooKeeper audit is enabled.");
         audit::log_server_event(user, "serverStart", Outcome::Success);
+    } else {
+        log::info!("ZooKeeper audit is disabled.");
     }
     tokio::spawn(async move {
         let mut terminated = std::pin::pin!(async {
