@@ -445,6 +445,9 @@ fn parse_step(
             bitflip or write-back alone";
         return Err(StepParseError::new(cause).hint(STEP_HINT));
     }
+    if every > 1 && !fails {
+        return Err(StepParseError::new("\"every\" needs fail-fsync").hint(STEP_HINT));
+    }
     let request = Request::Disk(DiskRequest {
         nodes: validate_nodes(nodes, node_count)?,
         slow_fsync_ms: us_to_ms_ceil(slow_us),

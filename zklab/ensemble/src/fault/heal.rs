@@ -151,6 +151,18 @@ pub async fn heal(
     heal_scope(lab, &chosen, wait).await
 }
 
+/// Returns true if the word is a group of faults, such as `net`, or has the form of a fault id.
+#[must_use]
+pub fn is_heal_target(word: &str) -> bool {
+    use FaultKind::{Client, Clock, Disk, Hold, Kill, Link, Partition, Pause, Restart, Stop};
+    let kinds = [
+        Partition, Link, Kill, Pause, Stop, Restart, Hold, Disk, Clock, Client,
+    ];
+    let number = word.strip_prefix(kinds.map(FaultKind::id_prefix_letter));
+    ["all", "net", "proc", "disk", "clock", "client"].contains(&word)
+        || number.is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
 fn no_such_fault(lab: &Ensemble, id: &str) -> LabError {
     let active: Vec<String> = lab
         .active_faults()

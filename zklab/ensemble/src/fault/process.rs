@@ -369,7 +369,7 @@ fn parse_step(
     }
     let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
     let is_host = mode == Some("host");
-    reject_apps_mixed_with_servers(&nodes, options, lose_unsynced || is_host)?;
+    reject_apps_mixed_with_servers(&nodes, options, lose_unsynced || is_host || rolling)?;
     let request = match verb {
         "kill" => kill_request(nodes, mode, options, (lose_unsynced, torn))?,
         "stop" => Request::Stop {
@@ -419,7 +419,7 @@ fn reject_apps_mixed_with_servers(
     };
     if has_server_option {
         return Err(StepParseError::new(format!(
-            "\"as host\" and \"lose-unsynced\" apply only to servers, not to {app}"
+            "\"rolling\", \"as host\" and \"lose-unsynced\" apply only to servers, not to {app}"
         )));
     }
     if select::split(selectors).any(|name| !options.has_app(name)) {

@@ -6,6 +6,8 @@
 //! needs its own file and an entry in [`TABLE`].
 
 use super::amount::Unit;
+use super::clock::ClockRequest;
+use super::disk::DiskRequest;
 use super::network::NetworkRequest;
 use super::{Request, client, clock, disk, heal, members, message, network, partition, process};
 use crate::disk::InterceptMode;
@@ -160,6 +162,7 @@ pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep,
         return parse(&text, &options, nodes);
     }
     let mut words: Vec<&str> = text.split_whitespace().collect();
+    reject_repeated_keywords(&words)?;
     let options = &take_trailing_options(&mut words, options)?;
     let Some(verb) = words.first() else {
         return Err(StepParseError::new("the step's action is empty"));
@@ -174,6 +177,26 @@ pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep,
     let parsed = (descriptor.step)(&words, options, nodes)?;
     check_options(text, options, &parsed.request)?;
     Ok(parsed)
+}
+
+/// Rejects an action that sets an option twice, of which only one value could apply.
+fn reject_repeated_keywords(words: &[&str]) -> Result<(), StepParseError> {
+    const KEYWORDS: [&str; 9] = [
+        "for",
+        "restart-after",
+        "style",
+        "as",
+        "from",
+        "to",
+        "nth",
+        "count",
+        "zxid",
+    ];
+    let is_repeated = |keyword: &&str| words.iter().filter(|word| *word == keyword).count() > 1;
+    match KEYWORDS.into_iter().find(is_repeated) {
+        Some(keyword) => Err(StepParseError::new(format!("{keyword:?} is given twice"))),
+        None => Ok(()),
+    }
 }
 
 /// Removes trailing `for 1s`, `style jam`, `as host` and `restart-after 1s` from `words`, and
@@ -214,8 +237,12 @@ fn check_options(
         || matches!(
             request,
             Request::Pause { .. }
-                | Request::Disk(_)
-                | Request::Clock(_)
+                | Request::Disk(DiskRequest {
+                    bitflip: None,
+                    write_back: false,
+                    ..
+                })
+                | Request::Clock(ClockRequest { reset: false, .. })
                 | Request::Client(_)
                 | Request::Stop { .. }
                 | Request::Withhold(_)
@@ -319,7 +346,6 @@ pub(super) fn missing_value(key: &str) -> StepParseError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::clock::ClockRequest;
 
     fn parse_error(text: &str, options: &StepOptions) -> String {
         parse(text, options, 5).unwrap_err().cause

@@ -138,6 +138,7 @@ fn operation_for(request: &Fault) -> Result<(&'static str, AppOperation, bool), 
         Fault::Restart {
             server: Some(_), ..
         } => servers_only("--server"),
+        Fault::Restart { rolling: true, .. } => servers_only("--rolling"),
         Fault::Restart { hard, .. } => {
             Ok(("restart", AppOperation::Restart { hard: *hard }, false))
         }

@@ -3,7 +3,7 @@
 use zkd_proto::prng::Prng;
 
 use super::{Plan, PlannedStep};
-use crate::fault::registry::StepOptions;
+use crate::fault::registry::{self, StepOptions};
 use crate::scenario::spec::action::action_with_target;
 use crate::scenario::spec::{RandomFaultSpec, Scenario};
 
@@ -41,12 +41,15 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
                 down.push(at + hold + ASSUMED_RECOVERY_US);
             }
             let is_kill = text.starts_with("kill");
+            // An action such as a bit flip has no duration.
+            let timed = format!("{text} for 1s");
+            let is_lasting = registry::parse(&timed, &StepOptions::default(), u8::MAX).is_ok();
             steps.push(PlannedStep {
                 id: format!("x{}", steps.len() + 1),
                 do_: text,
                 options: StepOptions {
                     style,
-                    for_us: (!is_kill).then_some(hold),
+                    for_us: is_lasting.then_some(hold),
                     restart_after_us: is_kill.then_some(hold),
                     ..StepOptions::default()
                 },

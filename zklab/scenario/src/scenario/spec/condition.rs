@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use super::UnresolvedStep;
 use super::reader::{self, Section, Value};
+use super::{UnresolvedStep, bounded_choice};
 use crate::error::LabError;
 use crate::event::{EventSource, LabEvent, LabEventKind, Role};
 use crate::fault::amount::{AmountDistribution, Unit};
@@ -202,11 +202,12 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
             "\"when\" needs exactly one of event, state, quorum, epoch, writes, new_writes, wire",
         ));
     };
+    check_refining_keys(&section, kind)?;
     match kind {
         "event" => Ok(WhenCondition::Event {
             kind: section.require("event")?.one_of(&AWAITABLE_EVENTS)?,
             node,
-            nth: number("nth")?.unwrap_or(1).max(1),
+            nth: number("nth")?.unwrap_or(1),
         }),
         "state" => Ok(WhenCondition::State {
             state: section.require("state")?.one_of(&AWAITABLE_NODE_STATES)?,
@@ -223,6 +224,25 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
         "new_writes" => Ok(WhenCondition::NewWrites(number(kind)?.unwrap_or(1))),
         _ => Ok(WhenCondition::Writes(number("writes")?.unwrap_or(1))),
     }
+}
+
+/// Rejects the keys of a `when` table that do not refine a condition of this kind.
+fn check_refining_keys(section: &Section<'_>, kind: &str) -> Result<(), LabError> {
+    let accepted: &[&str] = match kind {
+        "event" => &["node", "nth"],
+        "state" => &["node"],
+        "wire" => &["nth", "from", "to"],
+        _ => &[],
+    };
+    for entry in section.entries() {
+        let key = entry.key();
+        if key != kind && !accepted.contains(&key) {
+            return Err(entry.error(format!("the condition {kind:?} does not accept {key:?}")));
+        } else if key == "nth" {
+            bounded_choice(&entry, Unit::Count, 1, u32::MAX.into())?;
+        }
+    }
+    Ok(())
 }
 
 fn parse_message_trigger(
@@ -246,7 +266,7 @@ fn parse_message_trigger(
             .map_err(|wrong| value.error(wrong.cause))?,
         from: node("from")?,
         to: node("to")?,
-        nth: nth.transpose()?.unwrap_or(1).max(1),
+        nth: nth.transpose()?.unwrap_or(1),
     })
 }
 

@@ -99,6 +99,13 @@ fn validate_random_fault(
     model: &RandomFaultSpec,
     node_count: u8,
 ) -> Result<(), LabError> {
+    let takes_target = |text: &String| action::action_with_placeholder(model, text) != *text;
+    if let Some(on) = section.get("on")
+        && model.kind == "partition"
+        && !model.do_.iter().any(takes_target)
+    {
+        return Err(on.error("\"on\" applies only to the partitions isolate and one-way"));
+    }
     for target in section.get("on").iter().flat_map(Value::items) {
         words::parse(
             &format!("pause {}", target.text()?),
@@ -215,6 +222,10 @@ mod tests {
             (
                 format!("duration = \"600m\"\npace = \"1ms\"\n{fault}"),
                 "more than",
+            ),
+            (
+                r#"fault = [{ kind = "partition", do = "ring", on = "n1" }]"#.to_owned(),
+                "applies only to",
             ),
             ("seeds = 0".to_owned(), "at least 1"),
             (

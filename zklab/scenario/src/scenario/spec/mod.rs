@@ -18,6 +18,7 @@ pub mod matrix;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;
+mod step_keys;
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -538,12 +539,8 @@ fn parse_steps(
             node_count.saturating_add(step.do_.iter().any(|text| is_add_step(text)).into());
         steps.push(step);
     }
+    step_keys::check_heals(source, &steps)?;
     for step in &steps {
-        let mut healed = step.do_.iter().filter_map(|text| action::healed_step(text));
-        if let Some(id) = healed.find(|id| !ids.contains(*id)) {
-            let known = Vec::from_iter(steps.iter().map(|other| other.id.as_str()));
-            return Err(source.unknown(step.line, "step to heal", id, &known));
-        }
         if let Some(AfterTrigger::Step { id, .. }) = &step.after
             && (!ids.contains(id) || *id == step.id)
         {
@@ -651,25 +648,8 @@ fn parse_step(
         every: time("every")?.unwrap_or_else(|| AmountDistribution::fixed(500_000)),
         optional: section.get("optional").map_or(Ok(false), |v| v.boolean())?,
     };
-    if actions.are_programs || step.do_ == [action::WAIT] {
-        return Ok(step);
-    }
-    let options = step.representative_options();
-    for (item, text) in actions.value.items().iter().zip(&step.do_) {
-        words::parse(text, &options, node_count).map_err(|wrong| error_at(item, wrong))?;
-    }
-    for (key, words) in [("as", &step.as_), ("style", &step.style)] {
-        for (index, word) in words.iter().enumerate() {
-            let mut options = options.clone();
-            match key {
-                "as" => options.as_ = Some(word.clone()),
-                _ => options.style = Some(word.clone()),
-            }
-            let item = section.require(key)?.items()[index];
-            words::parse(&step.do_[0], &options, node_count)
-                .map_err(|wrong| error_at(&item, wrong))?;
-        }
-    }
+    let written = (!actions.are_programs).then_some(&actions.value);
+    step_keys::check_step(section, &step, written, node_count)?;
     Ok(step)
 }
 
