@@ -258,6 +258,8 @@ impl ChaosRounds {
 mod tests {
     use super::*;
     use crate::scenario::Plan;
+    use crate::scenario::plan::PlannedStep;
+    use crate::scenario::spec::condition::WhenCondition;
     use crate::supervisor::protocol::HexSeed;
 
     fn chaos(faults: &[&str], intensity: f64) -> ChaosSpec {
@@ -335,10 +337,83 @@ mod tests {
         }
     }
 
+    /// Returns the plans of the first 40 rounds with every category of fault.
+    fn plans(nodes: u8, observers: u8, settings: &[(&str, &str)], seed: u64) -> Vec<Plan> {
+        let spec = ChaosSpec {
+            nodes,
+            ..chaos(&KINDS, 0.5)
+        };
+        let settings = settings.iter();
+        let settings = Vec::from_iter(settings.map(|&(key, value)| (key.into(), value.into())));
+        let mut rounds = ChaosRounds::new(spec, observers, &settings, seed).unwrap();
+        let plan = |number| Plan::from_scenario(&rounds.next_scenario(), HexSeed(seed + number));
+        (0..40).map(plan).map(Result::unwrap).collect()
+    }
+
     #[test]
-    fn seed_determines_the_rounds() {
-        let all = ["net", "proc", "disk"];
-        assert_eq!(actions(&all, 3, 1), actions(&all, 3, 1));
-        assert_ne!(actions(&all, 3, 1), actions(&all, 3, 2));
+    fn seed_gives_the_rounds_that_it_gave_when_it_was_released() {
+        let checksum = |nodes, seed| {
+            let mut text = String::new();
+            for plan in plans(nodes, 0, &[], seed) {
+                let load = (plan.clients, plan.rate, &plan.mix);
+                text += &format!("{:?}", (load, &plan.heal, &plan.own.settings.config));
+                for step in &plan.steps {
+                    text += &format!("{:?}", (step.text(), step.at_us, &step.after, &step.when));
+                }
+            }
+            (text.bytes()).fold(0_u32, |sum, byte| {
+                sum.wrapping_mul(31).wrapping_add(byte.into())
+            })
+        };
+        assert_eq!(
+            [checksum(3, 1), checksum(3, 2), checksum(5, 1)],
+            [3_026_759_945, 2_090_104_913, 556_314_114]
+        );
+    }
+
+    #[test]
+    fn saved_round_is_the_generated_one() {
+        for plan in plans(3, 2, &[("a", "1"), ("a", "\"2\"")], 1) {
+            let saved = Scenario::parse("chaos", &plan.to_toml()).unwrap();
+            assert_eq!(Plan::from_scenario(&saved, plan.seed).unwrap(), plan);
+        }
+    }
+
+    #[test]
+    fn settings_of_the_user_replace_the_drawn_ones() {
+        for key in ["snapCount", "zookeeper.snapCount", "snapshotSizeFactor"] {
+            for plan in plans(3, 0, &[(key, "6"), (key, "7")], 1) {
+                let mut settings = plan.own.settings.config;
+                settings.retain(|(other, _)| key.ends_with(other));
+                assert_eq!(settings, [(key.to_owned(), "7".to_owned())]);
+            }
+        }
+    }
+
+    #[test]
+    fn observers_and_followers_are_both_interrupted() {
+        let steps = plans(3, 2, &[], 1).into_iter().flat_map(|plan| plan.steps);
+        let actions = Vec::from_iter(steps.map(|step| step.do_));
+        for action in [
+            "drop SNAP to n4,n5 count 2",
+            "drop TRUNC to n3 count 1",
+            "cut clients:n5",
+        ] {
+            assert!(actions.iter().any(|other| other == action), "{action}");
+        }
+        assert!(!actions.iter().any(|action| action.contains("TRUNC to n4")));
+    }
+
+    #[test]
+    fn episodes_wait_for_no_encrypted_message() {
+        for (value, is_encrypted) in [("true", true), ("TRUE", true), ("false", false)] {
+            let plans = plans(3, 1, &[("sslQuorum", value)], 1);
+            let steps = Vec::from_iter(plans.iter().flat_map(|plan| &plan.steps));
+            assert!(steps.iter().any(|step| step.id.starts_with("second")));
+            let needs_message = |step: &&PlannedStep| {
+                matches!(step.when, Some(WhenCondition::Wire(_))) || step.do_.starts_with("drop")
+            };
+            assert_eq!(steps.iter().any(needs_message), !is_encrypted);
+        }
     }
 }
