@@ -21,6 +21,9 @@ pub use crate::compat::in_ensemble_status::*;
 
 /// Timeout for probing one node.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1000);
+/// Timeout for probing a node that is known to serve and has no fault. Only a busy host or server
+/// delays its response.
+const HEALTHY_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State of a node, as found by a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,13 +211,18 @@ impl From<&Fault> for FaultStatus {
 
 /// Probes all nodes concurrently and returns the ensemble's status.
 pub async fn probe_all_nodes(lab: &Ensemble) -> Status {
-    let mut probes = JoinSet::new();
+    let (mut probes, faults) = (JoinSet::new(), lab.active_faults());
     for (index, (id, view)) in lab.reported_states().into_iter().enumerate() {
         let dials = [lab.net.way(id), lab.net.way(id)];
+        let timeout = if view.serving && !faults.iter().any(|fault| involves(fault, id)) {
+            HEALTHY_PROBE_TIMEOUT
+        } else {
+            PROBE_TIMEOUT
+        };
         probes.spawn(async move {
             let stopped = view.process.is_some_and(|process| process.is_stopped());
             let answer = if view.process.is_some() && !stopped {
-                probe::query(dials, PROBE_TIMEOUT).await
+                probe::query(dials, timeout).await
             } else {
                 None
             };
@@ -254,6 +262,12 @@ pub async fn probe_all_nodes(lab: &Ensemble) -> Status {
         apps: lab.app_statuses(),
         nodes,
     }
+}
+
+/// Returns true if a fault is on the node or on one of its links.
+fn involves(fault: &Fault, id: NodeId) -> bool {
+    let mut ends = fault.links.iter().flat_map(|link| link.split('>'));
+    fault.nodes.contains(&id) || ends.any(|end| end.parse() == Ok(id))
 }
 
 /// Returns the server program and its version, such as `zkd 0.1.0`. For a mixed ensemble, lists

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use zkd_proto::ids::Zxid;
 
@@ -13,12 +14,13 @@ use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
 use crate::fault::amount::Unit;
 use crate::id::NodeId;
+use crate::probe::readiness;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::spec::expect::{ExpectationResult, Period, Timing};
 use crate::scenario::spec::{FinalCondition, FinalHeal};
 use crate::scenario::verdict::exits;
 use crate::scenario::verdict::tree_diff::{self, TreeComparison};
-use crate::supervisor::protocol::{Fault, NetworkRequest, Request};
+use crate::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
 
 /// Default time for the ensemble to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,6 +29,10 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
 const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Shortest interval between two status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Time after which sessions are tried while a status request is still pending.
+const STATUS_LATE_AFTER: Duration = Duration::from_millis(500);
+/// Maximum time for a node to create such a session.
+const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which the applications are paused if their writes prevent comparing the data trees.
 const PAUSE_APPS_AFTER: Duration = Duration::from_secs(1);
 
@@ -149,7 +155,13 @@ impl Executor {
                     .filter(|_| !result.is_fully_healed);
                 let (trees, took) = self.compare_trees_within(healed, micros(*us)).await;
                 let differs = matches!(trees, TreeComparison::Different(..));
-                record("digest equal", *us, took.filter(|_| !differs));
+                // The `digest` check then makes the case inconclusive.
+                let is_unknown = took.is_none()
+                    && self.plan.check.digest
+                    && self.is_zxid_unobservable(healed).await;
+                if !is_unknown {
+                    record("digest equal", *us, took.filter(|_| !differs));
+                }
                 result.trees = trees;
             }
             FinalCondition::Reload => self.reload(result).await,
@@ -257,7 +269,7 @@ impl Executor {
         let excused = self.excused_nodes();
         let nodes = status.nodes.iter().map(|node| node.id);
         nodes
-            .filter(|id| only.is_none_or(|only| only.contains(id)) && !excused.contains(id))
+            .filter(|id| is_required(*id, only, &excused))
             .collect()
     }
 
@@ -339,7 +351,13 @@ impl Executor {
             {
                 *zxid = HexZxid::default();
             }
-            if let Ok(status) = self.lab.status().await
+            let status = tokio::select! {
+                status = self.lab.status() => status,
+                () = self.await_sessions_after_late_status(only) => {
+                    return Some(self.lab.timeline_now_us() - begin);
+                }
+            };
+            if let Ok(status) = status
                 && has_converged(&status, &self.required_nodes(&status, only), &mut goal)
             {
                 self.sample(&status);
@@ -351,6 +369,42 @@ impl Executor {
             // Servers that are slow to respond need the CPU for their recovery.
             sleep(asked.elapsed().clamp(POLL_INTERVAL, POLL_INTERVAL * 10)).await;
         }
+    }
+
+    /// Completes if a status request is late and these nodes (or all) accept sessions.
+    async fn await_sessions_after_late_status(&self, only: Option<&[NodeId]>) {
+        sleep(STATUS_LATE_AFTER).await;
+        if !self.all_accept_sessions(only).await {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns true if each required node creates a session. That is a write, which a node applies
+    /// only if it has a quorum and has caught up, so it shows as much as a status.
+    async fn all_accept_sessions(&self, only: Option<&[NodeId]>) -> bool {
+        // The addresses of pods are out of this process's reach.
+        if self.lab.cluster.is_some() {
+            return false;
+        }
+        let Ok(mut info) = self.lab.call::<LabInfo>(Request::Info).await else {
+            return false;
+        };
+        let excused = self.excused_nodes();
+        (info.nodes).retain(|node| is_required(node.id, only, &excused));
+        let addresses = info.addresses().unwrap_or_default().into_iter();
+        let attempts = addresses.map(|one| readiness::accepts_session(one, SESSION_PROBE_TIMEOUT));
+        let results = JoinSet::from_iter(attempts).join_all().await;
+        !results.is_empty() && !results.contains(&false)
+    }
+
+    /// Returns true if a required node does not report its zxid, although all of them serve.
+    async fn is_zxid_unobservable(&self, only: Option<&[NodeId]>) -> bool {
+        let Ok(status) = self.lab.status().await else {
+            return false;
+        };
+        let required = self.required_nodes(&status, only);
+        let lacks_zxid = |node: &NodeStatus| required.contains(&node.id) && node.zxid.is_none();
+        status.nodes.iter().any(lacks_zxid) && self.all_accept_sessions(only).await
     }
 
     /// Stops the workload and compares the data trees once the `healed` nodes (or all) serve at the
@@ -371,8 +425,10 @@ impl Executor {
         let (begin, begin_us) = (Instant::now(), self.lab.timeline_now_us());
         let mut level_after_us = None;
         loop {
+            // The time that the servers take to respond does not count against them.
+            let elapsed_us = self.lab.timeline_now_us() - begin_us;
             if let Ok(mut status) = self.lab.status().await {
-                let (all, elapsed_us) = (status.clone(), self.lab.timeline_now_us() - begin_us);
+                let all = status.clone();
                 let required = self.required_nodes(&status, healed);
                 let is_complete = retain_comparable_nodes(&mut status, &required);
                 let is_level = status
@@ -422,6 +478,10 @@ impl Executor {
             self.run_final_action(&text, Request::Fault(pause)).await;
         }
     }
+}
+
+fn is_required(id: NodeId, only: Option<&[NodeId]>, excused: &[NodeId]) -> bool {
+    only.is_none_or(|only| only.contains(&id)) && !excused.contains(&id)
 }
 
 /// Keeps the serving nodes that are required or have caught up with the leader. Returns true if all

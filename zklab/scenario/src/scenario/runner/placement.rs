@@ -18,7 +18,7 @@ use crate::fault::registry::StepOptions;
 use crate::id::NodeId;
 use crate::relay::{HexSessionId, SessionStatus, WORKLOAD_APP_NAME};
 use crate::scenario::plan::PlannedStep;
-use crate::supervisor::protocol::{Fault, Request};
+use crate::supervisor::protocol::{Fault, NetworkRequest, Request};
 
 /// Maximum time to wait for the clients to reconnect. The Java client takes up to 2 s.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,10 +26,29 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns true if the step is a fault of the leader.
 pub(super) fn is_aimed_at_leader(step: &PlannedStep) -> bool {
-    let text = step.text();
-    step.exec_command().is_none()
-        && !text.starts_with("route")
-        && text.split(' ').any(|word| word == "leader")
+    let Ok(Some(parsed)) = step.parse_action(u8::MAX) else {
+        return false;
+    };
+    let selectors = match parsed.request {
+        Fault::Kill { nodes, .. }
+        | Fault::Stop { nodes, .. }
+        | Fault::Restart { nodes, .. }
+        | Fault::Pause { nodes, .. }
+        | Fault::Network(NetworkRequest::LinkSet { links: nodes, .. }) => nodes,
+        Fault::Network(NetworkRequest::Partition(partition)) => partition.words,
+        Fault::Withhold(rule) => [rule.message.from, rule.message.to].concat(),
+        Fault::Disk(disk) => disk.nodes,
+        Fault::Clock(clock) => clock.nodes,
+        Fault::Rm { node } => vec![node],
+        Fault::Start { .. }
+        | Fault::Resume { .. }
+        | Fault::Add(_)
+        | Fault::Client(_)
+        | Fault::Network(_) => return false,
+    };
+    // A selector of a single link, such as `leader:n1`, leaves the leader's clients alone.
+    let mut targets = selectors.iter().flat_map(|list| list.split(','));
+    targets.any(|target| target == "leader")
 }
 
 /// Returns the sessions that applications have opened through the relay, if the servers list them.
@@ -99,4 +118,35 @@ fn sessions_to_move(sessions: &[SessionStatus], leader: NodeId, turn: usize) -> 
     }
     by_app.retain(|_, own| own.iter().all(|one| one.server != Some(leader)));
     Vec::from_iter(by_app.values().map(|own| own[turn % own.len()].id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_faults_whose_target_is_the_leader_are_aimed_at_it() {
+        for (action, is_aimed) in [
+            ("kill leader", true),
+            ("pause n1,leader for 1s", true),
+            ("isolate leader", true),
+            ("throttle leader 64kbit", true),
+            ("disk leader full", true),
+            ("kill not-leader", false),
+            ("link leader:n1 delay 5ms", false),
+            ("resume leader", false),
+            ("exec echo leader", false),
+        ] {
+            let step = PlannedStep {
+                id: String::new(),
+                do_: action.to_owned(),
+                options: StepOptions::default(),
+                at_us: None,
+                after: None,
+                when: None,
+                optional: false,
+            };
+            assert_eq!(is_aimed_at_leader(&step), is_aimed, "{action}");
+        }
+    }
 }
