@@ -1,18 +1,13 @@
-//! Groups lab events into elections, and determines each one's outcome and message sequence.
+//! Adds the message sequences to the elections and rejoins that the election recorder finds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
 use crate::event::election::{CatchUp, ElectionRecord};
-use crate::event::{LabEvent, LabEventKind};
-use crate::observe::election_recorder::ElectionRecorder;
+use crate::event::{EventSource, LabEventKind};
+use crate::observe::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
 use crate::scenario::artifacts::read::RecordedEvent;
-
-/// After this long without an event, the next event belongs to a new election.
-const GAP_BETWEEN_ELECTIONS_US: u64 = 1_000_000;
-/// Time after a leader is elected during which its followers' events still belong to the election.
-const POST_ELECTION_WINDOW_US: u64 = 250_000;
 
 /// Outcome of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,24 +100,16 @@ impl Election {
     }
 }
 
-/// Events of an election that may not have ended yet.
-#[derive(Debug, Default)]
-struct PendingElection<'e> {
-    events: Vec<&'e RecordedEvent>,
-    nodes_not_yet_serving: BTreeSet<&'e str>,
-    elected_us: Option<u64>,
-}
-
-/// Returns the record of each election that produced a leader.
-pub(crate) fn records(events: &[RecordedEvent]) -> Vec<ElectionRecord> {
+/// Returns the record of each election that produced a leader, and the periods without a leader.
+pub(crate) fn replay(events: &[RecordedEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
     let mut recorder = ElectionRecorder::default();
-    for event in events
-        .iter()
-        .filter_map(|event| LabEvent::deserialize(&event.rest).ok())
-    {
-        recorder.observe(event.t_us, event.node, event.src, &event.kind);
+    for event in events {
+        let src = EventSource::deserialize(&event.rest["src"]);
+        if let (Ok(src), Ok(kind)) = (src, LabEventKind::deserialize(&event.rest)) {
+            recorder.observe(event.t_us, event.node.parse().ok(), src, &kind);
+        }
     }
-    recorder.records().to_vec()
+    recorder.finish()
 }
 
 /// Returns the synchronization with which each LOOKING node joined an existing leader.
@@ -131,11 +118,7 @@ pub(crate) fn rejoins(
     records: &[ElectionRecord],
     election: &Election,
 ) -> Vec<CatchUp> {
-    let first = events.partition_point(|event| event.t_us < election.from_us);
-    let during = events[first..]
-        .iter()
-        .take_while(|event| event.t_us <= election.to_us);
-    let syncs = during.filter_map(|event| {
+    let syncs = during(events, election).filter_map(|event| {
         CatchUp::of_event(&LabEventKind::deserialize(&event.rest).ok()?, records)
     });
     // The packets come last, and show the most.
@@ -146,171 +129,65 @@ pub(crate) fn rejoins(
         .collect()
 }
 
-/// Groups events into elections.
+/// Returns the elections and the rejoins, in the order of their starts.
 #[must_use]
-pub(crate) fn group_into_elections(events: &[RecordedEvent]) -> Vec<Election> {
-    let mut elections = Vec::new();
-    let mut open: Option<PendingElection<'_>> = None;
+pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
     // Skip events derived from packets for the servers that have their own event feed.
     let with_feed: BTreeSet<&str> = events
         .iter()
         .filter(|event| event.src == "zkd")
         .map(|event| event.node.as_str())
         .collect();
-    let is_relevant = |event: &&RecordedEvent| {
-        let is_derived = event.src == "wire" && event.kind != "wire.message";
-        is_election_event(event) && !(is_derived && with_feed.contains(event.node.as_str()))
+    let is_repeated = |event: &RecordedEvent| {
+        event.src == "wire"
+            && event.kind != "wire.message"
+            && with_feed.contains(event.node.as_str())
     };
-    let records = records(events);
-    for event in events.iter().filter(is_relevant) {
-        let started = records
-            .iter()
-            .find(|one| event.kind == "election.started" && one.started_us == Some(event.t_us));
-        if let Some(now) = &open
-            && (now.is_over(event.t_us)
-                || now.is_superseded_by(event)
-                || started.is_some_and(|record| now.has_early_candidate_of(record)))
-        {
-            elections.extend(
-                open.take()
-                    .and_then(|open| election_from_events(&open.events)),
-            );
-        }
-        // A polled server may be seen as the new leader without ever being seen in LOOKING.
-        let begins =
-            matches!(
-                event.kind.as_str(),
-                "election.started" | "election.vote" | "leader.elected"
-            ) || (event.kind == "wire.message" && is_vote(&event.text("msg")) && is_looking(event));
-        if open.is_none() && !begins {
-            continue;
-        }
-        let now = open.get_or_insert_default();
-        now.events.push(event);
-        match event.kind.as_str() {
-            "election.started" => {
-                now.nodes_not_yet_serving.insert(&event.node);
-            }
-            "node.serving" | "node.exited" => {
-                now.nodes_not_yet_serving.remove(event.node.as_str());
-            }
-            "leader.elected" => now.elected_us = Some(event.t_us),
-            _ => {}
-        }
-    }
-    elections.extend(open.and_then(|open| election_from_events(&open.events)));
-    for election in &mut elections {
-        election.write_us = first_acked_write_us(events, election);
-    }
-    elections
+    let (records, periods) = replay(events);
+    let election = |period: LookingPeriod| {
+        let mut election = Election {
+            from_us: period.from_us,
+            to_us: period.to_us,
+            reason: period
+                .started_by
+                .map(|(node, reason)| format!("{node}: {reason}"))
+                .unwrap_or_default(),
+            looking: period.nodes.iter().map(ToString::to_string).collect(),
+            end: match period.end {
+                PeriodEnd::Elected { record, at_us } => ElectionOutcome::Won {
+                    leader: records[record].leader.to_string(),
+                    epoch: records[record].epoch,
+                    at_us,
+                },
+                PeriodEnd::Joined => ElectionOutcome::Joined,
+                PeriodEnd::Unresolved => ElectionOutcome::Lost,
+            },
+            write_us: None,
+            rows: Vec::new(),
+        };
+        let is_involved = |event: &RecordedEvent| {
+            let ends = [event.node.clone(), event.text("from"), event.text("to")];
+            election.is_won() || ends.iter().any(|node| election.looking.contains(node))
+        };
+        let shown = during(events, &election).filter(|one| !is_repeated(one) && is_involved(one));
+        election.rows = rows(&Vec::from_iter(shown));
+        election.write_us = first_acked_write_us(events, &election);
+        election
+    };
+    periods.into_iter().map(election).collect()
 }
 
-impl PendingElection<'_> {
-    /// Returns true if `event` belongs to a later election, however soon it follows.
-    fn is_superseded_by(&self, event: &RecordedEvent) -> bool {
-        let of_kind = |kind| self.events.iter().filter(move |one| one.kind == kind);
-        match event.kind.as_str() {
-            "election.started" => of_kind("node.serving")
-                .any(|served| served.node == event.node || self.nodes_not_yet_serving.is_empty()),
-            "leader.elected" => {
-                of_kind("leader.elected").any(|won| won.rest["epoch"] != event.rest["epoch"])
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns true if a candidate has been LOOKING since before that election started.
-    fn has_early_candidate_of(&self, record: &ElectionRecord) -> bool {
-        let is_early = |id: String| self.nodes_not_yet_serving.contains(id.as_str());
-        record
-            .candidates
-            .iter()
-            .any(|one| is_early(one.id.to_string()))
-    }
-
-    fn is_over(&self, now_us: u64) -> bool {
-        let last_us = self.events.last().map_or(now_us, |event| event.t_us);
-        let settled = self.nodes_not_yet_serving.is_empty()
-            && self.events.iter().any(|event| event.kind == "node.serving")
-            && now_us > last_us + POST_ELECTION_WINDOW_US / 5;
-        let late = self
-            .elected_us
-            .is_some_and(|elected| now_us > elected + POST_ELECTION_WINDOW_US);
-        // Polled servers report nothing between the start and the end of an election.
-        let is_polled = !self.nodes_not_yet_serving.is_empty()
-            && !self
-                .events
-                .iter()
-                .any(|event| matches!(event.src.as_str(), "zkd" | "wire"));
-        settled || late || (!is_polled && now_us > last_us + GAP_BETWEEN_ELECTIONS_US)
-    }
-}
-
-fn is_election_event(event: &RecordedEvent) -> bool {
-    matches!(
-        event.kind.as_str(),
-        "election.started"
-            | "election.vote"
-            | "election.ended"
-            | "epoch.proposed"
-            | "epoch.acked"
-            | "epoch.first_commit"
-            | "sync"
-            | "leader.elected"
-            | "node.serving"
-            | "node.stepped_down"
-            | "node.exited"
-            | "wire.message"
-    )
-}
-
-/// Returns true unless the sender of a notification has a leader.
-fn is_looking(message: &RecordedEvent) -> bool {
-    matches!(message.text("state").as_str(), "" | "looking")
+fn during<'e>(
+    events: &'e [RecordedEvent],
+    election: &Election,
+) -> std::slice::Iter<'e, RecordedEvent> {
+    let later = &events[events.partition_point(|event| event.t_us < election.from_us)..];
+    later[..later.partition_point(|event| event.t_us <= election.to_us)].iter()
 }
 
 fn is_vote(msg: &str) -> bool {
     let msg = msg.to_ascii_lowercase();
     msg.contains("vote") || msg.contains("notification")
-}
-
-fn election_from_events(events: &[&RecordedEvent]) -> Option<Election> {
-    let first = events.first()?;
-    let started = || {
-        events
-            .iter()
-            .filter(|event| event.kind == "election.started")
-    };
-    let reason = started()
-        .map(|event| format!("{}: {}", event.node, event.text("reason")))
-        .next()
-        .unwrap_or_default();
-    let looking: BTreeSet<String> = started().map(|event| event.node.clone()).collect();
-    let won = events.iter().find(|event| event.kind == "leader.elected");
-    let end = match won {
-        Some(event) => ElectionOutcome::Won {
-            leader: event.node.clone(),
-            epoch: event.rest["epoch"].as_i64().unwrap_or_default(),
-            at_us: event.t_us,
-        },
-        None if events.iter().any(|event| {
-            matches!(event.kind.as_str(), "node.serving" | "election.ended")
-                && event.text("role") != "leader"
-        }) =>
-        {
-            ElectionOutcome::Joined
-        }
-        None => ElectionOutcome::Lost,
-    };
-    Some(Election {
-        from_us: first.t_us,
-        to_us: events.last().map_or(first.t_us, |event| event.t_us),
-        reason: reason.trim_end_matches(": ").to_owned(),
-        looking,
-        end,
-        write_us: None,
-        rows: rows(events),
-    })
 }
 
 /// Returns the time of the first acknowledged client write within 5 s after the leader was elected.

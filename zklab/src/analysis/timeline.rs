@@ -291,7 +291,7 @@ impl RunTimeline {
             epochs: epochs(&run_dir.events, &run_dir.samples),
             stalls: stalls(&run_dir.events),
             lags: lags(&run_dir.samples),
-            elections: elections::group_into_elections(&run_dir.events),
+            elections: elections::list(&run_dir.events),
         }
     }
 

@@ -309,10 +309,7 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         }
         K::EpochProposed { epoch } | K::EpochAcked { epoch } => format!("epoch {epoch}"),
         K::LeaderElected { epoch } => format!("a quorum is synchronized, epoch {epoch}"),
-        K::ElectionResult(record) => {
-            let head = [record.explain(), record.describe_course()];
-            [&head[..], &record.describe_servers()].concat().join("\n")
-        }
+        K::ElectionResult(record) => record.lines().join("\n"),
         K::Sync { bytes, .. } => describe_sync(kind, *bytes),
         K::UpToDate { leader, epoch } => format!("by {leader}, epoch {epoch}"),
         K::WireMessage(note) => format_message(note),

@@ -22,11 +22,21 @@ pub struct ElectionRecord {
     pub epoch: i64,
     /// The epoch that was established before it.
     pub previous_epoch: Option<i64>,
+    /// The epochs in between that a server proposed, each with its prospective leader.
+    #[serde(default)]
+    pub skipped_epochs: Vec<(i64, Option<NodeId>)>,
+    /// What happened to the previous leader, or else the faults that were active at the start.
+    #[serde(default)]
+    pub fault: Option<String>,
+    /// When a fault hit the previous leader, in microseconds since the start of the lab.
+    #[serde(default)]
+    pub fault_us: Option<u64>,
     /// The first candidate that entered the election after the previous leader failed.
     pub started_by: Option<NodeId>,
     /// That candidate's reason.
     pub reason: Option<String>,
-    /// When that candidate entered the election, in microseconds since the start of the lab.
+    /// When that candidate entered the election, in microseconds since the start of the lab. A
+    /// poll does not show that time.
     pub started_us: Option<u64>,
     /// The voters that took part, the winner first.
     pub candidates: Vec<Candidate>,
@@ -34,6 +44,12 @@ pub struct ElectionRecord {
     pub decided_by: Option<Criterion>,
     /// The voters that took no part, each with the reason.
     pub absent: Vec<(NodeId, String)>,
+    /// The observers, which do not vote.
+    #[serde(default)]
+    pub observers: Vec<NodeId>,
+    /// The part of the lab's configuration that hides the messages between servers.
+    #[serde(default)]
+    pub hidden_by: Option<String>,
     /// The first synchronization of each learner with the winner.
     pub catch_ups: Vec<CatchUp>,
     /// When the last reachable server had the winner's history and served clients.
@@ -194,12 +210,17 @@ impl ElectionRecord {
             leader,
             epoch,
             previous_epoch: None,
+            skipped_epochs: Vec::new(),
+            fault: None,
+            fault_us: None,
             started_by: None,
             reason: None,
             started_us: None,
             candidates,
             decided_by: None,
             absent: Vec::new(),
+            observers: Vec::new(),
+            hidden_by: None,
             catch_ups: Vec::new(),
             caught_up_us: None,
         };
@@ -227,6 +248,16 @@ impl ElectionRecord {
         self.decided_by = self.compare_best_two();
     }
 
+    /// Records that a server is an observer, and so neither a candidate nor an absent voter.
+    pub fn add_observer(&mut self, id: NodeId) {
+        if !self.observers.contains(&id) {
+            self.observers.push(id);
+        }
+        self.candidates.retain(|one| one.id != id);
+        self.absent.retain(|(absent, _)| *absent != id);
+        self.decided_by = self.compare_best_two();
+    }
+
     /// Returns a learner's synchronization, if it was observed.
     pub fn catch_up_of(&self, id: NodeId) -> Option<&CatchUp> {
         self.catch_ups.iter().find(|one| one.id == id)
@@ -242,7 +273,8 @@ impl ElectionRecord {
             let is_known = self.candidates.iter().all(|one| one.ballot().is_some());
             return match others().max() {
                 _ if !is_known => format!(
-                    "{leader} won; the reason is unknown, because not all votes were observed"
+                    "{leader} won; the reason is unknown, because {}",
+                    (self.hidden_by.as_deref()).unwrap_or("not all votes were observed")
                 ),
                 Some((.., other)) => format!("{leader} won: {other} did not vote for itself"),
                 None => format!("{leader} won: it was the only candidate"),
@@ -272,8 +304,10 @@ impl ElectionRecord {
                 .map(|(id, why)| (*id, format!("took no part ({why})"))),
         );
         for CatchUp { id, .. } in &self.catch_ups {
-            if servers.iter().all(|(known, _)| known != id) {
+            if self.observers.contains(id) {
                 servers.push((*id, "observer".to_owned()));
+            } else if servers.iter().all(|(known, _)| known != id) {
+                servers.push((*id, "joined later".to_owned()));
             }
         }
         servers
@@ -300,23 +334,64 @@ impl ElectionRecord {
         servers.iter().map(line).collect()
     }
 
-    /// Says what started the election, how the epoch changed, and when the servers had caught up.
-    pub fn describe_course(&self) -> String {
-        let start = match (self.started_by, &self.reason) {
-            (Some(node), Some(reason)) => format!("started by {node} ({reason})"),
-            _ => "start not observed".to_owned(),
+    /// Says what preceded the election: the fault, and the first server that reacted.
+    pub fn describe_start(&self) -> String {
+        let start = match (self.started_by, self.fault_us, self.started_us) {
+            (Some(node), Some(hit), Some(started)) => {
+                format!("{node} entered LOOKING {} later", format_span(hit, started))
+            }
+            (Some(node), None, _) => {
+                let reason = self.reason.as_deref().unwrap_or("reason unknown");
+                format!("started by {node} ({reason})")
+            }
+            _ => "the election's start was not observed".to_owned(),
         };
-        let epochs = match self.previous_epoch {
+        match &self.fault {
+            Some(fault) => format!("{fault}; {start}"),
+            None => start,
+        }
+    }
+
+    /// Says how the epoch changed, and when the servers had caught up.
+    pub fn describe_course(&self) -> String {
+        let mut text = match self.previous_epoch {
             Some(previous) => format!("epoch {previous} → {}", self.epoch),
             None => format!("epoch {}", self.epoch),
         };
-        let end = match (self.started_us, self.caught_up_us) {
-            (Some(from), Some(to)) => {
-                let took = to.saturating_sub(from) as f64 / 1e3;
-                format!("; all reachable servers had the leader's history after {took:.1} ms")
-            }
-            _ => String::new(),
-        };
-        format!("{start}; {epochs}{end}")
+        let mut skipped = Vec::new();
+        for (epoch, leader) in &self.skipped_epochs {
+            let leader = leader.map_or_else(|| "a server".to_owned(), |id| id.to_string());
+            skipped.push(format!(
+                "{leader} proposed epoch {epoch}, but was not seen to establish it"
+            ));
+        }
+        let between = self
+            .previous_epoch
+            .map_or(0, |previous| self.epoch - previous - 1);
+        match between - self.skipped_epochs.len() as i64 {
+            ..=0 => {}
+            1 => skipped.push("1 epoch in between was not observed".to_owned()),
+            count => skipped.push(format!("{count} epochs in between were not observed")),
+        }
+        if !skipped.is_empty() {
+            text += &format!(" ({})", skipped.join("; "));
+        }
+        if let (Some(from), Some(to)) = (self.started_us, self.caught_up_us) {
+            let took = format_span(from, to);
+            text += &format!("; all reachable servers had the leader's history after {took}");
+        }
+        text
     }
+
+    /// Returns the whole record in reading order: the start, the winner, the servers and the epoch.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![self.describe_start(), self.explain()];
+        lines.extend(self.describe_servers());
+        lines.push(self.describe_course());
+        lines
+    }
+}
+
+fn format_span(from_us: u64, to_us: u64) -> String {
+    format!("{:.1} ms", to_us.saturating_sub(from_us) as f64 / 1e3)
 }

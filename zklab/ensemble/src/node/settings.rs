@@ -188,6 +188,12 @@ impl Settings {
         Some(self.value("reconfigEnabled")?.eq_ignore_ascii_case("true"))
     }
 
+    /// Returns true if the servers encrypt their messages to each other.
+    pub(crate) fn has_quorum_tls(&self) -> bool {
+        self.value("sslQuorum")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
     /// Returns true if no setting configures `DigestAuthenticationProvider`, so that the lab can
     /// set its own super user.
     #[must_use]

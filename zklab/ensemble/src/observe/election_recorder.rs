@@ -6,20 +6,67 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::election_faults::{FaultHistory, cut_peers};
 use crate::event::election::{Candidate, CatchUp, ElectionRecord};
 use crate::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
 };
-use crate::id::NodeId;
+use crate::id::{NodeId, VotingRole};
+
+/// Period in which servers had no leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LookingPeriod {
+    /// When the period started. For an election whose start was not observed, the time of the
+    /// leader's fault, or else the time at which the winner was established.
+    pub from_us: u64,
+    /// When the last of the servers served, or stopped looking for another reason.
+    pub to_us: u64,
+    /// The servers that were LOOKING.
+    pub nodes: BTreeSet<NodeId>,
+    /// The first of these servers, with its reason.
+    pub started_by: Option<(NodeId, String)>,
+    /// How the period ended.
+    pub end: PeriodEnd,
+}
+
+/// End of a [`LookingPeriod`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeriodEnd {
+    /// A leader was established.
+    Elected {
+        /// Index of the election's record.
+        record: usize,
+        /// When a quorum was synchronized.
+        at_us: u64,
+    },
+    /// A single server joined an existing leader.
+    Joined,
+    /// A single server found no leader.
+    Unresolved,
+}
+
+/// Entry of a server into the LOOKING state.
+#[derive(Clone, Debug)]
+struct LookingStart {
+    t_us: u64,
+    reason: String,
+    /// Whether a poll showed it, at some time after it occurred.
+    is_polled: bool,
+    /// Index of the period of the election that the server was last part of.
+    election: Option<usize>,
+}
 
 /// What is known of one server process.
 #[derive(Debug, Default)]
 struct ServerView {
-    is_down: bool,
+    /// Why the server has no process.
+    down: Option<&'static str>,
     is_observer: bool,
     has_feed: bool,
     /// When and why the server stopped serving and entered an election.
-    looking_since: Option<(u64, String)>,
+    looking_since: Option<LookingStart>,
+    /// The winner of its last election.
+    elected: Option<NodeId>,
     /// Epoch and zxid of its last vote for itself.
     own_vote: Option<(i64, HexZxid)>,
     votes_for: Option<NodeId>,
@@ -36,20 +83,57 @@ struct ServerView {
 #[derive(Debug, Default)]
 pub struct ElectionRecorder {
     servers: BTreeMap<NodeId, ServerView>,
-    faults: BTreeMap<String, FaultDetails>,
+    /// The servers that have left the ensemble.
+    removed: BTreeSet<NodeId>,
+    faults: FaultHistory,
     has_wire_events: bool,
-    /// Time of the last fault that hit a leader.
+    /// The last winner, until it exits or enters LOOKING.
+    leader: Option<NodeId>,
+    /// The last winner, if it exited as the leader and the lab did not cause that.
+    crashed_leader: Option<NodeId>,
+    /// Time of the last election, or of a later fault that hit its winner.
     leader_fault_us: u64,
+    /// The epochs proposed since the last election, each with its prospective leader.
+    proposed_epochs: BTreeMap<i64, Option<NodeId>>,
     /// The records so far. The last one still grows as learners join its leader.
     records: Vec<ElectionRecord>,
     /// The reachable servers that do not serve under the last leader yet.
     pending: BTreeSet<NodeId>,
+    periods: Vec<LookingPeriod>,
+    /// Index of the period of the last election.
+    last_election: Option<usize>,
+    last_event_us: u64,
 }
 
 impl ElectionRecorder {
+    /// Creates a recorder for a lab with these servers.
+    pub(crate) fn new(members: impl IntoIterator<Item = (NodeId, VotingRole)>) -> Self {
+        let view = |(id, role)| {
+            let view = ServerView {
+                down: Some("not started"),
+                is_observer: role == VotingRole::Observer,
+                ..ServerView::default()
+            };
+            (id, view)
+        };
+        Self {
+            servers: members.into_iter().map(view).collect(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the records of the elections so far.
     pub fn records(&self) -> &[ElectionRecord] {
         &self.records
+    }
+
+    /// Returns the records, and all periods without a leader in the order of their starts.
+    pub fn finish(mut self) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
+        for node in Vec::from_iter(self.servers.keys().copied()) {
+            self.end_looking(self.last_event_us, node, PeriodEnd::Unresolved);
+        }
+        self.periods.sort_by_key(|period| period.from_us);
+        (self.records, self.periods)
     }
 
     /// Processes one event.
@@ -60,15 +144,15 @@ impl ElectionRecorder {
         src: EventSource,
         kind: &LabEventKind,
     ) {
+        self.last_event_us = self.last_event_us.max(t_us);
         match kind {
             LabEventKind::FaultOn(fault) => {
-                let last = self.records.last();
-                if last.is_some_and(|record| fault.nodes.contains(&record.leader)) {
+                if self.faults.begin(t_us, fault, self.leader) {
                     self.leader_fault_us = t_us;
                 }
-                self.faults.insert(fault.id.clone(), fault.clone());
             }
-            LabEventKind::FaultOff(fault) => drop(self.faults.remove(&fault.id)),
+            LabEventKind::FaultOff(fault) => self.faults.end(t_us, &fault.id),
+            LabEventKind::ElectionResult(published) => self.adopt_configuration(published),
             LabEventKind::WireMessage(message) => {
                 self.has_wire_events = true;
                 if message.state == Some(Role::Looking) && message.fate == DeliveryStatus::Delivered
@@ -86,6 +170,55 @@ impl ElectionRecorder {
         }
     }
 
+    /// Copies what only the running lab knew into the record of the same election.
+    fn adopt_configuration(&mut self, published: &ElectionRecord) {
+        let Some(record) = self
+            .records
+            .iter_mut()
+            .rfind(|one| one.epoch == published.epoch)
+        else {
+            return;
+        };
+        published
+            .observers
+            .iter()
+            .for_each(|id| record.add_observer(*id));
+        record.hidden_by.clone_from(&published.hidden_by);
+        for (id, why) in &published.absent {
+            let is_candidate = record.candidates.iter().any(|one| one.id == *id);
+            if !is_candidate && record.absent.iter().all(|(known, _)| known != id) {
+                record.absent.push((*id, why.clone()));
+            }
+        }
+    }
+
+    /// Handles the start or the exit of a server's process.
+    fn on_process_change(&mut self, t_us: u64, node: NodeId, kind: &LabEventKind) {
+        self.end_looking(t_us, node, PeriodEnd::Unresolved);
+        let has_led = self.leader.take_if(|leader| *leader == node).is_some();
+        let has_exited = matches!(kind, LabEventKind::NodeExited { .. });
+        if has_exited {
+            self.pending.remove(&node);
+        }
+        if has_led
+            && matches!(
+                kind,
+                LabEventKind::NodeExited {
+                    expected: false,
+                    ..
+                }
+            )
+        {
+            self.crashed_leader = Some(node);
+        }
+        let server = self.servers.entry(node).or_default();
+        *server = ServerView {
+            down: has_exited.then_some("down"),
+            is_observer: server.is_observer,
+            ..ServerView::default()
+        };
+    }
+
     fn on_node_event(&mut self, t_us: u64, node: NodeId, src: EventSource, kind: &LabEventKind) {
         let server = self.servers.entry(node).or_default();
         server.has_feed |= src == EventSource::Zkd;
@@ -97,15 +230,26 @@ impl ElectionRecorder {
         };
         match kind {
             LabEventKind::NodeSpawned { .. } | LabEventKind::NodeExited { .. } => {
-                *server = ServerView {
-                    is_down: matches!(kind, LabEventKind::NodeExited { .. }),
-                    is_observer: server.is_observer,
-                    ..ServerView::default()
-                };
+                self.on_process_change(t_us, node, kind);
             }
-            LabEventKind::NodeRemoved { .. } => drop(self.servers.remove(&node)),
+            LabEventKind::NodeAdded { membership } => {
+                server.is_observer = *membership == VotingRole::Observer;
+                self.removed.remove(&node);
+            }
+            LabEventKind::NodeRemoved { .. } => drop(self.removed.insert(node)),
+            LabEventKind::ElectionEnded { winner, .. } => server.elected = winner.parse().ok(),
+            LabEventKind::EpochProposed { epoch } => {
+                self.proposed_epochs.entry(*epoch).or_insert(server.elected);
+            }
             LabEventKind::ElectionStarted { reason } if !is_repeated => {
-                server.looking_since.get_or_insert((t_us, reason.clone()));
+                self.leader.take_if(|leader| *leader == node);
+                server.looking_since.get_or_insert_with(|| LookingStart {
+                    t_us,
+                    reason: reason.clone(),
+                    is_polled: src == EventSource::Probe,
+                    election: None,
+                });
+                server.elected = None;
                 (server.own_vote, server.votes_for) = (None, None);
                 server.left_epoch = server.serving_epoch.take();
                 server.syncs.clear();
@@ -131,7 +275,10 @@ impl ElectionRecorder {
                     .or(server.serving_epoch);
                 server.is_observer = *role == Role::Observer;
                 if let Some(record) = self.records.last_mut().filter(|_| server.is_observer) {
-                    record.absent.retain(|(id, _)| *id != node);
+                    record.add_observer(node);
+                }
+                if src == EventSource::Zkd {
+                    self.on_epoch_served(t_us, node, *epoch);
                 }
                 if !is_repeated {
                     self.on_serving(t_us, node);
@@ -151,16 +298,52 @@ impl ElectionRecorder {
         }
     }
 
+    /// Records an election if a learner serves in its epoch before the leader has reported it.
+    fn on_epoch_served(&mut self, t_us: u64, learner: NodeId, epoch: i64) {
+        let is_looking = |id: &NodeId| {
+            self.servers
+                .get(id)
+                .is_some_and(|one| one.looking_since.is_some())
+        };
+        if let Some(leader) = self.servers[&learner].elected.filter(is_looking) {
+            self.on_elected(t_us, leader, epoch);
+        }
+    }
+
     fn on_serving(&mut self, t_us: u64, node: NodeId) {
-        let server = self.servers.entry(node).or_default();
         let serves_last_leader = self.pending.remove(&node);
-        (server.looking_since, server.own_vote, server.votes_for) = (None, None, None);
+        let server = self.servers.entry(node).or_default();
+        // A poll may show a server of the last election as LOOKING only after that election.
+        if let Some(start) = &mut server.looking_since
+            && start.is_polled
+            && serves_last_leader
+        {
+            start.election = self.last_election;
+        }
+        (server.own_vote, server.votes_for) = (None, None);
         server.voters.clear();
+        self.end_looking(t_us, node, PeriodEnd::Joined);
         if let Some(record) = self.records.last_mut()
             && serves_last_leader
             && self.pending.is_empty()
         {
             record.caught_up_us = Some(t_us);
+        }
+    }
+
+    /// Ends the time in which a server was LOOKING: a part of an election, or a period of its own.
+    fn end_looking(&mut self, t_us: u64, node: NodeId, end: PeriodEnd) {
+        let Some(start) = self.servers.entry(node).or_default().looking_since.take() else {
+            return;
+        };
+        match start.election {
+            Some(index) if end == PeriodEnd::Joined => {
+                let period = &mut self.periods[index];
+                period.to_us = period.to_us.max(t_us);
+                period.nodes.insert(node);
+            }
+            Some(_) => {}
+            None => self.periods.push(single_period(node, start, t_us, end)),
         }
     }
 
@@ -171,7 +354,9 @@ impl ElectionRecorder {
         }
         let (mut candidates, mut absent) = (vec![self.candidate(leader)], Vec::new());
         self.pending.clear();
-        for (id, server) in self.servers.iter().filter(|(id, _)| **id != leader) {
+        let mut observers = Vec::new();
+        let is_other = |id: &NodeId| *id != leader && !self.removed.contains(id);
+        for (id, server) in self.servers.iter().filter(|(id, _)| is_other(id)) {
             let obstacle = self.obstacle(*id, leader);
             if obstacle.is_none() {
                 self.pending.insert(*id);
@@ -179,28 +364,24 @@ impl ElectionRecorder {
             // Without a feed or decoded packets, any server that can take part may have done so.
             let is_unobservable = !server.has_feed && !self.has_wire_events && obstacle.is_none();
             if server.is_observer {
-                continue;
-            }
-            if is_unobservable || self.has_lost_to(*id, leader) {
+                observers.push(*id);
+            } else if is_unobservable || self.has_lost_to(*id, leader) {
                 candidates.push(self.candidate(*id));
             } else {
                 let why = obstacle.unwrap_or("no vote of it was seen in time");
                 absent.push((*id, why.to_owned()));
             }
         }
-        let starts = candidates.iter().filter_map(|one| {
-            let (t_us, reason) = self.servers.get(&one.id)?.looking_since.clone()?;
-            Some((t_us, one.id, reason))
-        });
-        // A server that was LOOKING before the leader failed did not start this election.
-        let start = starts.min_by_key(|(t_us, ..)| (*t_us < self.leader_fault_us, *t_us));
         let mut record = ElectionRecord::new(leader, epoch, candidates);
-        if let Some((t_us, id, reason)) = start {
-            (record.started_us, record.started_by, record.reason) =
-                (Some(t_us), Some(id), Some(reason));
-        }
-        (record.previous_epoch, record.absent) = (previous_epoch, absent);
+        (record.previous_epoch, record.absent, record.observers) =
+            (previous_epoch, absent, observers);
+        record.skipped_epochs = Vec::from_iter(std::mem::take(&mut self.proposed_epochs));
+        (record.skipped_epochs).retain(|(one, _)| Some(*one) > previous_epoch && *one < epoch);
         record.caught_up_us = self.pending.is_empty().then_some(t_us);
+        self.record_start(t_us, &mut record);
+        self.add_period(t_us, &record);
+        (self.leader, self.leader_fault_us) = (Some(leader), t_us);
+        self.faults.on_elected();
         let winner = self.servers.entry(leader).or_default();
         self.records.push(record);
         for kind in std::mem::take(&mut winner.syncs) {
@@ -208,6 +389,64 @@ impl ElectionRecorder {
         }
         winner.looking_since = None;
         winner.voters.clear();
+    }
+
+    /// Fills in which candidate started an election, and which fault preceded it.
+    fn record_start(&mut self, elected_us: u64, record: &mut ElectionRecord) {
+        let candidates = record.candidates.iter();
+        let starts = candidates
+            .filter_map(|one| Some((one.id, self.servers.get(&one.id)?.looking_since.as_ref()?)));
+        // A server that was LOOKING before the leader failed did not start this election.
+        let first = starts
+            .min_by_key(|(_, one)| (one.t_us < self.leader_fault_us, one.is_polled, one.t_us));
+        if let Some((id, start)) = first {
+            (record.started_by, record.reason) = (Some(id), Some(start.reason.clone()));
+            record.started_us = (!start.is_polled).then_some(start.t_us);
+        }
+        let start_us = first.map_or(elected_us, |(_, start)| start.t_us);
+        (record.fault, record.fault_us) = self.faults.describe_before(start_us);
+        if let Some(leader) = self
+            .crashed_leader
+            .take()
+            .filter(|_| record.fault_us.is_none())
+        {
+            record.fault = Some(format!("the leader {leader} exited unexpectedly"));
+        }
+    }
+
+    /// Adds the period of an election, and makes the reachable LOOKING servers a part of it.
+    fn add_period(&mut self, at_us: u64, record: &ElectionRecord) {
+        let from_us = record.started_us.or(record.fault_us).unwrap_or(at_us);
+        let (index, mut nodes, mut earlier) = (self.periods.len(), BTreeSet::new(), Vec::new());
+        for (id, server) in &mut self.servers {
+            let is_part =
+                self.pending.contains(id) || record.candidates.iter().any(|one| one.id == *id);
+            let Some(start) = server.looking_since.as_mut().filter(|_| is_part) else {
+                continue;
+            };
+            if start.election.is_none() && record.fault_us.is_some_and(|us| start.t_us < us) {
+                earlier.push(single_period(
+                    *id,
+                    start.clone(),
+                    from_us,
+                    PeriodEnd::Unresolved,
+                ));
+            }
+            start.election = Some(index);
+            nodes.insert(*id);
+        }
+        self.periods.push(LookingPeriod {
+            from_us,
+            to_us: at_us,
+            nodes,
+            started_by: record.started_by.zip(record.reason.clone()),
+            end: PeriodEnd::Elected {
+                record: self.records.len(),
+                at_us,
+            },
+        });
+        self.periods.extend(earlier);
+        self.last_election = Some(index);
     }
 
     fn candidate(&self, id: NodeId) -> Candidate {
@@ -229,23 +468,29 @@ impl ElectionRecorder {
 
     /// Returns what keeps a server from communicating with the leader, if anything.
     fn obstacle(&self, id: NodeId, leader: NodeId) -> Option<&'static str> {
-        let links = [format!("{id}>{leader}"), format!("{leader}>{id}")];
         let of_fault = |fault: &FaultDetails| match fault.what {
+            FaultKind::Stop | FaultKind::Restart if fault.nodes.contains(&id) => Some("stopping"),
             FaultKind::Pause if fault.nodes.contains(&id) => Some("paused"),
-            FaultKind::Partition if links.iter().any(|link| fault.links.contains(link)) => {
-                Some("cut off")
-            }
+            FaultKind::Partition if cut_peers(fault, leader).contains(&id) => Some("cut off"),
             _ => None,
         };
-        let is_down = self.servers[&id].is_down;
-        is_down
-            .then_some("down")
-            .or_else(|| self.faults.values().find_map(of_fault))
+        let down = self.servers[&id].down;
+        down.or_else(|| self.faults.active().find_map(of_fault))
     }
 }
 
-/// Adds a learner's first synchronization to the last record. A later report of the same one replaces it if it has
-/// counted the transactions.
+fn single_period(node: NodeId, start: LookingStart, to_us: u64, end: PeriodEnd) -> LookingPeriod {
+    LookingPeriod {
+        from_us: start.t_us,
+        to_us: to_us.max(start.t_us),
+        nodes: BTreeSet::from([node]),
+        started_by: Some((node, start.reason)),
+        end,
+    }
+}
+
+/// Adds a learner's first synchronization to the last record. A later report of the same one
+/// replaces it if it has counted the transactions.
 fn add_catch_up(records: &mut [ElectionRecord], kind: &LabEventKind) {
     let pair = CatchUp::of_event(kind, records).zip(records.last_mut());
     let Some((new, record)) = pair.filter(|(new, record)| new.id != record.leader) else {
@@ -265,172 +510,4 @@ fn add_catch_up(records: &mut [ElectionRecord], kind: &LabEventKind) {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    /// Returns the last record after three servers have started and these events have occurred.
-    fn record(src: EventSource, events: Vec<(u8, Value)>) -> ElectionRecord {
-        let mut recorder = ElectionRecorder::default();
-        let starts = (1..=3).flat_map(|id| {
-            let spawned = json!({"kind": "node.spawned", "pid": 1});
-            [
-                (id, spawned),
-                (id, json!({"kind": "election.started", "reason": "start"})),
-            ]
-        });
-        for (t_us, (id, kind)) in (0..).zip(starts.chain(events)) {
-            recorder.observe(
-                t_us,
-                Some(NodeId(id)),
-                src,
-                &serde_json::from_value(kind).unwrap(),
-            );
-        }
-        recorder.records().last().unwrap().clone()
-    }
-
-    fn vote(from: u8, winner: u8, (epoch, zxid): (i64, &str)) -> (u8, Value) {
-        let name = format!("n{winner}");
-        (
-            from,
-            json!({"kind": "election.vote", "round": 1, "for": name, "epoch": epoch, "zxid": zxid}),
-        )
-    }
-
-    fn elected(leader: u8) -> (u8, Value) {
-        (leader, json!({"kind": "leader.elected", "epoch": 3}))
-    }
-
-    #[test]
-    fn names_the_value_that_decided() {
-        let winner = (2, "0x100000009");
-        for (loser, why) in [
-            (
-                (1, "0x10000000a"),
-                "its epoch 2 was the newest (n1 had a newer zxid, but epoch 1)",
-            ),
-            (
-                (2, "0x100000004"),
-                "its zxid 0x100000009 was the newest (n1 lacked 5 transactions)",
-            ),
-            (
-                winner,
-                "its id was the highest in a tie (n1 had the same epoch and zxid)",
-            ),
-        ] {
-            // The best vote, that of n3, reaches no other server.
-            let best = vote(3, 3, (2, "0x200000001"));
-            let events = vec![
-                best,
-                vote(1, 1, loser),
-                vote(2, 2, winner),
-                vote(1, 2, winner),
-                elected(2),
-            ];
-            let record = record(EventSource::Zkd, events);
-            assert_eq!(record.explain(), format!("n2 won: {why}"));
-            assert_eq!(
-                record.absent,
-                [(NodeId(3), "no vote of it was seen in time".to_owned())]
-            );
-        }
-    }
-
-    #[test]
-    fn says_why_a_higher_id_lost() {
-        let (newest, behind) = ((1, "0x100000009"), (1, "0x100000004"));
-        let own = [vote(1, 1, newest), vote(2, 2, newest), vote(3, 3, behind)];
-        let last = [vote(1, 2, newest), vote(3, 2, newest), elected(2)];
-        assert_eq!(
-            record(EventSource::Zkd, [own, last].concat()).explain(),
-            "n2 won: its id was the highest in a tie (n1 had the same epoch and zxid; n3 lacked 5 transactions)"
-        );
-    }
-
-    #[test]
-    fn counts_discarded_and_received_transactions_separately() {
-        let sync = |txns: Value| {
-            let kind = json!({"kind": "sync", "to": "n3", "mode": "TRUNC", "from_zxid": "0x100000009",
-                "to_zxid": "0x100000004", "txns": txns});
-            (2, kind)
-        };
-        let events = vec![sync(Value::Null), elected(2)];
-        let describe = |events| record(EventSource::Zkd, events).catch_ups[0].describe();
-        let start = "TRUNC: discarded 5 transactions after 0x100000004, received";
-        assert_eq!(
-            describe(events.clone()),
-            format!("{start} an unknown number of transactions")
-        );
-        let events = [events, vec![sync(288.into())]].concat();
-        assert_eq!(describe(events), format!("{start} 288 transactions"));
-    }
-
-    #[test]
-    fn counts_what_a_snapshot_discards_from_an_earlier_epoch() {
-        let describe = |from: &str| {
-            let sync = json!({"kind": "sync", "to": "n3", "mode": "SNAP", "from_zxid": from,
-                "to_zxid": "0x300000007"});
-            let events = vec![vote(2, 2, (2, "0x200000004")), elected(2), (2, sync)];
-            record(EventSource::Zkd, events).catch_ups[0].describe()
-        };
-        assert!(describe("0x200000009").starts_with("SNAP: discarded 5 transactions,"));
-        assert!(describe("0x200000004").starts_with("SNAP: received"));
-        assert!(describe("0x100000009").starts_with("SNAP: discarded an unknown number"));
-    }
-
-    #[test]
-    fn election_starts_with_the_first_server_that_notices_the_leaders_fault() {
-        let started = |id, reason| (id, json!({"kind": "election.started", "reason": reason}));
-        let serving =
-            json!({"kind": "node.serving", "role": "follower", "epoch": 2, "zxid": "0x0"});
-        let kill = json!({"kind": "fault.on", "id": "k1", "fault": "", "what": "kill",
-            "nodes": ["n3"], "effective_us": 0});
-        let values = (2, "0x200000001");
-        let events = vec![
-            (3, json!({"kind": "leader.elected", "epoch": 2})),
-            (2, serving),
-            (3, kill),
-            started(2, "the leader is gone"),
-            vote(2, 2, values),
-            vote(1, 2, values),
-            elected(2),
-        ];
-        let record = record(EventSource::Zkd, events);
-        assert_eq!(
-            (record.candidates.len(), record.started_by),
-            (2, Some(NodeId(2)))
-        );
-    }
-
-    #[test]
-    fn explains_a_server_that_did_not_vote_for_itself() {
-        let explain = |last_zxid: &str| {
-            let values = (2, "0x200000009");
-            let serving =
-                json!({"kind": "node.serving", "role": "follower", "epoch": 2, "zxid": "0x0"});
-            let sync = json!({"kind": "sync", "to": "n3", "mode": "DIFF", "from_zxid": last_zxid,
-                "to_zxid": values.1});
-            let started = json!({"kind": "election.started", "reason": ""});
-            let votes = [vote(2, 2, values), vote(3, 2, values)];
-            let events = [[(3, serving), (3, started)], votes, [(2, sync), elected(2)]];
-            record(EventSource::Zkd, events.concat()).explain()
-        };
-        assert!(explain("0x200000004").ends_with("(n3 lacked 5 transactions)"));
-        assert_eq!(explain("0x200000009"), "n2 won: n3 did not vote for itself");
-    }
-
-    #[test]
-    fn polls_alone_leave_the_reason_unknown() {
-        let record = record(EventSource::Probe, vec![elected(3)]);
-        assert_eq!((record.decided_by, record.absent.len()), (None, 0));
-        assert!(record.explain().contains("unknown"));
-        assert!(
-            record
-                .describe_servers()
-                .iter()
-                .all(|line| line.contains("unknown"))
-        );
-    }
-}
+mod tests;

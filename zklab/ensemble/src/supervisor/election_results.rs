@@ -1,6 +1,6 @@
 //! Adds an `election.result` event to the lab's events after each election.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -16,10 +16,14 @@ pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Publishes each record once its learners have caught up, until the lab is gone.
 pub(super) async fn publish_until_down(lab: Weak<Ensemble>) {
-    let Some(mut changes) = lab.upgrade().map(|lab| lab.journal.subscribe()) else {
+    let start = |lab: Arc<Ensemble>| (lab.journal.subscribe(), new_recorder(&lab));
+    let Some((mut changes, recorder)) = lab.upgrade().map(start) else {
         return;
     };
-    let mut publisher = ResultPublisher::default();
+    let mut publisher = ResultPublisher {
+        recorder,
+        ..ResultPublisher::default()
+    };
     loop {
         sleep(REPORT_DELAY_MAX).await;
         changes.mark_unchanged();
@@ -29,6 +33,19 @@ pub(super) async fn publish_until_down(lab: Weak<Ensemble>) {
         if is_idle && changes.changed().await.is_err() {
             return;
         }
+    }
+}
+
+fn new_recorder(lab: &Ensemble) -> ElectionRecorder {
+    ElectionRecorder::new(lab.nodes().iter().map(|node| (node.id, node.membership)))
+}
+
+/// Names the part of the lab's configuration that keeps it from decoding votes, if there is one.
+fn why_votes_are_hidden(lab: &Ensemble) -> Option<&'static str> {
+    match lab.net.links() {
+        None => Some("the loopback network does not show the votes"),
+        Some(links) if !links.has_dissector() => Some("the lab was started with --no-wire"),
+        Some(_) => (lab.spec.settings.has_quorum_tls()).then_some("sslQuorum encrypts the votes"),
     }
 }
 
@@ -61,7 +78,9 @@ impl ResultPublisher {
             if may_grow && since.elapsed() < CATCH_UP_TIMEOUT {
                 return false;
             }
-            let kind = LabEventKind::ElectionResult(Box::new(record.clone()));
+            let mut published = Box::new(record.clone());
+            published.hidden_by = why_votes_are_hidden(lab).map(str::to_owned);
+            let kind = LabEventKind::ElectionResult(published);
             lab.journal
                 .push(now_us(), Some(record.leader), EventSource::Lab, kind);
             (self.published_count, self.waiting_since) = (self.published_count + 1, None);

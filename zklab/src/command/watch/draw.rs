@@ -1,6 +1,6 @@
 //! Renders the live view: one scrolling lane per node, the active faults, two plots on the same
-//! time axis, recent events and the keys. Every state has its own glyph, so the view also works
-//! without color.
+//! time axis, the last election, recent events and the keys. Every state has its own glyph, so the
+//! view also works without color.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -10,7 +10,6 @@ use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
 use super::model::{NodeLane, ViewModel};
 use crate::command::events;
 use crate::ensemble::status::Status;
-use crate::event::LabEventKind;
 use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Column at which the lanes and plots start. Labels are to its left.
@@ -21,6 +20,9 @@ const MIN_SIZE: (u16, u16) = (60, 16);
 const PLOT_ROWS: u16 = 3;
 /// Number of rows used by everything except the lanes and the events.
 const FIXED_ROWS: u16 = 12;
+
+/// Number of rows that the record of an election leaves for the events.
+const EVENT_ROWS_MIN: u16 = 2;
 
 /// Text writer that clips at the edges of its area.
 struct Painter<'b> {
@@ -86,6 +88,7 @@ pub(super) fn draw_screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
     latencies(&mut pen, screen, y + 1 + PLOT_ROWS);
     let top = y + 1 + 2 * PLOT_ROWS;
     let bottom = area.height - 2;
+    let top = last_election(&mut pen, screen, top, bottom - EVENT_ROWS_MIN);
     recent_events(&mut pen, screen, top, bottom);
     footer(&mut pen, screen, bottom);
     if screen.help {
@@ -364,31 +367,45 @@ fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u1
         .events
         .iter()
         .filter(|event| !frozen || event.t_us <= edge);
-    // The first line of an election's result is the most important, so it comes last.
-    let lines = events.rev().flat_map(|event| {
-        let lines = Vec::from_iter(events::describe(&event.kind).split('\n').map(str::to_owned));
-        lines.into_iter().map(move |line| (event, line))
-    });
-    let lines: Vec<_> = lines.take(rows).collect();
-    for (row, (event, line)) in lines.iter().rev().enumerate() {
-        let y = top + u16::try_from(row).unwrap_or(u16::MAX);
-        let at = format!(
-            "+{}.{:03}",
-            event.t_us / 1_000_000,
-            event.t_us / 1000 % 1000
-        );
-        pen.write_text(1, y, &at, dim());
+    let events: Vec<_> = events.rev().take(rows).collect();
+    for (y, event) in (top..).zip(events.into_iter().rev()) {
+        pen.write_text(1, y, &format_time(event.t_us), dim());
         let node = event.node.map_or("–".to_owned(), |node| node.to_string());
         pen.write_text(11, y, &node, bold());
         let kind = event.kind_name();
-        // A result needs the whole width.
-        if matches!(event.kind, LabEventKind::ElectionResult(_)) {
-            pen.write_text(11, y, line, bold());
-            continue;
-        }
         let x = pen.write_text(15, y, &format!("{kind:<18}"), event_style(&kind));
-        pen.write_text(x + 1, y, line, plain());
+        pen.write_text(x + 1, y, &events::describe(&event.kind), plain());
     }
+}
+
+fn format_time(t_us: u64) -> String {
+    format!("+{}.{:03}", t_us / 1_000_000, t_us / 1000 % 1000)
+}
+
+/// Draws the record of the last election from row `top`, and returns the row after it. If the
+/// record would reach `bottom`, its end is left out.
+fn last_election(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u16) -> u16 {
+    let Some((t_us, record)) = screen.last_election().filter(|_| top < bottom) else {
+        return top;
+    };
+    let width = usize::from(pen.area.width) - 13;
+    let wrap = |line: &String| {
+        let parts = textwrap::wrap(line, textwrap::Options::new(width).subsequent_indent("  "));
+        Vec::from_iter(parts.into_iter().map(String::from))
+    };
+    let mut lines = Vec::from_iter(record.lines().iter().flat_map(wrap));
+    let rows = usize::from(bottom - top);
+    if lines.len() > rows {
+        lines.truncate(rows);
+        lines[rows - 1].push_str(" …");
+    }
+    pen.write_text(1, top, &format_time(*t_us), dim());
+    let mut y = top;
+    for line in lines {
+        pen.write_text(11, y, &line, bold());
+        y += 1;
+    }
+    y
 }
 
 fn event_style(kind: &str) -> Style {

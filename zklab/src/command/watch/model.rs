@@ -6,6 +6,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::feed::Update;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
+use crate::event::election::ElectionRecord;
 use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
 use crate::node::VotingRole;
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
@@ -105,6 +106,8 @@ pub(super) struct ViewModel {
     pub(super) status: Option<Status>,
     /// Recent events, oldest first.
     pub(super) events: VecDeque<LabEvent>,
+    /// The results of recent elections with their times, oldest first.
+    elections: VecDeque<(u64, ElectionRecord)>,
     /// Write throughput samples: start, end and writes per second.
     pub(super) write_rate_samples: VecDeque<(u64, u64, f64)>,
     last_zxid: Option<(u64, i64)>,
@@ -138,6 +141,7 @@ impl ViewModel {
             faults: VecDeque::new(),
             status: None,
             events: VecDeque::new(),
+            elections: VecDeque::new(),
             write_rate_samples: VecDeque::new(),
             last_zxid: None,
             probe_samples: VecDeque::new(),
@@ -175,6 +179,13 @@ impl ViewModel {
     pub(super) fn right_edge_us(&self) -> u64 {
         let edge = self.view_frozen_at_us.unwrap_or(self.now_us);
         edge.saturating_sub(self.start_us.unwrap_or(edge))
+    }
+
+    /// Returns the last election in the view, and the time of its result.
+    pub(super) fn last_election(&self) -> Option<&(u64, ElectionRecord)> {
+        let is_live = self.view_frozen_at_us.is_none();
+        let mut elections = self.elections.iter();
+        elections.rfind(|(t_us, _)| is_live || *t_us <= self.right_edge_us())
     }
 
     /// Returns the time that one column covers.
@@ -235,6 +246,9 @@ impl ViewModel {
     }
 
     fn apply_event(&mut self, event: LabEvent) {
+        if let LabEventKind::ElectionResult(record) = event.kind {
+            return push_bounded(&mut self.elections, (event.t_us, *record));
+        }
         let Ok(value) = serde_json::to_value(&event) else {
             return;
         };

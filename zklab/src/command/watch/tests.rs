@@ -256,6 +256,41 @@ fn view_matches_golden_files() {
 }
 
 #[test]
+fn last_election_stays_on_the_screen_in_reading_order() {
+    let mut screen = sample_model();
+    let result = json!({"kind": "election.result", "leader": "n4", "epoch": 2, "previous_epoch": 1,
+        "fault": "the leader n5 was killed (k1)", "candidates": [{"id": "n4"}],
+        "absent": [["n5", "down"]], "catch_ups": []});
+    event(&mut screen, 4600, "n4", "lab", result);
+    for ms in 9000..9050 {
+        event(
+            &mut screen,
+            ms,
+            "",
+            "host",
+            json!({"kind": "host.stall", "ms": 30}),
+        );
+    }
+    let parts = [
+        "was killed",
+        "n4 won",
+        "n5 took no part",
+        "epoch 1 → 2",
+        "host.stall",
+    ];
+    let text = render(&screen, 120, 32);
+    assert!(
+        parts.map(|part| text.find(part).expect(part)).is_sorted(),
+        "{text}"
+    );
+    for height in 16..32 {
+        let text = render(&screen, 60, height);
+        assert!(text.contains("host.stall"), "{text}");
+        assert!(height < 20 || text.contains("was killed"), "{text}");
+    }
+}
+
+#[test]
 fn frozen_view_does_not_change() {
     let mut screen = sample_model();
     type_(&mut screen, ' ');

@@ -163,7 +163,11 @@ fn timeline_has_lanes_faults_and_elections() {
         .iter()
         .map(|election| matches!(election.end, ElectionOutcome::Won { .. }))
         .collect();
-    assert_eq!(ends, [true, true, false, true, false], "old leaders rejoin");
+    assert_eq!(
+        ends,
+        [true, true, false, true, false, false, false],
+        "old leaders rejoin, and then two followers"
+    );
 }
 
 #[test]
@@ -175,6 +179,9 @@ fn messages_become_rows_and_lost_ones_are_marked() {
         )
     };
     let events = [
+        RecordedEvent::from_json(
+            json!({"t_us": 5, "node": "n5", "src": "wire", "kind": "election.started", "reason": ""}),
+        ),
         message(10, "n1", "n2", "VOTE", "delivered"),
         message(12, "n1", "n3", "VOTE", "delivered"),
         message(20, "n2", "n1", "VOTE", "dropped"),
@@ -182,7 +189,7 @@ fn messages_become_rows_and_lost_ones_are_marked() {
             json!({"t_us": 30, "node": "n5", "src": "wire", "kind": "leader.elected", "epoch": 2}),
         ),
     ];
-    let elections = crate::analysis::elections::group_into_elections(&events);
+    let elections = crate::analysis::elections::list(&events);
     let [election] = elections.as_slice() else {
         panic!("{elections:?}");
     };
@@ -202,6 +209,7 @@ fn messages_become_rows_and_lost_ones_are_marked() {
     assert_eq!(
         rows,
         [
+            "n5 > : enters LOOKING (plain)",
             "n1 > n2 n3: vote for n5 (round 2) (vote)",
             "n2 > n1: vote for n5 (round 2) – dropped (bad)",
             "n5 > : leads epoch 2: a quorum is synchronized (good)",
@@ -289,7 +297,7 @@ fn a_minute_with_a_hundred_thousand_operations_stays_small() {
             ));
             let t_us = t_us + 20_000;
             events.push_str(&format!(
-                "{{\"t_us\":{t_us},\"node\":\"n{node}\",\"src\":\"zkd\",\"kind\":\"node.serving\",\"role\":\"follower\"}}\n"
+                "{{\"t_us\":{t_us},\"node\":\"n{node}\",\"src\":\"zkd\",\"kind\":\"node.serving\",\"role\":\"follower\",\"epoch\":1,\"zxid\":\"0x0\"}}\n"
             ));
         }
     }
@@ -350,7 +358,7 @@ fn markdown_names_rule_and_evidence() {
 
 #[test]
 fn each_election_is_listed_once_at_any_pace_and_a_rejoin_is_none() {
-    for step_us in [100, 5_000, 40_000, 200_000] {
+    for step_us in [100, 5_000, 40_000, 200_000, 3_000_000] {
         let mut run = RunData::default();
         for epoch in 1..=4 {
             for (node, src, kind) in [
@@ -363,7 +371,8 @@ fn each_election_is_listed_once_at_any_pace_and_a_rejoin_is_none() {
             ] {
                 let t_us = run.events.len() * step_us;
                 run.events.push(RecordedEvent::from_json(
-                    json!({"t_us": t_us, "node": node, "src": src, "kind": kind, "epoch": epoch}),
+                    json!({"t_us": t_us, "node": node, "src": src, "kind": kind, "epoch": epoch,
+                        "reason": "", "role": "follower", "zxid": "0x0"}),
                 ));
             }
         }
@@ -375,6 +384,48 @@ fn each_election_is_listed_once_at_any_pace_and_a_rejoin_is_none() {
             rejoins.matches("n2 entered LOOKING; rejoined").count(),
         ];
         assert_eq!(counts, [4; 3], "events {step_us} µs apart");
+    }
+}
+
+#[test]
+fn election_has_a_duration_only_from_an_observed_start() {
+    let started = json!({"kind": "election.started", "reason": ""});
+    let first = json!({"kind": "leader.elected", "epoch": 1, "node": "n3"});
+    let kill = json!({"kind": "fault.on", "id": "k1", "what": "kill", "fault": "",
+        "nodes": ["n3"], "effective_us": 0});
+    for (src, before, heading) in [
+        (
+            "wire",
+            vec![],
+            "n2 entered LOOKING; n2 became leader of epoch 2 after 2",
+        ),
+        (
+            "probe",
+            vec![],
+            "n2 became leader of epoch 2; the start was not observed",
+        ),
+        (
+            "probe",
+            vec![first, kill],
+            "was killed (k1); n2 became leader of epoch 2 after 4",
+        ),
+    ] {
+        let last = vec![
+            started.clone(),
+            json!({"kind": "leader.elected", "epoch": 2}),
+        ];
+        let mut run = RunData::default();
+        for (index, mut event) in [before, last].concat().into_iter().enumerate() {
+            event["node"] = event["node"].as_str().unwrap_or("n2").into();
+            event["src"] = src.into();
+            event["t_us"] = (index * 2_000_000).into();
+            run.events.push(RecordedEvent::from_json(event));
+        }
+        let text = page(&run);
+        assert!(
+            text.contains(heading) && !text.contains("Rejoins"),
+            "{heading}"
+        );
     }
 }
 

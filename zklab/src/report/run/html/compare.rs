@@ -221,6 +221,8 @@ fn election_times(timeline: &RunTimeline) -> Vec<u64> {
             _ => None,
         })
         .skip(1)
+        // An election whose start was not observed has no duration.
+        .filter(|us| *us > 0)
         .collect();
     times.sort_unstable();
     times

@@ -40,7 +40,7 @@ pub(super) fn elections_section(
     page.open("section", &[("id", &"elections")]);
     page.element("h2", &[], "Elections and their messages");
     page.element("p", &[("class", &"reason")], election_summary::LEGEND);
-    let (records, mut drawn) = (elections::records(events), 0);
+    let (records, mut drawn) = (elections::replay(events).0, 0);
     let (won, others): (Vec<_>, Vec<_>) = timeline.elections.iter().partition(|one| one.is_won());
     for (index, election) in won.iter().chain(&others).enumerate() {
         if index == won.len() {
@@ -48,15 +48,11 @@ pub(super) fn elections_section(
         }
         let rows = election.rows.len().min(ROWS_MAX);
         let fits = drawn + rows <= ALL_ROWS_MAX;
-        open_election(
-            page,
-            index + 1,
-            election,
-            index < EXPANDED_MAX && election.is_won(),
-        );
         let record = records.iter().find(|record| {
             matches!(election.end, ElectionOutcome::Won { epoch, .. } if epoch == record.epoch)
         });
+        let is_expanded = index < EXPANDED_MAX && election.is_won();
+        open_election(page, index + 1, election, record, is_expanded);
         match record {
             Some(record) => election_summary::write(page, record),
             None => write_reason_and_rejoins(page, events, &records, election),
@@ -69,38 +65,45 @@ pub(super) fn elections_section(
 }
 
 /// Returns a one-line summary of an election.
-fn summary(election: &Election) -> String {
-    let who: Vec<&str> = election.looking.iter().map(String::as_str).collect();
-    let who = match who.as_slice() {
-        [] => "no node was seen entering LOOKING".to_owned(),
-        [one] => format!("{one} entered LOOKING"),
-        many => format!("{} entered LOOKING", many.join(" ")),
-    };
-    let end = match &election.end {
+fn summary(election: &Election, record: Option<&ElectionRecord>) -> String {
+    let since = |t_us: u64| format_duration(t_us.saturating_sub(election.from_us));
+    let who = Vec::from_iter(election.looking.iter().map(String::as_str)).join(" ");
+    let mut parts = Vec::from_iter(record.and_then(|one| one.fault_us.and(one.fault.clone())));
+    let is_start_known = record.is_none_or(|one| one.started_us.is_some());
+    // Durations count from the last part before the result.
+    if is_start_known {
+        parts.push(format!("{who} entered LOOKING"));
+    }
+    parts.push(match &election.end {
+        ElectionOutcome::Won { leader, epoch, .. } if parts.is_empty() => {
+            format!("{leader} became leader of epoch {epoch}; the start was not observed")
+        }
         ElectionOutcome::Won {
             leader,
             epoch,
             at_us,
         } => {
-            let took = format_duration(at_us.saturating_sub(election.from_us));
             let write = election.write_us.map_or_else(String::new, |write| {
-                format!(
-                    ", first write acknowledged after {}",
-                    format_duration(write.saturating_sub(election.from_us))
-                )
+                format!(", first write acknowledged after {}", since(write))
             });
-            format!("{leader} became leader of epoch {epoch} after {took}{write}")
+            format!(
+                "{leader} became leader of epoch {epoch} after {}{write}",
+                since(*at_us)
+            )
         }
         ElectionOutcome::Joined => "rejoined the existing leader".to_owned(),
-        ElectionOutcome::Lost => format!(
-            "no leader was elected within {}",
-            format_duration(election.to_us - election.from_us)
-        ),
-    };
-    format!("{who}; {end}")
+        ElectionOutcome::Lost => format!("found no leader within {}", since(election.to_us)),
+    });
+    parts.join("; ")
 }
 
-fn open_election(page: &mut Markup, number: usize, election: &Election, is_expanded: bool) {
+fn open_election(
+    page: &mut Markup,
+    number: usize,
+    election: &Election,
+    record: Option<&ElectionRecord>,
+    is_expanded: bool,
+) {
     let id = format!("election-{number}");
     let from = format_coordinate(election.from_us as f64 / 1e3);
     let to = format_coordinate(election.to_us as f64 / 1e3);
@@ -117,7 +120,9 @@ fn open_election(page: &mut Markup, number: usize, election: &Election, is_expan
         page.element("b", &[], number);
     }
     page.element("time", &[], format_time_since_start(election.from_us));
-    page.text(" ").text(summary(election)).close("summary");
+    page.text(" ")
+        .text(summary(election, record))
+        .close("summary");
 }
 
 fn write_reason_and_rejoins(

@@ -22,6 +22,8 @@ pub(super) const LEGEND: &str = "Each leader has its own epoch, and each transac
 type LogPart = (&'static str, f64, String);
 
 pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
+    let start = format!("{}.", capitalize(&record.describe_start()));
+    page.element("p", &[("class", &"reason")], start);
     page.element("p", &[("class", &"why")], format!("{}.", record.explain()));
     let course = format!("{}.", capitalize(&record.describe_course()));
     page.element("p", &[("class", &"reason")], course);
