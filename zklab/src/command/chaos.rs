@@ -115,8 +115,9 @@ impl RoundSource {
             let cause = format!("--observers must be at most {OBSERVERS_MAX} for chaos");
             return Err(LabError::usage(cause));
         }
-        let rounds = ChaosRounds::new(spec, args.observers, &args.set, seed.0)?;
         let servers = ServerSelection::find(args.server.as_deref())?;
+        let have_feeds = !servers.has_apache();
+        let rounds = ChaosRounds::new(spec, args.observers, &args.set, have_feeds, seed.0)?;
         if servers.server.has_feed() {
             let settings = Settings {
                 config: args.set.clone(),
@@ -126,11 +127,8 @@ impl RoundSource {
                 context.out.stderr_line(&format!("warning: {warning}"));
             }
         }
-        if rounds.has_quorum_tls() {
-            context.out.stderr_line(
-                "note: with sslQuorum the lab cannot see or withhold a message, so it interrupts a \
-                 learner only when the learner has started to serve",
-            );
+        if let Some(limits) = rounds.describe_limits() {
+            context.out.stderr_line(&format!("note: {limits}"));
         }
         Ok(Self::NewLabs(Box::new(rounds), servers))
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
 use crate::event::{DeliveryStatus, LabEvent, LabEventKind, Role, WireMessageDetails};
@@ -50,6 +51,9 @@ impl RecoveryCoverage {
                 nodes.remove(&observer);
             }
         }
+        let has_packets = events
+            .iter()
+            .any(|event| matches!(event.kind, LabEventKind::WireMessage(_)));
         let mut down = BTreeSet::new();
         for (at, event) in events.iter().enumerate() {
             match &event.kind {
@@ -72,6 +76,11 @@ impl RecoveryCoverage {
                 }
                 LabEventKind::WireMessage(message) if message.fate != DeliveryStatus::Delivered => {
                     if let Some(name) = name_interruption(message, events.split_at(at)) {
+                        *coverage.interrupted.entry(name).or_default() += 1;
+                    }
+                }
+                LabEventKind::EpochProposed { .. } if !has_packets => {
+                    if let Some(name) = name_reported_interruption(events.split_at(at)) {
                         *coverage.interrupted.entry(name).or_default() += 1;
                     }
                 }
@@ -162,11 +171,75 @@ fn name_interruption(
     Some(format!("{sync} at {step}"))
 }
 
+/// Names the synchronization that starts with the first event of `after`, and the first message
+/// that the learner did not report, if the learner exited or gave up before it served.
+fn name_reported_interruption((before, after): (&[LabEvent], &[LabEvent])) -> Option<String> {
+    let learner = after.first()?.node?;
+    let is_own = |event: &&LabEvent| event.node == Some(learner);
+    let winner = before
+        .iter()
+        .rev()
+        .filter(is_own)
+        .find_map(|event| match &event.kind {
+            LabEventKind::ElectionEnded { winner, .. } => Some(winner),
+            _ => None,
+        });
+    // A leader reports its proposal with the same event.
+    winner.filter(|winner| **winner != learner.to_string())?;
+    let sync = after.iter().find_map(|event| match &event.kind {
+        LabEventKind::Sync { to, mode, .. } if *to == learner.to_string() => Some(mode),
+        _ => None,
+    });
+    let mut step = "data";
+    for event in after.iter().filter(is_own) {
+        match event.kind {
+            LabEventKind::Sync { .. } => step = "NEWLEADER",
+            LabEventKind::EpochAcked { .. } => step = "UPTODATE",
+            LabEventKind::NodeServing { .. } => return None,
+            LabEventKind::NodeExited { .. } | LabEventKind::ElectionStarted { .. } => {
+                let sync = match sync? {
+                    SyncMode::Diff => "DIFF",
+                    SyncMode::Trunc => "TRUNC",
+                    SyncMode::Snap => "SNAP",
+                };
+                return Some(format!("{sync} at {step}"));
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn without_packets_counts_the_interruptions_that_a_learner_reports() {
+        let count = |winner: &str, kinds: &[&str]| {
+            let kinds = ["election.ended", "epoch.proposed"].iter().chain(kinds);
+            let events = Vec::from_iter(kinds.map(|kind| {
+                let event = json!({"v": 1, "seq": 1, "t_us": 1, "lab": "", "src": "zkd", "node": "n1",
+                    "kind": kind, "winner": winner, "round": 1, "votes": 1, "early": false, "epoch": 2,
+                    "to": "n1", "mode": "SNAP", "from_zxid": "0x0", "to_zxid": "0x1", "reason": "",
+                    "role": "follower", "zxid": "0x1"});
+                serde_json::from_value(event).unwrap()
+            }));
+            Vec::from_iter(RecoveryCoverage::of_run(&events, 0).interrupted.into_keys())
+        };
+        assert_eq!(count("n2", &["election.started", "sync"]), ["SNAP at data"]);
+        assert_eq!(
+            count("n2", &["sync", "epoch.acked", "election.started"]),
+            ["SNAP at UPTODATE"]
+        );
+        assert_eq!(
+            count("n2", &["sync", "node.serving", "election.started"]),
+            [""; 0]
+        );
+        assert_eq!(count("n1", &["election.started", "sync"]), [""; 0]);
+    }
 
     #[test]
     fn counts_only_what_the_events_show() {

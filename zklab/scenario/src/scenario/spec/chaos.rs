@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use zkd_proto::prng::Prng;
 
-use self::cases::{CaseDeck, Episode};
+use self::cases::{CaseDeck, Episode, SyncEvidence};
 use self::episode::EpisodeWriter;
 use self::script::StepScript;
 use super::{DEFAULT_MIX, FinalCondition, FinalHeal, FinalModel, Scenario, faults};
@@ -100,6 +100,7 @@ pub struct ChaosRounds {
     observers: u8,
     /// The user's `zoo.cfg` entries, which take precedence over those that a round draws.
     settings: BTreeMap<String, String>,
+    evidence: SyncEvidence,
     /// The scenario with only the random faults, from which every round is derived.
     base: Scenario,
     prng: Prng,
@@ -115,7 +116,7 @@ const RECOVERY_LIMIT_US: u64 = 10_000_000;
 
 impl ChaosRounds {
     /// Creates the rounds that `seed` determines, for a lab with these additional observers and
-    /// `zoo.cfg` entries.
+    /// `zoo.cfg` entries. `have_feeds` is true if all servers report their own events.
     ///
     /// # Errors
     /// Fails like [`ChaosSpec::scenario`].
@@ -123,39 +124,46 @@ impl ChaosRounds {
         spec: ChaosSpec,
         observers: u8,
         settings: &[(String, String)],
+        have_feeds: bool,
         seed: u64,
     ) -> Result<Self, LabError> {
         let mut base = spec.scenario()?;
         base.lab.observers = AmountDistribution::fixed(observers.into());
-        let mut rounds = Self {
-            spec,
-            observers,
-            settings: settings.iter().cloned().collect(),
-            base,
-            prng: Prng::new(seed),
-            decks: Vec::new(),
-            drawn_rounds: 0,
+        let settings = BTreeMap::from_iter(settings.iter().cloned());
+        let tls = settings.get("sslQuorum");
+        let evidence = match tls.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            false => SyncEvidence::Messages,
+            true if have_feeds => SyncEvidence::Events,
+            true => SyncEvidence::States,
         };
         let episodes = (observers > 0).then_some(Episode::Observers).into_iter();
-        let deck = |episode| {
-            CaseDeck::new(
-                episode,
-                |kind| rounds.spec.allows(kind),
-                !rounds.has_quorum_tls(),
-            )
-        };
-        let decks = episodes
-            .chain([Episode::First, Episode::Second])
-            .map(deck)
-            .collect();
-        rounds.decks = decks;
-        Ok(rounds)
+        let episodes = episodes.chain([Episode::First, Episode::Second]);
+        let deck = |episode| CaseDeck::new(episode, |kind| spec.allows(kind), evidence);
+        Ok(Self {
+            decks: episodes.map(deck).collect(),
+            spec,
+            observers,
+            settings,
+            evidence,
+            base,
+            prng: Prng::new(seed),
+            drawn_rounds: 0,
+        })
     }
 
-    /// Returns true if the servers encrypt their messages, so that the lab cannot withhold one.
-    pub fn has_quorum_tls(&self) -> bool {
-        let value = self.settings.get("sslQuorum");
-        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    /// Says which interruptions remain, if the settings hide the messages between servers.
+    pub fn describe_limits(&self) -> Option<&'static str> {
+        match self.evidence {
+            SyncEvidence::Messages => None,
+            SyncEvidence::Events => Some(
+                "sslQuorum hides the messages, so a learner is interrupted only at the steps that \
+                 it reports itself",
+            ),
+            SyncEvidence::States => Some(
+                "sslQuorum hides the messages, and Apache ZooKeeper reports no steps, so a learner \
+                 is interrupted only when it has started to serve",
+            ),
+        }
     }
 
     /// Returns the scenario of the next round.
@@ -183,7 +191,8 @@ impl ChaosRounds {
 
     /// Returns a round with one episode from each deck.
     fn episode_round(&mut self) -> Scenario {
-        let mut writer = EpisodeWriter::new(&self.spec, self.observers, self.prng.fork());
+        let mut writer =
+            EpisodeWriter::new(&self.spec, self.observers, self.evidence, self.prng.fork());
         for deck in &mut self.decks {
             if let Some(case) = deck.draw(&mut self.prng) {
                 writer.write(case);
@@ -302,7 +311,7 @@ mod tests {
             nodes,
             ..chaos(faults, 0.5)
         };
-        let mut rounds = ChaosRounds::new(spec, 0, &[], seed).unwrap();
+        let mut rounds = ChaosRounds::new(spec, 0, &[], true, seed).unwrap();
         let scenarios = (0..40).map(|_| rounds.next_scenario());
         let steps = scenarios.flat_map(|scenario| {
             assert_eq!(scenario.finale.then.last(), Some(&FinalCondition::Reload));
@@ -345,7 +354,7 @@ mod tests {
         };
         let settings = settings.iter();
         let settings = Vec::from_iter(settings.map(|&(key, value)| (key.into(), value.into())));
-        let mut rounds = ChaosRounds::new(spec, observers, &settings, seed).unwrap();
+        let mut rounds = ChaosRounds::new(spec, observers, &settings, true, seed).unwrap();
         let plan = |number| Plan::from_scenario(&rounds.next_scenario(), HexSeed(seed + number));
         (0..40).map(plan).map(Result::unwrap).collect()
     }
@@ -414,6 +423,9 @@ mod tests {
                 matches!(step.when, Some(WhenCondition::Wire(_))) || step.do_.starts_with("drop")
             };
             assert_eq!(steps.iter().any(needs_message), !is_encrypted);
+            let needs_event =
+                |step: &&PlannedStep| matches!(step.when, Some(WhenCondition::Event { .. }));
+            assert_eq!(steps.iter().any(needs_event), is_encrypted);
         }
     }
 }

@@ -42,6 +42,27 @@ pub(super) enum Interruption {
     QuorumCrash,
 }
 
+/// What shows the lab how far a learner synchronization has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SyncEvidence {
+    Messages,
+    /// The messages are encrypted, but the servers have an event feed.
+    Events,
+    /// Only whether the learner serves.
+    States,
+}
+
+impl SyncStep {
+    /// Returns the event that a learner reports when it sends the message of this step.
+    pub(super) fn learner_event(self) -> Option<&'static str> {
+        match self {
+            Self::AckEpoch => Some("epoch.proposed"),
+            Self::Ack => Some("epoch.acked"),
+            _ => None,
+        }
+    }
+}
+
 /// One combination of the dimensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EpisodeCase {
@@ -114,12 +135,12 @@ pub(super) struct CaseDeck {
 }
 
 impl CaseDeck {
-    /// Creates the deck of the cases that need only allowed fault categories. Unless the lab
-    /// `sees_messages`, no case withholds one.
+    /// Creates the deck of the cases that need only allowed fault categories. The lab must also be
+    /// able to see their steps.
     pub(super) fn new(
         episode: Episode,
         allows: impl Fn(&str) -> bool,
-        sees_messages: bool,
+        evidence: SyncEvidence,
     ) -> Self {
         let mut all = Vec::new();
         for (of, fault, categories, steps) in FAULTS {
@@ -136,7 +157,17 @@ impl CaseDeck {
             }
         }
         // Withholding a message and isolating a leader are network faults.
-        all.retain(|case| case.step == Serving || allows("net") && sees_messages);
+        all.retain(|case| case.step == Serving || allows("net"));
+        all.retain(|case| match evidence {
+            SyncEvidence::Messages => true,
+            // The other episodes need a withheld message for more than its time.
+            SyncEvidence::Events
+                if episode == Episode::Second && case.step.learner_event().is_some() =>
+            {
+                true
+            }
+            SyncEvidence::Events | SyncEvidence::States => case.step == Serving,
+        });
         // An observer receives only committed transactions, so it has none to truncate.
         all.retain(|case| {
             case.sync != SyncMode::Trunc || allows("net") && episode != Episode::Observers
@@ -181,7 +212,10 @@ mod tests {
     #[test]
     fn every_case_is_drawn_once_before_any_repeats() {
         for (episode, count) in [(Episode::First, 15), (Episode::Second, 30)] {
-            let (mut deck, mut prng) = (CaseDeck::new(episode, |_| true, true), Prng::new(1));
+            let (mut deck, mut prng) = (
+                CaseDeck::new(episode, |_| true, SyncEvidence::Messages),
+                Prng::new(1),
+            );
             for _ in 0..2 {
                 let drawn = Vec::from_iter((0..count).map(|_| deck.draw(&mut prng).unwrap()));
                 assert_eq!(deck.all.len(), count);
@@ -194,7 +228,7 @@ mod tests {
     fn first_half_of_the_cases_has_most_pairs_of_synchronization_and_step() {
         for seed in 0..50 {
             let (mut deck, mut prng) = (
-                CaseDeck::new(Episode::Second, |_| true, true),
+                CaseDeck::new(Episode::Second, |_| true, SyncEvidence::Messages),
                 Prng::new(seed),
             );
             let cases = (0..15).map(|_| deck.draw(&mut prng).unwrap());

@@ -7,7 +7,7 @@ use zkd_proto::event::SyncMode;
 use zkd_proto::prng::Prng;
 
 use super::ChaosSpec;
-use super::cases::{Episode, EpisodeCase, Interruption, LATE_STEPS, SyncStep};
+use super::cases::{Episode, EpisodeCase, Interruption, LATE_STEPS, SyncEvidence, SyncStep};
 use super::script::StepScript;
 use crate::id::NodeId;
 use crate::scenario::spec::UnresolvedStep;
@@ -31,6 +31,7 @@ enum Absence {
 /// Writer of the episodes of one round.
 pub(super) struct EpisodeWriter<'a> {
     spec: &'a ChaosSpec,
+    evidence: SyncEvidence,
     prng: Prng,
     script: StepScript,
     leader: Vec<NodeId>,
@@ -45,7 +46,12 @@ pub(super) struct EpisodeWriter<'a> {
 
 impl<'a> EpisodeWriter<'a> {
     /// Starts a round in which the voter with the highest id leads.
-    pub(super) fn new(spec: &'a ChaosSpec, observers: u8, mut prng: Prng) -> Self {
+    pub(super) fn new(
+        spec: &'a ChaosSpec,
+        observers: u8,
+        evidence: SyncEvidence,
+        mut prng: Prng,
+    ) -> Self {
         let size = (spec.nodes - 1) / 2;
         let part = |first: u8, count: u8| (first..first + count).map(NodeId).collect();
         // Of an even number of voters, n1 belongs to no part.
@@ -53,6 +59,7 @@ impl<'a> EpisodeWriter<'a> {
         let (learners, others) = *prng.pick(&[(low, high), (high, low)]);
         Self {
             spec,
+            evidence,
             prng,
             script: StepScript::default(),
             leader: part(spec.nodes, 1),
@@ -279,10 +286,16 @@ impl<'a> EpisodeWriter<'a> {
     }
 
     /// Arms a rule that withholds each learner's message of this step, and returns its step's id.
+    /// Encrypted messages are all delayed instead, which leaves time for a fault between two.
     fn withhold(&mut self, verb: &str, sync: SyncMode, step: SyncStep) -> Option<String> {
         let (message, direction) = message_of(sync, step)?;
         let (learners, count) = (join(&self.learners, ","), self.learners.len());
-        let action = format!("{verb} {message} {direction} {learners} count {count}");
+        let action = match self.evidence {
+            SyncEvidence::Messages => {
+                format!("{verb} {message} {direction} {learners} count {count}")
+            }
+            _ => format!("link {} delay 100ms", join(&self.learners, " ")),
+        };
         Some(self.script.run(&action))
     }
 
@@ -293,6 +306,13 @@ impl<'a> EpisodeWriter<'a> {
             self.reconnect_clients();
             return self.script.await_writes(FEW_WRITES);
         };
+        if let (SyncEvidence::Events, Some(kind)) = (self.evidence, step.learner_event()) {
+            return self.script.await_condition(WhenCondition::Event {
+                kind: kind.to_owned(),
+                node: Some(self.learners[0]),
+                nth: 1,
+            });
+        }
         for learner in &self.learners {
             let learner_if = |end| (direction == end).then(|| learner.to_string());
             self.script
