@@ -1,6 +1,6 @@
 //! Counts what the applications experienced: disconnections, lost messages and expired sessions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -25,13 +25,8 @@ pub struct FaultPeriods(Vec<RangeInclusive<u64>>);
 impl FaultPeriods {
     /// Reads the periods from the events in a run directory. A sweep's case has none.
     pub fn read(dir: &Path) -> Self {
-        let Ok(file) = File::open(dir.join("events.ndjson")) else {
-            return Self::default();
-        };
-        let lines = BufReader::new(file).lines().map_while(Result::ok);
-        let lines = lines.filter(|line| line.contains("\"fault.o"));
         let (mut active, mut periods) = (HashMap::new(), Vec::new());
-        for event in lines.filter_map(|line| serde_json::from_str::<LabEvent>(&line).ok()) {
+        for event in read_fault_events(dir) {
             match event.kind {
                 // A client fault tags the connections that it hits.
                 LabEventKind::FaultOn(fault) if fault.what != FaultKind::Client => {
@@ -53,6 +48,31 @@ impl FaultPeriods {
     fn contains(&self, t_us: u64) -> bool {
         self.0.iter().any(|period| period.contains(&t_us))
     }
+}
+
+/// Returns the injections and heals in the events of a run directory.
+fn read_fault_events(dir: &Path) -> impl Iterator<Item = LabEvent> {
+    let file = File::open(dir.join("events.ndjson")).into_iter();
+    let lines = file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
+    let lines = lines.filter(|line| line.contains("\"fault.o"));
+    lines.filter_map(|line| serde_json::from_str(&line).ok())
+}
+
+/// Returns the applications among `apps` that a run has killed, stopped or paused. Their traffic
+/// need not show that.
+pub fn apps_with_process_faults<'a>(
+    dir: &Path,
+    apps: impl Iterator<Item = &'a String>,
+) -> BTreeSet<String> {
+    let texts = Vec::from_iter(read_fault_events(dir).filter_map(|event| match event.kind {
+        LabEventKind::FaultOn(fault) if fault.what.is_of_process() && fault.nodes.is_empty() => {
+            Some(fault.fault)
+        }
+        _ => None,
+    }));
+    let is_named =
+        |app: &&String| (texts.iter()).any(|text| text.split(' ').any(|word| word == *app));
+    apps.filter(is_named).cloned().collect()
 }
 
 /// What the applications experienced in one or more runs.

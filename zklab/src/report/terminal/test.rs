@@ -1,7 +1,7 @@
 //! Terminal output of `zklab test`. It goes to stderr, because stdout belongs to the user's
 //! command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::json;
@@ -16,7 +16,7 @@ use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::spec::expect::NO_OWNER_MAX;
 use crate::scenario::{Case, RunRecord, Verdict};
 use crate::traffic::count_noun;
-use crate::traffic::experience::ExperiencedFaultCounts;
+use crate::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
 use crate::traffic::summary::TrafficSummary;
 use crate::traffic::warnings::TrafficWarning;
 
@@ -34,6 +34,8 @@ pub(crate) struct ApplicationSummary {
     experience: Option<ExperiencedFaultCounts>,
     /// The same counts for the command, and for each application that connected.
     by_app: BTreeMap<String, ExperiencedFaultCounts>,
+    /// The applications that were killed, stopped or paused.
+    signalled_apps: BTreeSet<String>,
     pub(crate) warnings: Vec<TrafficWarning>,
     notices: Vec<String>,
     /// Description of the last fault that hit the application, with its time.
@@ -53,6 +55,7 @@ impl ApplicationSummary {
         let traffic = traffic.unwrap_or_default();
         Self {
             experience,
+            signalled_apps: apps_with_process_faults(dir, traffic.by_app.keys()),
             by_app: traffic.by_app,
             warnings: traffic.warnings,
             notices: traffic.notices,
@@ -82,10 +85,12 @@ impl ApplicationSummary {
         let missed = self.by_app.iter().find(|(app, own)| {
             let is_workload =
                 *app == OTHER_CLIENTS_APP_NAME && (self.is_service || own.sessions == 0);
-            !own.has_fault() && !is_workload
+            !own.has_fault() && !is_workload && !self.signalled_apps.contains(*app)
         });
         let (subject, sessions) = match missed.map(|(app, own)| (app.as_str(), own.sessions)) {
-            _ if !total.has_fault() => ("the application".to_owned(), total.sessions),
+            _ if !total.has_fault() && self.signalled_apps.is_empty() => {
+                ("the application".to_owned(), total.sessions)
+            }
             Some((OTHER_CLIENTS_APP_NAME, sessions)) => ("the command".to_owned(), sessions),
             Some((app, sessions)) => (format!("the application {app}"), sessions),
             None => return None,

@@ -15,6 +15,7 @@ use crate::report::markup::Markup;
 use crate::scenario::artifacts::output::{self, OutputLine};
 use crate::scenario::artifacts::read::RunData;
 use crate::traffic;
+use crate::traffic::experience::apps_with_process_faults;
 use crate::traffic::incidents::{self, Incident};
 use crate::traffic::sessions::{SessionHistory, histories};
 use crate::traffic::summary::TrafficSummary;
@@ -93,7 +94,7 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     page.open("section", &[("id", &"applications")]);
     page.element("h2", &[], "What the application experienced");
     match TrafficSummary::read(&run_dir.dir) {
-        Some(traffic) => summary(page, traffic),
+        Some(traffic) => summary(page, traffic, &run_dir.dir),
         None => {
             let text = "The lab had no client relay, so the requests were not recorded.";
             page.element("p", &[("class", &"note")], text);
@@ -110,11 +111,12 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
 }
 
 /// Writes the counts of the faults that reached the applications, and the warnings.
-fn summary(page: &mut Markup, traffic: TrafficSummary) {
+fn summary(page: &mut Markup, traffic: TrafficSummary, dir: &Path) {
     let experience = traffic.total();
     page.element("p", &[("class", &"meaning")], format!("{experience}."));
+    let signalled = apps_with_process_faults(dir, traffic.by_app.keys());
     let mut alerts = traffic.notices;
-    if !experience.has_fault() {
+    if !experience.has_fault() && signalled.is_empty() {
         alerts.insert(0, "no fault reached the application".to_owned());
     }
     let warnings = traffic.warnings.into_iter();
