@@ -13,7 +13,7 @@ use super::ScenarioFixture;
 const NO_FSYNC: &str = r#"
 name = "no fsync"
 lab = { nodes = 3, tick = "1s", net = "proxy", set = { forceSync = "no" } }
-load = { clients = 2, rate = 200, via = "own", session_timeout = "20s", mix = "set=1" }
+load = { clients = 2, rate = 200, via = "own", session_timeout = "6s", mix = "set=1" }
 step = [
   { do = "disk all write-back" },
   { when = { new_writes = 50 }, do = "kill all", lose_unsynced = true },
@@ -67,6 +67,13 @@ fn find_fails_unless_its_signature_is_accepted() {
         junit.contains("accepted: no fsync") && !junit.contains("<failure"),
         "{junit}"
     );
+    // An accepted find hides no other failure.
+    fixture.file(
+        "cut.toml",
+        &format!("{NO_FSYNC}expect = {{ ops_min = 100000000 }}"),
+    );
+    let (code, output) = run("'ack-not-on-disk/PROPOSAL' = 'no fsync'");
+    assert_eq!(code, 1, "{output}");
     let (code, output) = run("unknown = 'x'");
     assert_eq!(code, 2, "{output}");
 }

@@ -92,18 +92,21 @@ impl SavedDisks {
     }
 
     /// Returns the snapshots that a server can have had when it started and loaded the zxid
-    /// `loaded`, or all of them for `None`. Returns `None` if such snapshots may have been purged.
+    /// `loaded`, or all of them for `None`. `truncated_to` holds the zxids of its later TRUNCs.
+    /// Returns `None` if such snapshots may have been purged.
     pub(crate) fn snapshots_before_start(
         &self,
         node: &str,
         loaded: Option<Zxid>,
+        truncated_to: &[Zxid],
     ) -> Option<Vec<Zxid>> {
         let state = self.state(node)?;
         let mut snapshots = state.snapshots.clone();
         if let Some(loaded) = loaded {
-            // A server that leads with what it has read from its log saves a snapshot of that.
-            let is_from_log = state.zxids.contains(&loaded);
-            snapshots.retain(|zxid| *zxid < loaded || *zxid == loaded && !is_from_log);
+            // A server that has read its log, to lead or after a TRUNC, saves a snapshot of that.
+            let is_read = |zxid: &Zxid| *zxid == loaded || truncated_to.contains(zxid);
+            snapshots
+                .retain(|zxid| *zxid <= loaded && !(is_read(zxid) && state.zxids.contains(zxid)));
         }
         (!snapshots.is_empty() || state.snapshots.is_empty()).then_some(snapshots)
     }

@@ -14,7 +14,8 @@ const ERROR_LENGTH_MAX: usize = 300;
 const SIGNATURE_WORDS: usize = 6;
 
 /// Returns the error of a server that is down after an exit that no fault explains.
-pub(super) fn own_error(evidence: &Evidence<'_>, node: &str) -> Option<Finding> {
+/// Fails with the place where the evidence ends if there was such an exit, but its error is unknown.
+pub(super) fn own_error(evidence: &Evidence<'_>, node: &str) -> Result<Option<Finding>, String> {
     let own = evidence
         .run_dir
         .events
@@ -23,7 +24,22 @@ pub(super) fn own_error(evidence: &Evidence<'_>, node: &str) -> Option<Finding> 
     let events = Vec::from_iter(own.filter_map(|event| LabEvent::deserialize(&event.rest).ok()));
     let log = std::fs::read(evidence.run_dir.dir.join(node).join("log")).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
-    unexpected_exit(&events, &|_| log.clone().into_owned())?;
+    let Some(exit) = unexpected_exit(&events, &|_| log.clone().into_owned()) else {
+        return Ok(None);
+    };
+    let why = "but the events and the end of its log show no error that belongs to that process";
+    let exit = exit.split_once(": ").map_or(&*exit, |(exit, _)| exit);
+    let found = last_exit(evidence, node, &events, &log);
+    found.map(Some).ok_or_else(|| format!("{exit}, {why}"))
+}
+
+/// Returns the error with which the server's last process exited.
+fn last_exit(
+    evidence: &Evidence<'_>,
+    node: &str,
+    events: &[LabEvent],
+    log: &str,
+) -> Option<Finding> {
     let is_start = |event: &LabEvent| matches!(event.kind, LabEventKind::NodeSpawned { .. });
     let (mut exit_us, mut reason, mut has_started) = (None, None, false);
     for event in &events[events.iter().rposition(is_start)?..] {
@@ -43,7 +59,7 @@ pub(super) fn own_error(evidence: &Evidence<'_>, node: &str) -> Option<Finding> 
             _ => {}
         }
     }
-    let (exit_us, error) = (exit_us?, reason.or_else(|| last_error(&log))?);
+    let (exit_us, error) = (exit_us?, reason.or_else(|| last_error(log))?);
     let mut text = format!(
         "Its error is: {}",
         String::from_iter(error.chars().take(ERROR_LENGTH_MAX))
@@ -71,20 +87,19 @@ pub(super) fn own_error(evidence: &Evidence<'_>, node: &str) -> Option<Finding> 
     ))
 }
 
-/// Returns the last error in a server log: the innermost cause of a Java exception, or else the
-/// message.
+/// Returns the error that ends a server log: the innermost cause of a Java exception, or else the
+/// message. An error after which the server has continued to log is not the reason for its exit.
 fn last_error(log: &str) -> Option<&str> {
-    let lines: Vec<&str> = log.lines().collect();
-    let is_error = |line: &&str| line.contains(" ERROR ") && !line.contains("Exiting JVM");
+    let is_farewell = |line: &&str| line.contains("Exiting JVM") || line.contains("AuditProvider");
+    let lines: Vec<&str> = log.lines().filter(|line| !is_farewell(line)).collect();
+    let is_error = |line: &str| line.contains(" ERROR ") || line.contains(" panicked at ");
+    let is_record =
+        |line: &&str| is_error(line) || line.contains(" WARN ") || line.contains(" INFO ");
     let at = lines
         .iter()
-        .rposition(|line| is_error(line) || line.contains(" panicked at "))?;
-    let is_record = |line: &&&str| {
-        [" ERROR ", " WARN ", " INFO "]
-            .iter()
-            .any(|it| line.contains(it))
-    };
-    let mut trace = lines[at + 1..].iter().take_while(|line| !is_record(line));
+        .rposition(is_record)
+        .filter(|at| is_error(lines[*at]))?;
+    let mut trace = lines[at + 1..].iter();
     let outermost = trace.next().copied();
     let innermost = trace
         .filter_map(|line| line.strip_prefix("Caused by: "))
@@ -138,11 +153,11 @@ mod tests {
             ("thread 'main' panicked at a.rs:1:\nzxid gap\n", "zxid gap"),
         ] {
             assert_eq!(
-                last_error(&[old, last, later, exit].concat()),
+                last_error(&[old, later, last, exit].concat()),
                 Some(expected)
             );
         }
-        assert_eq!(last_error(exit), None);
+        assert_eq!(last_error(&[old, later, exit].concat()), None);
     }
 
     #[test]

@@ -99,15 +99,19 @@ pub(crate) struct RootCause {
     pub(crate) servers: Vec<WriteHistoryOnServer>,
     /// Whether the messages between servers were recorded around the time of the write.
     pub(crate) has_message_capture: bool,
-    /// The cause of the worst harm, followed by those of other harm. Empty if it is unknown.
+    /// The known causes, worst harm first.
     pub(crate) findings: Vec<Finding>,
-    /// Where the evidence ends, if the run has failed and its cause is unknown.
+    is_worst_harm_explained: bool,
+    /// Where the evidence ends, if the worst harm, a lost commit or an exit has no known cause.
     pub(crate) evidence_end: Option<String>,
     /// Chronological explanation of the violation.
     pub(crate) steps: Vec<NarrativeStep>,
     /// Range of zxids that were lost together with the write; both bounds are exclusive.
     pub(crate) lost: Option<(Zxid, Zxid)>,
 }
+
+/// A transaction that a harm concerns, and the operation that sent it.
+type AffectedTxn = (Zxid, Option<HistoryEntry>);
 
 /// Input data of the analysis.
 pub(crate) struct Evidence<'a> {
@@ -134,7 +138,14 @@ impl RootCause {
     /// Returns the cause with its evidence, if it is known.
     #[must_use]
     pub(crate) fn cause_text(&self) -> Option<String> {
-        self.findings.first().map(Finding::text)
+        self.cause().map(Finding::text)
+    }
+
+    /// Returns the cause of the worst harm. That of a lesser harm must not pass for it.
+    fn cause(&self) -> Option<&Finding> {
+        self.findings
+            .first()
+            .filter(|_| self.is_worst_harm_explained)
     }
 
     pub(crate) fn signatures(&self) -> Vec<String> {
@@ -144,10 +155,10 @@ impl RootCause {
     /// Names the worst harm, and then the server and the event that caused it.
     pub(crate) fn headline(&self, run: &RunJson) -> String {
         let harm = match run.outcome {
-            RunOutcome::Died if !self.findings.is_empty() => "a server went down".to_owned(),
+            RunOutcome::Died if self.cause().is_some() => "a server went down".to_owned(),
             _ => rule_text::headline(run),
         };
-        match self.findings.first() {
+        match self.cause() {
             Some(cause) => format!("{harm}: {}", cause.summary()),
             None => harm,
         }
@@ -156,7 +167,7 @@ impl RootCause {
     fn conclude(mut evidence: Evidence<'_>) -> Self {
         let mut result = Self::default();
         let (mut followed, mut subject) = (Vec::new(), None);
-        for affected in evidence.affected_txns() {
+        for (is_worst, affected) in evidence.affected_txns() {
             let mut found = Vec::new();
             for (zxid, op) in affected {
                 let acked = op
@@ -176,18 +187,16 @@ impl RootCause {
             }
             found.sort_by_key(|(finding, ..)| finding.at_us);
             for (finding, zxid, op) in found {
-                subject.get_or_insert((zxid, op));
+                subject = subject.or(is_worst.then_some((zxid, op)));
                 result.add(finding);
             }
         }
-        // A cause of lesser harm must not pass for the cause of a lost write.
-        if result.evidence_end.is_some() {
-            (result.findings, subject) = (Vec::new(), None);
-        } else {
-            result.add_other_harm(&evidence);
-        }
-        if result.findings.is_empty() && result.evidence_end.is_none() {
-            result.evidence_end = Some(evidence.describe_end(&followed));
+        result.is_worst_harm_explained = subject.is_some();
+        result.add_other_harm(&evidence);
+        if !result.is_worst_harm_explained {
+            result
+                .evidence_end
+                .get_or_insert_with(|| evidence.describe_end(&followed));
         }
         let check = evidence.run_dir.run.root_failed_check();
         let suspect = check.and_then(|check| find_suspect(check, &evidence.witness));
@@ -212,32 +221,31 @@ impl RootCause {
         }
     }
 
-    /// Adds the causes of reordered requests and of exits. Neither explains a worse harm.
+    /// Adds the causes of reordered requests and of exits.
     fn add_other_harm(&mut self, evidence: &Evidence<'_>) {
         let run = &evidence.run_dir.run;
-        let exits = evidence
-            .nodes
-            .iter()
-            .filter_map(|node| exits::own_error(evidence, node));
-        let exits = exits.map(|exit| (exit, run.outcome == RunOutcome::Died));
-        let reordered = evidence
-            .reordered_request()
-            .map(|it| (it, run.rule == "session-fifo"));
-        for (new, is_worst) in reordered.into_iter().chain(exits) {
-            let is_exit = !new.signature.starts_with("session-order");
-            // A server that has broken a rule, and so damaged its data, exits as a consequence.
-            match self
-                .findings
-                .iter()
-                .position(|old| is_exit && old.node == new.node)
-            {
+        let reordered = evidence.reordered_request();
+        let mut others = Vec::from_iter(reordered.map(|it| (it, run.rule == "session-fifo")));
+        for node in &evidence.nodes {
+            match exits::own_error(evidence, node) {
+                Ok(exit) => others.extend(exit.map(|it| (it, run.outcome == RunOutcome::Died))),
+                Err(end) => self.evidence_end = self.evidence_end.take().or(Some(end)),
+            }
+        }
+        for (new, is_worst) in others {
+            self.is_worst_harm_explained |= is_worst;
+            // An error that names a zxid of the server's earlier finding is its consequence.
+            let named = zxids(&new.evidence);
+            let is_cause = |old: &Finding| {
+                old.node == new.node && zxids(&old.evidence).iter().any(|it| named.contains(it))
+            };
+            match self.findings.iter().position(is_cause) {
                 Some(at) => {
                     self.findings[at].evidence += &format!(". Later, {}", new.text());
                     self.findings[..=at].rotate_right(usize::from(is_worst));
                 }
                 None if is_worst => self.findings.insert(0, new),
-                None if !self.findings.is_empty() => self.add(new),
-                None => {}
+                None => self.add(new),
             }
         }
     }
@@ -276,27 +284,29 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Returns the transactions that each harm concerns, worst harm first, with the operations that
-    /// sent them. The run has saved the messages about all of them.
-    fn affected_txns(&self) -> Vec<Vec<(Zxid, Option<HistoryEntry>)>> {
+    /// Returns the transactions that each harm concerns, worst harm first, and whether they
+    /// concern the worst. The run has saved the messages about all of them.
+    fn affected_txns(&self) -> Vec<(bool, Vec<AffectedTxn>)> {
         let (run, mut groups) = (&self.run_dir.run, Vec::new());
         if self.run_dir.scope.is_none() {
             return groups;
         }
+        let is_difference = |check: &CheckResult| ["logs", "digest"].contains(&&*check.rule);
         let mut do_servers_differ = run.outcome == RunOutcome::Died;
         for check in run.failed_checks() {
-            do_servers_differ |= ["logs", "digest"].contains(&check.rule.as_str());
+            do_servers_differ |= is_difference(check);
             let txns = witness_of(check).into_iter().filter_map(|line| {
                 let zxid = line.zxid.filter(|zxid| zxid.counter() > 0)?;
                 (line.kind != EntryKind::Op || line.is_write())
                     .then(|| (zxid, line.is_write().then_some(line)))
             });
-            groups.push(txns.collect());
+            groups.push((groups.is_empty(), txns.collect()));
         }
         if do_servers_differ {
             let is_traced = |zxid: &Zxid| self.run_dir.flow.iter().any(|it| it.zxid.0 == zxid.0);
             let points = self.disks.divergence_points().into_iter().filter(is_traced);
-            groups.push(points.map(|zxid| (zxid, None)).collect());
+            let is_worst = run.root_failed_check().is_some_and(is_difference);
+            groups.push((is_worst, points.map(|zxid| (zxid, None)).collect()));
         }
         groups
     }
@@ -345,17 +355,17 @@ impl<'a> Evidence<'a> {
 
     /// Describes where the evidence ends, if none of the `followed` transactions shows a cause.
     fn describe_end(&self, followed: &[Zxid]) -> String {
-        match followed.iter().min() {
+        match followed.first() {
             _ if self.run_dir.run.outcome == RunOutcome::Died => {
-                "The end of the server log holds no error for this exit".to_owned()
+                "The run has no record of this exit".to_owned()
             }
             _ if self.run_dir.scope.is_none() || !self.protocol.has_messages() => {
                 "The run has no record of the messages between the servers".to_owned()
             }
             None => "The failed checks name no transaction to follow".to_owned(),
             Some(zxid) => format!(
-                "The recorded messages and transaction logs show no broken rule of Zab for {zxid} \
-                 or the other transactions involved. They do not show how a server applied them"
+                "The recorded messages and transaction logs show no broken rule of Zab for {zxid}. \
+                 They do not show how a server applied it"
             ),
         }
     }

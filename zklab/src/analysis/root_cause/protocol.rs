@@ -17,7 +17,7 @@ pub(super) enum Action {
     Starts,
     /// The lab damaged or replaced the server's data, so the server is not to blame for a loss.
     LosesData,
-    /// The lab cut the power. Holds the description of what that discarded.
+    /// A power cut changed the server's files. Holds the description of that change.
     LosesPower(String),
     /// The lab started (`true`) or stopped making the server's fsyncs fail.
     FailsFsync(bool),
@@ -155,7 +155,11 @@ impl ElectionState {
             LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault) => {
                 match DiskEffect::of(fault)? {
                     DiskEffect::BitFlip => Some(Action::LosesData),
-                    DiskEffect::PowerCut => is_on.then(|| Action::LosesPower(fault.fault.clone())),
+                    DiskEffect::PowerCut => {
+                        let has_effect =
+                            is_on && !fault.fault.ends_with("no un-synced data to drop");
+                        has_effect.then(|| Action::LosesPower(fault.fault.clone()))
+                    }
                     DiskEffect::FaultyIo { fails_fsync, .. } => {
                         fails_fsync.then_some(Action::FailsFsync(is_on))
                     }

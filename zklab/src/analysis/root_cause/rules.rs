@@ -117,7 +117,7 @@ struct Walk<'a> {
     acks: BTreeSet<String>,
     first_message_us: Option<u64>,
     is_committed: bool,
-    /// Whether a later epoch began with the transaction, which commits it without ACKs.
+    /// Whether a synchronization may have committed the transaction without an ACK of its own.
     is_inherited: bool,
     /// The latest epoch whose leader has started to synchronize learners.
     synchronized_epoch: i64,
@@ -216,7 +216,7 @@ impl Promise {
     fn broken(&self, node: &str, proof: &str) -> Finding {
         let mut text = format!("{} {proof}", self.receipt.text);
         if let Some((_, Some(power_cut))) = &self.restart {
-            text += &format!(". This depends on the lab's model of a power cut ({power_cut})");
+            text += &format!(". This may depend on the lab's model of a power cut ({power_cut})");
         }
         Finding::new(self.at_us, node, self.rule, self.receipt.step, text)
     }
@@ -241,7 +241,12 @@ impl Walk<'_> {
                 server.transfer = None;
             }
             Action::LosesData => {}
-            Action::LosesPower(what) => server.power_cut = Some(what.clone()),
+            Action::LosesPower(what) => {
+                let has_lost_txns = ["dropped", "log.", "snapshot."]
+                    .iter()
+                    .any(|it| what.contains(it));
+                server.power_cut = has_lost_txns.then(|| what.clone()).or(server.power_cut);
+            }
             &Action::FailsFsync(is_failing) => {
                 server.is_fsync_failing = is_failing;
                 if let Some(receipt) = &mut server.receipt {
@@ -273,7 +278,7 @@ impl Walk<'_> {
 
     /// Compares the last zxid that a server reports with its promise.
     fn on_report(
-        &self,
+        &mut self,
         node: &str,
         server: &mut ServerState,
         at_us: u64,
@@ -284,6 +289,7 @@ impl Walk<'_> {
         (server.epoch, server.last, server.transfer) = (epoch, last, None);
         if self.evidence.protocol.includes(last, txn)? {
             (server.loss, server.if_logged) = (None, None);
+            self.is_inherited = true;
             server.promise(at_us, CLAIM_NOT_ON_DISK, &format!("then {how}"));
             if let Some(promise) = server.promise.as_mut().filter(|it| it.restart.is_some()) {
                 promise.loaded.get_or_insert(last);
@@ -309,16 +315,7 @@ impl Walk<'_> {
         let (disks, step) = (&self.evidence.disks, promise.receipt.step);
         let report = format!("At {} it {how}", time(at_us));
         let is_logged = disks.presence(node, self.txn) == TxnPresence::Present;
-        let is_truncated_later = self.evidence.protocol.steps.iter().any(|later| {
-            let is_trunc = matches!(
-                later.action,
-                Action::Transfer {
-                    mode: SyncMode::Trunc,
-                    ..
-                }
-            );
-            is_trunc && later.node == node && later.at_us > at_us
-        });
+        let is_truncated_later = !self.later_truncations(node, at_us).is_empty();
         // The transactions of a SNAP or TRUNC may be saved in a snapshot instead.
         let is_in_log_only = !["SNAP", "TRUNC"].contains(&step) && !is_truncated_later;
         if let Some((restart_us, _)) = promise.restart.as_ref().filter(|_| !is_logged) {
@@ -335,6 +332,16 @@ impl Walk<'_> {
             let text = format!("{} {report}{logged}", promise.receipt.text);
             Finding::new(at_us, node, VOTE_BELOW_ACK, step, text)
         }
+    }
+
+    /// Returns the zxids of the TRUNC packets that a server received after `since_us`.
+    fn later_truncations(&self, node: &str, since_us: u64) -> Vec<Zxid> {
+        let steps = self.evidence.protocol.steps.iter();
+        let later = steps.filter(|step| step.node == node && step.at_us > since_us);
+        Vec::from_iter(later.filter_map(|step| match step.action {
+            Action::Transfer { mode, to, .. } => (mode == SyncMode::Trunc).then_some(to),
+            _ => None,
+        }))
     }
 
     fn on_leads(
@@ -357,9 +364,7 @@ impl Walk<'_> {
                 has_failed_fsync: false,
             });
         }
-        let has_txn = protocol.includes(last, txn)?;
-        self.is_inherited |= has_txn;
-        if !has_txn && protocol.began_with(voted_epoch, txn)? {
+        if !protocol.includes(last, txn)? && protocol.began_with(voted_epoch, txn)? {
             let text = format!(
                 "It was elected with the current epoch {voted_epoch} and the last zxid {last}, \
                  although the history of that epoch includes {txn}"
@@ -564,8 +569,13 @@ impl Walk<'_> {
     fn check_disk(&self, node: &str, promise: &Promise) -> Option<Finding> {
         let (disks, txn) = (&self.evidence.disks, self.txn);
         let skipped = disks.log_skips(node, txn)?;
+        let restart_us = promise
+            .restart
+            .as_ref()
+            .map_or(u64::MAX, |(at_us, _)| *at_us);
+        let truncated_to = self.later_truncations(node, restart_us);
         let mut snapshots = disks
-            .snapshots_before_start(node, promise.loaded)?
+            .snapshots_before_start(node, promise.loaded, &truncated_to)?
             .into_iter();
         if snapshots.any(|zxid| self.evidence.protocol.includes(zxid, txn) != Some(false)) {
             return None;

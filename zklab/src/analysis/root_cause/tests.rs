@@ -80,7 +80,12 @@ impl TestRun {
         let events = match words[1..] {
             ["starts"] => vec![json!({"kind": "node.spawned", "pid": 1})],
             ["exits"] => vec![json!({"kind": "node.exited", "code": 1, "expected": false})],
-            ["power-cut"] => vec![disk("fault.on", "power cut of it: 9 bytes")],
+            ["power-cut"] => vec![disk("fault.on", "power cut of it: 9 dropped")],
+            ["idle-cut"] => vec![disk(
+                "fault.on",
+                "power cut of it: no un-synced data to drop",
+            )],
+            ["epoch-cut"] => vec![disk("fault.on", "power cut of it: currentEpoch reverted")],
             ["bit-flip"] => vec![disk("fault.on", "bit flip on it")],
             ["fsync", kind] => vec![disk(kind, "every fsync fails")],
             ["leads", new, last, voted] => {
@@ -144,10 +149,6 @@ impl TestRun {
     /// Returns the servers and signatures of the findings, or `unknown`.
     fn verdict(&self) -> String {
         let analysis = self.analyze();
-        assert_eq!(
-            analysis.findings.is_empty(),
-            analysis.evidence_end.is_some()
-        );
         let found = analysis
             .findings
             .iter()
@@ -239,7 +240,8 @@ fn loss_is_no_cause_if_it_is_repaired_ordered_or_injected() {
 #[test]
 fn power_cut_is_named_only_if_it_preceded_the_loss() {
     let text = |script: &str| TestRun::new(&format!("{script}; n1 leads 2 1.5 1")).text();
-    let model = "depends on the lab's model of a power cut (power cut of it: 9 bytes)";
+    let model = "may depend on the lab's model of a power cut (power cut of it: 9 dropped)";
+    assert!(!text(&format!("{CATCH_UP}; n1 epoch-cut; n1 starts")).contains("power"));
     assert!(text(&format!("{CATCH_UP}; n1 power-cut; n1 starts")).ends_with(model));
     let earlier = text(&format!("n1 power-cut; n1 starts; {CATCH_UP}; n1 starts"));
     assert!(
@@ -350,6 +352,7 @@ fn commit_needs_a_quorum_and_the_copy_that_the_leader_counted() {
         run("n2 PROPOSAL; n2 leads 2 1.7 1", 13).verdict(),
         "unknown"
     );
+    assert_eq!(run("n2 PROPOSAL; n2 joins 1.7", 13).verdict(), "unknown");
     let restart = format!("{COMMIT}; n3 starts; n3 leads 2 1.5 1");
     assert_eq!(run(&restart, 13).verdict(), "n3 ack-not-on-disk/COMMIT");
     assert_eq!(
@@ -382,7 +385,7 @@ fn election_that_loses_a_commit_is_blamed_only_with_evidence() {
 fn server_that_cannot_start_gets_its_own_error() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("n1")).unwrap();
-    let log = "[main] ERROR a.B - exiting\njava.io.IOException: No snapshot found in /a\n";
+    let log = "[main] ERROR a.B - exiting\njava.io.IOException: No snapshot found in 0x100000009\n";
     std::fs::write(dir.path().join("n1/log"), log).unwrap();
     let run = |script: &str| {
         let mut run = TestRun::new(script).failing("died", "", Value::Null);
@@ -390,21 +393,28 @@ fn server_that_cannot_start_gets_its_own_error() {
         run
     };
     let error = "ioexception-no-snapshot-found-in";
-    let plain = run("n1 power-cut; n1 starts; n1 joins 1.5; n1 starts; n1 exits");
+    let plain = run("n1 power-cut; n1 starts; n1 joins 1.5; n1 idle-cut; n1 starts; n1 exits");
     assert_eq!(plain.verdict(), format!("n1 no-start/{error}"));
-    assert!(plain.text().ends_with("No snapshot found in /a"));
-    let cut = run("n1 power-cut; n1 starts; n1 exits; n1 starts; n1 exits");
+    assert!(plain.text().ends_with("No snapshot found in 0x100000009"));
+    let cut = run("n1 epoch-cut; n1 starts; n1 exits; n1 starts; n1 exits");
     assert_eq!(
         cut.verdict(),
         format!("n1 no-start-after-power-cut/{error}")
     );
     assert!(cut.text().contains("the lab's model of a power cut"));
     assert_eq!(run("n1 exits; n1 starts").verdict(), "unknown");
-    let gap = run("n1 PROPOSAL; n1 joins 1.8; n1 starts; n1 exits")
-        .disk("n1", "1.5 1.9", "0.0")
-        .disk("n3", "1.5 1.7 1.9", "0.0");
-    assert_eq!(gap.verdict(), "n1 claim-not-on-disk/PROPOSAL");
-    assert!(gap.text().ends_with("No snapshot found in /a"));
+    let gap = |log| {
+        let run = run("n1 PROPOSAL; n1 joins 1.8; n1 starts; n1 exits");
+        run.disk("n1", log, "0.0").disk("n3", "1.5 1.7 1.9", "0.0")
+    };
+    let claim = "n1 claim-not-on-disk/PROPOSAL";
+    assert_eq!(gap("1.5 1.9").verdict(), claim);
+    assert!(gap("1.5 1.9").text().ends_with("found in 0x100000009"));
+    // The error does not name this gap.
+    assert_eq!(
+        gap("1.5 1.10").verdict(),
+        format!("n1 no-start/{error}, {claim}")
+    );
 }
 
 #[test]
@@ -425,4 +435,35 @@ fn leader_must_keep_the_order_of_a_session() {
         }));
         assert_eq!(run.verdict(), expected);
     }
+}
+
+#[test]
+fn harm_without_a_cause_stays_unknown_beside_a_known_one() {
+    let omits = format!("{COMMIT}; n2 leads 2 1.9 1; n1 joins 1.5; n1 DIFF 1.9; n1 synced");
+    let crash = TestRun::new(&format!("{omits}; n3 exits; n3 starts"));
+    assert_eq!(crash.verdict(), "n2 omitted-txn/DIFF, unknown");
+    let mut run = TestRun::new(&omits);
+    let mut lost = run.run_dir.run.checks[0].clone();
+    "acked-writes".clone_into(&mut lost.rule);
+    lost.witness = vec![json!({"k": "op", "op": "set", "z": zxid("2.5").to_string()})];
+    run.run_dir.run.checks.push(lost);
+    assert_eq!(run.verdict(), "n2 omitted-txn/DIFF, unknown");
+    let analysis = run.analyze();
+    assert_eq!(
+        analysis.headline(&run.run_dir.run),
+        "an acknowledged write was lost"
+    );
+    assert_eq!(analysis.cause_text(), None);
+}
+
+#[test]
+fn snapshot_after_a_later_trunc_has_only_what_the_log_had() {
+    let run = |last: &str| {
+        let script = format!("n1 PROPOSAL; n1 joins 1.8; n1 starts; n1 joins 1.10; n1 {last}");
+        TestRun::new(&script)
+            .disk("n1", "1.5 1.9 1.10", "0.0 1.9")
+            .verdict()
+    };
+    assert_eq!(run("TRUNC 1.9"), "n1 claim-not-on-disk/PROPOSAL");
+    assert_eq!(run("DIFF 1.10"), "unknown");
 }

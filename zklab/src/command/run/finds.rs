@@ -11,7 +11,7 @@ use crate::error::LabError;
 use crate::report::Printer;
 use crate::scenario::{RunDir, RunRecord, Verdict};
 
-/// Name of the group of the finds that have no cause.
+/// Name of the group of the finds with a harm that has no cause.
 const UNKNOWN: &str = "unknown cause";
 
 /// The accepted signatures, and the finds so far. A find is a case that ended in a violated
@@ -28,6 +28,8 @@ struct Find {
     label: String,
     folder: String,
     signatures: Vec<String>,
+    /// A failure of the case that its signatures do not cover.
+    other: Option<String>,
     is_accepted: bool,
 }
 
@@ -75,7 +77,7 @@ impl FindLog {
             .iter()
             .map(|signature| self.notes.get(signature).cloned());
         let notes = notes.collect::<Option<Vec<_>>>()?;
-        (!notes.is_empty()).then(|| notes.join("; "))
+        (!notes.is_empty()).then(|| notes.join(" + "))
     }
 
     /// Records a case if it is a find, also in its `run.json`. Returns its note if it is accepted.
@@ -84,7 +86,18 @@ impl FindLog {
             return None;
         }
         let signatures = analysis.signatures();
-        let note = self.notes_for(&signatures);
+        // Limits of `expect` have keys such as `ops_min`. The other expectations, that the steps
+        // succeed and the servers recover, can be missed as a consequence of the find.
+        let is_limit = |what: &str| what.contains('_') && !what.contains(' ');
+        let missed = record
+            .expects
+            .iter()
+            .find(|it| !it.ok && is_limit(&it.what));
+        let failed = record.programs.iter().find(|it| !it.ok);
+        let other = (failed.map(|it| format!("failed command `{}`", it.command)))
+            .or(missed.map(|it| format!("missed {}", it.what)))
+            .or(analysis.evidence_end.as_ref().map(|_| UNKNOWN.to_owned()));
+        let note = self.notes_for(&signatures).filter(|_| other.is_none());
         let mut saved = json!(record);
         (saved["signatures"], saved["accepted"]) = (json!(signatures), json!(note));
         // A failure to write must not lose the verdict.
@@ -94,6 +107,7 @@ impl FindLog {
             label: record.label(),
             folder: record.folder.clone(),
             signatures,
+            other,
             is_accepted: note.is_some(),
         });
         note
@@ -112,7 +126,7 @@ impl FindLog {
         let mut groups: BTreeMap<(Option<&String>, &str), Vec<&Find>> = BTreeMap::new();
         for find in finds.iter() {
             let known = find.signatures.iter().map(String::as_str);
-            for signature in known.chain(find.signatures.is_empty().then_some(UNKNOWN)) {
+            for signature in known.chain(find.other.as_deref()) {
                 groups
                     .entry((self.notes.get(signature), signature))
                     .or_default()
@@ -125,7 +139,7 @@ impl FindLog {
         for ((note, signature), finds) in groups {
             let labels = Vec::from_iter(finds.iter().map(|find| find.label.as_str()));
             out.json(&json!({
-                "v": 1, "kind": "signature", "signature": (signature != UNKNOWN).then_some(signature),
+                "v": 1, "kind": "signature", "signature": finds[0].signatures.iter().find(|it| *it == signature),
                 "accepted": note, "cases": labels,
                 "folders": Vec::from_iter(finds.iter().map(|find| &find.folder)),
             }));
@@ -147,7 +161,7 @@ mod tests {
         let log = FindLog::parse("'a/DIFF' = 'one'\n'b/SNAP' = 'two'").unwrap();
         let notes =
             |text: &str| log.notes_for(&Vec::from_iter(text.split_whitespace().map(str::to_owned)));
-        assert_eq!(notes("a/DIFF b/SNAP").as_deref(), Some("one; two"));
+        assert_eq!(notes("a/DIFF b/SNAP").as_deref(), Some("one + two"));
         assert_eq!(
             [notes(""), notes("a/SNAP"), notes("a/DIFF c/DIFF")],
             [None, None, None]

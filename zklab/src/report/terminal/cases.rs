@@ -126,7 +126,7 @@ fn failed(
         Some(_) => out.paint.yellow("ACCEPTED"),
         None => out.paint.red("FAIL"),
     };
-    if analysis.findings.is_empty() {
+    if analysis.cause_text().is_none() {
         out.line(&format!("  {word} {label}  {why}"));
     } else {
         let headline = analysis.headline(&RunJson::from_json(&json!(record)));
@@ -136,6 +136,15 @@ fn failed(
     for finding in &analysis.findings {
         out.line(&format!("       cause: {}", finding.text()));
         out.line(&format!("       signature: {}", finding.signature));
+    }
+    // The verdict's message names only the worst failure.
+    if !analysis.findings.is_empty() {
+        for missed in record.expects.iter().filter(|it| !it.ok) {
+            out.line(&format!(
+                "       also: {} {}, expected {}",
+                missed.what, missed.got, missed.wanted
+            ));
+        }
     }
     if let Some(note) = accepted {
         out.line(&format!("       accepted: {note}"));
