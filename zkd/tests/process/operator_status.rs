@@ -121,3 +121,30 @@ fn config_with_byte_order_mark_is_accepted() {
         "{stdout}"
     );
 }
+
+#[test]
+fn the_log_has_the_phrases_that_test_suites_wait_for() {
+    let address = Address::new();
+    let (host, client) = (address.host.clone(), address.client());
+    let config = format!(
+        "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nadmin.enableServer=true\n\
+         admin.serverAddress={host}"
+    );
+    let mut node = Node::new(address, &config);
+    node.start();
+    node.await_log(&format!("binding to port /{client}"));
+    node.await_log(&format!("Started AdminServer on address {host}, port 8080"));
+    node.await_log("ZooKeeper audit is disabled");
+}
+
+#[test]
+fn only_a_member_starts_although_its_admin_port_is_taken() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port();
+    let admin =
+        format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}");
+    let mut ensemble = Ensemble::start(3, &admin);
+    ensemble.nodes[0].await_log("Problem starting AdminServer");
+    let (code, log) = Node::standalone(&admin).run_to_exit();
+    assert!(code != Some(0) && log.contains("admin.serverPort"), "{log}");
+}

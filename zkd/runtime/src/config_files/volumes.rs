@@ -39,8 +39,8 @@ impl Volumes {
         }
     }
 
-    /// Returns the `zoo.cfg` that was mounted for Bitnami's image, if there is one. Returns a warning
-    /// if the file would hide data that an earlier release, which ignored the file, has written.
+    /// Returns the `zoo.cfg` that was mounted for Bitnami's image, if there is one. Returns a
+    /// warning if the file would hide data that an earlier release, which ignored it, has written.
     pub(super) fn bitnami_config_file(&self) -> Option<Result<PathBuf, ConfigWarning>> {
         let file = Some(self.root.join(BITNAMI_CONFIG_FILE)).filter(|file| file.is_file())?;
         let official = self.root.join(OFFICIAL_DIRS[0]);
