@@ -366,3 +366,34 @@ def test_shared_labs_are_healed_between_tests(pytester):
     pytester.makepyfile(test_a=module, test_b=module)
     pytester.runpytest().assert_outcomes(passed=4)
     assert len(list(pytester.path.glob("py-*"))) == 3
+
+
+def test_each_case_on_a_shared_lab_starts_from_the_same_data(pytester):
+    pytester.makepyfile("""
+        import pytest
+        from kazoo.client import KazooClient
+        pytestmark = pytest.mark.zklab(nodes=1)
+
+        @pytest.fixture(scope="module")
+        def zk(zklab_module):
+            zk = KazooClient(zklab_module.hosts, command_retry={"max_tries": 20})
+            zk.start()
+            zk.create("/jobs")
+            yield zk
+            zk.stop()
+            zk.close()
+
+        @pytest.fixture
+        def marker(zk):
+            zk.create("/of-the-fixture")
+
+        def test_submit(zk, marker):
+            zk.retry(zk.create, "/jobs/job-", sequence=True)
+            assert len(zk.retry(zk.get_children, "/jobs")) == 1
+
+        def test_next(zk):
+            assert len(zk.retry(zk.get_children, "/jobs")) == 1
+    """)
+    result = pytester.runpytest("--zklab-sweep", "--zklab-faults=drop-response,expire")
+    result.assert_outcomes(failed=1, passed=1)
+    result.stdout.fnmatch_lines(["*test_submit: * 1 misbehaved; fails under drop-response*", "*test_next: 1 of 1 case passed*"])

@@ -383,6 +383,8 @@ impl Ensemble {
             return Ok(Some(Arc::clone(disk)));
         }
         let dir = self.node(id).data_dir();
+        // The paths of intercepted calls contain no symbolic links.
+        let dir = dir.canonicalize().unwrap_or(dir);
         let disk = NodeDisk::new(&dir, self.intercept_mode())
             .doing(|| format!("cannot track writes in {}", dir.display()))?;
         disks.insert(id, Arc::clone(&disk));

@@ -11,7 +11,7 @@ use crate::net::Network;
 #[doc(hidden)]
 pub use crate::compat::in_node_config::*;
 
-/// `user:password` of the super user in a lab that supports `reconfig`.
+/// `user:password` of the super user with which the lab sends `reconfig` and restores znodes.
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 
@@ -61,6 +61,9 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
     line("4lw.commands.whitelist", &"*");
     line("admin.enableServer", &false);
     line("autopurge.purgeInterval", &1);
+    if common.settings.allows_lab_super_user() {
+        line("DigestAuthenticationProvider.superDigest", &SUPER_DIGEST);
+    }
     if common.nodes.len() == 1 {
         line("clientPort", &client_port);
         line("clientPortAddress", &common.net.address(node.id));
@@ -69,7 +72,6 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
     line("standaloneEnabled", &false);
     if common.is_dynamic {
         line("reconfigEnabled", &true);
-        line("DigestAuthenticationProvider.superDigest", &SUPER_DIGEST);
     }
     if node.membership == VotingRole::Observer {
         line("peerType", &"observer");

@@ -199,7 +199,8 @@ impl Settings {
     #[must_use]
     pub fn allows_lab_super_user(&self) -> bool {
         let keys = self.config.iter().map(|(key, _)| key.clone());
-        let mut texts = keys.chain(self.jvm.clone()).chain(self.jvm_flags());
+        let texts = keys.chain(self.env.iter().map(|(_, value)| value.clone()));
+        let mut texts = texts.chain(self.jvm.clone()).chain(self.jvm_flags());
         !texts.any(|text| text.contains("DigestAuthenticationProvider"))
     }
 

@@ -288,7 +288,11 @@ impl Session {
         self.call(OpCode::CloseSession, |_| ()).await.map(drop)
     }
 
-    async fn call(
+    /// Sends any request. Returns the zxid and the body of its response.
+    ///
+    /// # Errors
+    /// Fails on a server error, a timeout or a lost connection.
+    pub async fn call(
         &mut self,
         op: OpCode,
         body: impl FnOnce(&mut Writer<'_>),

@@ -77,6 +77,9 @@ def zklab_session(request: pytest.FixtureRequest) -> Iterator[Lab]:
 def _zklab_shared(request: pytest.FixtureRequest) -> Iterator[None]:
     """Points a test to its shared lab, and heals that lab afterwards."""
     labs = [request.getfixturevalue(name) for name in SHARED_FIXTURES if name in request.fixturenames]
+    # Fixtures of wider scopes have run by now, and the test's own have not.
+    if RUN in request.node.stash:
+        request.node.stash[RUN].save(labs)
     with _selected(request, labs[0]) if labs else contextlib.nullcontext():
         yield
     for lab in labs:

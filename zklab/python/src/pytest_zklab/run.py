@@ -76,6 +76,13 @@ class Run:
         cause = [type(self.error).__name__, *str(self.error).splitlines()[:1]]
         self._driver.send("result", self.status, ": ".join(cause))
 
+    def save(self, labs: list[Lab]) -> None:
+        """Has the data of the shared labs saved in the first run, so that later runs start from it."""
+        if labs and self._baseline is None:
+            # kazoo and aiozk replace an expired session.
+            self._driver.send("save", "true", *(lab.name for lab in labs))
+            self._driver.receive()
+
     @contextlib.contextmanager
     def faults(self, lab: Lab) -> Iterator[None]:
         """Injects the faults while the test's body runs."""

@@ -5,7 +5,9 @@
 //!
 //! ```text
 //! > sweep ALLOW_ERRORS FAULTS INJECTION…    ALLOW_ERRORS is true or false; -FAULT is a waiver
-//! < run DESCRIPTION                         the framework sets up the test on a new lab
+//! < run DESCRIPTION                         the framework sets up the test
+//! > save ARE_REPLACED LAB…                  in the first run, before the test's own fixtures
+//! < saved
 //! > begin LAB
 //! < armed LIMIT_MS                          it runs the test's body; 0 means no limit
 //! > end passed|failed|timed-out
@@ -14,6 +16,9 @@
 //! < finding RUN TEXT INJECTION…             RUN counts from 0
 //! < done STATE SUMMARY                      complete, incomplete or no-requests
 //! ```
+//!
+//! `save` is optional, and names the labs that later runs may share. ARE_REPLACED is true if every
+//! client opens a new session after an expiry.
 //!
 //! Instead of any line, zklab may send `error MESSAGE`. It exits when its input ends.
 //!
@@ -32,6 +37,7 @@ use super::error_output::UsualOutput;
 use super::faults::ArmedFaults;
 use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
+use super::shared_lab::{self, SharedLab, StartState};
 use super::{CaseFilter, FailurePolicy, block_on, case_time_limit, plan};
 use crate::clock::ms;
 use crate::error::{ErrorContext, LabError};
@@ -41,6 +47,7 @@ use crate::scenario::artifacts::output::OutputLine;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::runner::lab::Lab;
 use crate::supervisor::protocol::{LabInfo, Request};
+use crate::traffic::count_noun;
 use crate::traffic::sessions::longest_timeout;
 
 /// Hidden subcommand that runs [`serve`].
@@ -55,6 +62,16 @@ struct Framework {
     lines: mpsc::UnboundedReceiver<String>,
     /// Number of runs that have ended.
     runs: usize,
+    /// Name of the latest run's lab.
+    lab_name: String,
+    /// The labs that were running before the first run.
+    saved_labs: Vec<SharedLab>,
+    /// Whether every client opens a new session after an expiry.
+    are_sessions_replaced: bool,
+    /// The lab of the first run, unless a later run has used another.
+    shared_lab: Option<SharedLab>,
+    /// The data with which each run on the shared lab starts, and the data that the sweep leaves.
+    start_and_end: Option<(StartState, StartState)>,
 }
 
 /// Sweeps one test over standard input and output.
@@ -64,7 +81,16 @@ pub fn serve() -> Result<(), LabError> {
         let mut input = std::io::stdin().lock().lines().map_while(Result::ok);
         input.try_for_each(|line| sender.send(line))
     });
-    let result = block_on(Framework { lines, runs: 0 }.sweep());
+    let framework = Framework {
+        lines,
+        runs: 0,
+        lab_name: String::new(),
+        saved_labs: Vec::new(),
+        are_sessions_replaced: false,
+        shared_lab: None,
+        start_and_end: None,
+    };
+    let result = block_on(framework.sweep());
     result.inspect_err(|error| drop(send(&["error", &error.cause])))
 }
 
@@ -122,8 +148,16 @@ impl Framework {
             send(&["finding", "0", "fails without any fault"])?;
             return send(&["done", "incomplete", "no fault was tried"]);
         }
+        let baseline = self.repeat_on_shared_lab(baseline).await?;
+        if !baseline.result.ok {
+            self.release_shared_lab().await;
+            let text = "fails without any fault when it runs again";
+            send(&["finding", &baseline.number.to_string(), text])?;
+            return send(&["done", "incomplete", "the test is not repeatable"]);
+        }
         let timeout = longest_timeout(&baseline.trace);
         let mut queue = CaseQueue::new(&baseline, filter, policy);
+        let mut notes = self.spare_shared_sessions(&mut queue, &baseline);
         while queue.tally.failure_without_fault.is_none()
             && let Some(job) = queue.next()
         {
@@ -131,7 +165,78 @@ impl Framework {
             let run = self.run(&job.injections, limit).await?;
             queue.on_result(job, Box::new(run));
         }
-        report(&queue.finish())
+        if let Some(problem) = self.release_shared_lab().await {
+            notes += &format!("; the shared lab's data was not fully reset: {problem}");
+        }
+        report(&queue.finish(), &notes)
+    }
+
+    /// Finds data on which the test is repeatable, if its lab has outlived the `first` run. Returns
+    /// the last run, which has failed if there is no such data.
+    async fn repeat_on_shared_lab(&mut self, first: CaseRun) -> Result<CaseRun, LabError> {
+        let mut saved = std::mem::take(&mut self.saved_labs).into_iter();
+        let Ok(running) = SharedLab::attach(&self.lab_name).await else {
+            return Ok(first);
+        };
+        let saved = saved.find(|lab| lab.name() == self.lab_name);
+        let lab = self.shared_lab.insert(saved.unwrap_or(running));
+        let states = lab.start_states(&first.trace).await;
+        let (limit, mut last) = (case_time_limit(&first), first);
+        for state in &states {
+            self.start_and_end = states.last().map(|end| (state.clone(), end.clone()));
+            last = self.run(&[], limit).await?;
+            if last.result.ok {
+                break;
+            }
+        }
+        Ok(last)
+    }
+
+    /// Removes the cases that would break a client which later runs need. Returns a clause on them.
+    fn spare_shared_sessions(&self, queue: &mut CaseQueue, baseline: &CaseRun) -> String {
+        let (Some(lab), Some((start, _))) = (&self.shared_lab, &self.start_and_end) else {
+            return String::new();
+        };
+        let trace = &baseline.trace;
+        let sessions = lab.irreplaceable_sessions(start, trace, self.are_sessions_replaced);
+        let excluded = queue.exclude(|one| shared_lab::ends_any(one, trace, &sessions));
+        if excluded.is_empty() {
+            return String::new();
+        }
+        let faults = BTreeSet::from_iter(excluded.iter().map(|one| one.fault.name()));
+        format!(
+            "; not tried: {} of {}, which would end a session that other tests need (connect in \
+             each test to try them)",
+            count_noun(excluded.len(), "case"),
+            Vec::from_iter(faults).join(", ")
+        )
+    }
+
+    /// Leaves a shared lab with the data that one run without faults leaves. Returns why the data
+    /// could not always be restored.
+    async fn release_shared_lab(&mut self) -> Option<String> {
+        let mut lab = self.shared_lab.take()?;
+        // An ephemeral znode that the first run has left may be gone with its session by now.
+        let problem = lab.problem.take();
+        if let Some((_, end)) = &self.start_and_end {
+            lab.reset(end).await;
+        }
+        problem
+    }
+
+    /// Returns the name of the run's lab, after saving the labs that the framework names before.
+    async fn receive_begin(&mut self) -> Result<String, LabError> {
+        let line = self.lines.recv().await.unwrap_or_default();
+        let Ok(fields) = fields_after("save", &line) else {
+            return Ok(fields_after("begin", &line)?.concat());
+        };
+        self.are_sessions_replaced = fields.first().is_some_and(|field| field == "true");
+        for name in fields.iter().skip(1) {
+            // A lab of a parallel test may have stopped.
+            self.saved_labs.extend(SharedLab::attach(name).await.ok());
+        }
+        send(&["saved"])?;
+        Ok(self.receive("begin").await?.concat())
     }
 
     fn time_limit(job: &Job, baseline: &CaseRun, timeout: Duration) -> Duration {
@@ -158,7 +263,7 @@ impl Framework {
         } else {
             tally.confirmed.push(FailedCase { injections, run });
         }
-        report(&tally)
+        report(&tally, "")
     }
 
     /// Updates the status of a run after its teardown. Returns its cause, or else its output.
@@ -191,9 +296,13 @@ impl Framework {
         injections: &[Injection],
         limit: Duration,
     ) -> Result<CaseRun, LabError> {
+        if let (Some(lab), Some((start, _))) = (&mut self.shared_lab, &self.start_and_end) {
+            lab.reset(start).await;
+        }
         send(&["run", &describe(injections)])?;
-        let name = self.receive("begin").await?.concat();
-        let lab = Lab::attach(&ExistingLab::inspect(&name)?)?;
+        self.lab_name = self.receive_begin().await?;
+        self.shared_lab.take_if(|lab| lab.name() != self.lab_name);
+        let lab = Lab::attach(&ExistingLab::inspect(&self.lab_name)?)?;
         let info: LabInfo = lab.call(Request::Info).await?;
         let faults = ArmedFaults::arm(&lab, &info, injections).await?;
         let begin_us = faults.now_us();
@@ -243,15 +352,15 @@ impl Framework {
 }
 
 /// Sends one finding for each exception, with all faults and requests that cause it, and the
-/// summary.
-fn report(tally: &CaseResults) -> Result<(), LabError> {
+/// summary, which ends with `notes`.
+fn report(tally: &CaseResults, notes: &str) -> Result<(), LabError> {
     if let Some(run) = &tally.failure_without_fault {
         send(&[
             "finding",
             &run.number.to_string(),
             "sometimes fails without any fault",
         ])?;
-        return send(&["done", "incomplete", "the test is flaky"]);
+        return send(&["done", "incomplete", &format!("the test is flaky{notes}")]);
     }
     let mut rest = Vec::from_iter(&tally.confirmed);
     rest.sort_by_key(|case| (case.run.cause.kind, case.injections.len()));
@@ -292,7 +401,7 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
         return send(&[
             "done",
             state,
-            &(summary.to_owned() + &tally.coverage.qualification()),
+            &(summary.to_owned() + &tally.coverage.qualification() + notes),
         ]);
     }
     let is_complete = tally.passed() + tally.confirmed.len() == tally.finished();
@@ -301,7 +410,7 @@ fn report(tally: &CaseResults) -> Result<(), LabError> {
     } else {
         "incomplete"
     };
-    send(&["done", state, &summarize(tally)])
+    send(&["done", state, &(summarize(tally) + notes)])
 }
 
 /// Describes the results of a test's cases, and what was not tried.

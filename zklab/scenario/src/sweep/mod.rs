@@ -7,7 +7,7 @@
 //! Every run has its own lab, so several run in parallel. `plan` chooses the cases, `queue`
 //! interprets their results, `case` runs one with its `faults`, `cause` classifies a failure with
 //! `uncaught` and `error_output`, and `outcome` computes the verdict. With `framework`, a test
-//! framework runs the cases instead.
+//! framework runs the cases instead, and `shared_lab` resets a shared lab to a `saved_tree`.
 
 mod case;
 mod cause;
@@ -19,6 +19,8 @@ mod kind;
 mod outcome;
 mod plan;
 mod queue;
+mod saved_tree;
+mod shared_lab;
 mod uncaught;
 
 use std::path::PathBuf;

@@ -164,6 +164,16 @@ impl CaseQueue {
                 .mul_f64(1.0 - 1.0 / jobs as f64)
     }
 
+    /// Removes the queued cases that have a fault for which `is_excluded` holds, and returns them.
+    pub(super) fn exclude(&mut self, is_excluded: impl Fn(&Injection) -> bool) -> Vec<Injection> {
+        let jobs = std::mem::take(&mut self.jobs).into_iter();
+        let (excluded, kept): (VecDeque<_>, _) =
+            jobs.partition(|job| job.injections.iter().any(&is_excluded));
+        self.planned -= excluded.len();
+        self.jobs = kept;
+        (excluded.into_iter().flat_map(|job| job.injections)).collect()
+    }
+
     pub(super) fn next(&mut self) -> Option<Job> {
         self.jobs.pop_front()
     }
