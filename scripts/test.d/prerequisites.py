@@ -86,7 +86,9 @@ PREREQUISITES = {
         "Apache's zkServer.sh", (TOOLS / "usr/share/zookeeper/bin").exists, unpacked=("zookeeper",)
     ),
     "curator": Prerequisite(
-        "Debian's jars of Curator", jars("curator-recipes guava"), ("libcurator-recipes-java",)
+        "Debian's jars of Curator",
+        jars("curator-recipes curator-test guava"),
+        ("libcurator-recipes-java", "libcurator-test-java"),
     ),
     "junit": Prerequisite(
         "Debian's jars of JUnit 5", jars("junit-platform-console-standalone"), ("junit5",)

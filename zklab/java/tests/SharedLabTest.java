@@ -1,4 +1,5 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertSame;
@@ -6,11 +7,14 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.platform.engine.discovery.DiscoverySelectors.selectClass;
 
 import java.util.List;
+import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.retry.RetryNTimes;
 import org.apache.zookeeper.CreateMode;
+import org.apache.zookeeper.ZooDefs.Ids;
+import org.apache.zookeeper.ZooKeeper;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
@@ -23,6 +27,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 import org.junit.platform.launcher.core.LauncherDiscoveryRequestBuilder;
 import org.junit.platform.launcher.core.LauncherFactory;
 import org.junit.platform.launcher.listeners.SummaryGeneratingListener;
+import org.junit.platform.launcher.listeners.TestExecutionSummary;
 import zklab.Lab;
 import zklab.TestingServer;
 import zklab.ZkLab;
@@ -45,7 +50,19 @@ class SharedLabTest {
     @Test
     void sweepThatCannotWorkFails() {
         assertFailures(Unsupported.class, "but found 0", "cannot be combined with @ParameterizedTest");
-        assertFailures(NotRepeatable.class, "must be repeatable");
+        assertFailures(NotRepeatable.class, "resets the shared lab's znodes, but not the test's objects");
+        assertFailures(InConstructor.class, "would be shared by all tests");
+    }
+
+    @Test
+    void eachCaseStartsFromTheSameData() {
+        assertFailures(Leftovers.class, "the response to `create /jobs/job-*` (sequential) is lost");
+    }
+
+    @Test
+    void clientsOfTheClassKeepWorking() {
+        assertFailures(PlainClient.class);
+        assertFailures(Namespace.class);
     }
 
     @Test
@@ -59,13 +76,17 @@ class SharedLabTest {
         return client;
     }
 
-    /** Runs a class, and expects one failure for each of these parts of a message. */
-    private static void assertFailures(Class<?> tests, String... parts) {
+    static TestExecutionSummary run(Class<?> tests) {
         var listener = new SummaryGeneratingListener();
         var request = LauncherDiscoveryRequestBuilder.request().selectors(selectClass(tests));
         LauncherFactory.create().execute(request.build(), listener);
+        return listener.getSummary();
+    }
+
+    /** Runs a class, and expects one failure for each of these parts of a message. */
+    private static void assertFailures(Class<?> tests, String... parts) {
         List<String> failures =
-                listener.getSummary().getFailures().stream()
+                run(tests).getFailures().stream()
                         .map(failure -> failure.getException().toString())
                         .collect(Collectors.toList());
         assertEquals(parts.length, failures.size(), failures::toString);
@@ -134,14 +155,119 @@ class SharedLabTest {
 
     @ZkLab("--nodes=1")
     static class NotRepeatable {
+        private static int runs;
+
         @BeforeAll
         static void start(Lab lab) {}
 
         @ZkLabSweep(faults = "drop-request")
-        void createsTheSameZnode(Lab lab) throws Exception {
-            try (CuratorFramework client = connect(lab.hosts())) {
-                client.create().forPath("/once");
+        void countsItsRuns() {
+            assertEquals(1, ++runs);
+        }
+    }
+
+    @ZkLab("--nodes=1")
+    static class InConstructor {
+        InConstructor(Lab lab) {}
+
+        @Test
+        void any() {}
+    }
+
+    /** A test that cleans nothing up, and checks everything that a znode has. */
+    @ZkLab("--nodes=1")
+    static class Leftovers {
+        private static CuratorFramework client;
+        private static long session;
+
+        @BeforeAll
+        static void start(Lab lab) throws Exception {
+            client = connect(lab.hosts());
+            client.create().forPath("/jobs", new byte[] {1});
+            client.setData().forPath("/jobs", new byte[] {2});
+            client.delete().forPath(client.create().withMode(CreateMode.PERSISTENT_SEQUENTIAL).forPath("/jobs/job-"));
+            client.create().withMode(CreateMode.EPHEMERAL).forPath("/member");
+            session = client.getZookeeperClient().getZooKeeper().getSessionId();
+        }
+
+        @AfterAll
+        static void stop() throws Exception {
+            try (CuratorFramework closed = client) {
+                // Later tests find what one run without faults leaves.
+                assertEquals(List.of("job-0000000001"), client.getChildren().forPath("/jobs"));
             }
+        }
+
+        @BeforeEach
+        void checkAndChangeTheData() throws Exception {
+            client.create().withACL(Ids.READ_ACL_UNSAFE).forPath("/of-the-fixture");
+            assertEquals(2, client.getData().forPath("/jobs")[0]);
+            assertEquals(session, client.checkExists().forPath("/member").getEphemeralOwner());
+            client.delete().forPath("/member");
+        }
+
+        @ZkLabSweep(faults = {"drop-response", "expire"})
+        void jobIsSubmittedOnce() throws Exception {
+            assertEquals(1, client.checkExists().forPath("/jobs").getVersion());
+            client.setData().forPath("/jobs", new byte[] {3});
+            String job = client.create().withMode(CreateMode.PERSISTENT_SEQUENTIAL).forPath("/jobs/job-");
+            assertEquals("/jobs/job-0000000001", job);
+        }
+
+        @AfterEach
+        void lockTheZnode() throws Exception {
+            client.setACL().withACL(Ids.READ_ACL_UNSAFE).forPath("/jobs");
+        }
+    }
+
+    /** A client that is useless once its session has expired. */
+    @ZkLab("--nodes=1")
+    static class PlainClient {
+        private static ZooKeeper client;
+
+        @BeforeAll
+        static void start(Lab lab) throws Exception {
+            client = new ZooKeeper(lab.hosts(), 30_000, event -> {});
+        }
+
+        @AfterAll
+        static void stop() throws Exception {
+            try (ZooKeeper closed = client) {
+                assertEquals(client.getSessionId(), client.exists("/member", false).getEphemeralOwner());
+            }
+        }
+
+        @ZkLabSweep(faults = {"drop-request", "expire", "pause-client", "outage"})
+        void registers() throws Exception {
+            client.create("/member", null, Ids.OPEN_ACL_UNSAFE, CreateMode.EPHEMERAL);
+        }
+    }
+
+    /** A client that creates its namespace only once, and replaces an expired session. */
+    @ZkLab("--nodes=1")
+    static class Namespace {
+        private static CuratorFramework client;
+        private static long firstSession;
+
+        @BeforeAll
+        static void start(Lab lab) throws Exception {
+            client = connect(lab.hosts());
+            assertTrue(client.blockUntilConnected(60, TimeUnit.SECONDS));
+            firstSession = client.getZookeeperClient().getZooKeeper().getSessionId();
+        }
+
+        @AfterAll
+        static void stop() throws Exception {
+            try (CuratorFramework closed = client) {
+                assertNotEquals(firstSession, client.getZookeeperClient().getZooKeeper().getSessionId());
+            }
+        }
+
+        @ZkLabSweep(faults = "expire")
+        void createsInItsNamespace() throws Exception {
+            CuratorFramework app = client.usingNamespace("app");
+            app.create().forPath("/once");
+            assertEquals(List.of("once"), app.getChildren().forPath("/"));
         }
     }
 

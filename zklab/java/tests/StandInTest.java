@@ -1,72 +1,56 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.File;
-import java.net.ConnectException;
-import java.net.Socket;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.util.Map;
 import org.apache.curator.framework.CuratorFramework;
-import org.apache.zookeeper.CreateMode;
-import org.apache.zookeeper.ZooKeeper;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 import zklab.InstanceSpec;
+import zklab.Lab;
 import zklab.TestingCluster;
 import zklab.TestingServer;
 
-/** Tests of the stand-ins for Curator's test servers. `scripts/examples junit` runs them. */
+/** Tests of what the stand-ins do beyond {@link CuratorContractTest}. `scripts/examples junit` runs them. */
 class StandInTest {
     @Test
-    void serverKeepsItsPortDataAndSessionsUntilItIsClosed() throws Exception {
-        TestingServer server = new TestingServer(false);
-        File data = server.getTempDirectory();
-        try (server; CuratorFramework client = SharedLabTest.connect("127.0.0.1:" + server.getPort())) {
-            server.start();
-            server.start();
-            client.create().withMode(CreateMode.EPHEMERAL).forPath("/member");
+    void stoppedServerStartsAgainAndSettingsNeedNotBeStrings() throws Exception {
+        InstanceSpec spec = new InstanceSpec(null, -1, -1, -1, true, -1, 100, -1, Map.of("maxSessionTimeout", 7000));
+        try (TestingServer server = new TestingServer(spec, true)) {
             server.stop();
-            assertThrows(ConnectException.class, () -> new Socket("127.0.0.1", server.getPort()).close());
-            server.restart();
-            assertNotNull(client.checkExists().forPath("/member"));
-            server.stop();
-            try (TestingServer next = new TestingServer(server.getPort(), data)) {
-                assertEquals(server.getConnectString(), next.getConnectString());
-                assertNotNull(client.checkExists().forPath("/member"));
+            server.start();
+            try (CuratorFramework client = SharedLabTest.connect(server.getConnectString())) {
+                client.checkExists().forPath("/");
+                assertEquals(7000, client.getZookeeperClient().getZooKeeper().getSessionTimeout());
             }
         }
-        assertFalse(data.exists());
-        assertThrows(IllegalStateException.class, server::restart);
+    }
+
+    /** Curator's server ends the JVM instead. */
+    @Test
+    void takenPortFails() throws Exception {
+        try (ServerSocket taken = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+            assertThrows(Exception.class, () -> new TestingServer(taken.getLocalPort()));
+        }
     }
 
     @Test
-    void settingsReachTheServer() throws Exception {
-        InstanceSpec spec = new InstanceSpec(null, -1, -1, -1, true, -1, 100, -1, Map.of("maxSessionTimeout", 7000));
-        try (TestingServer server = new TestingServer(spec, true);
+    void dataOfAnEarlierReleaseIsServed(@TempDir File dir) throws Exception {
+        try (Lab lab = new Lab("--nodes=1", "--data=" + dir)) {
+            lab.run("cli", "create", "/kept");
+        }
+        try (TestingServer server = new TestingServer(new InstanceSpec(dir, -1, -1, -1, false, -1), true);
                 CuratorFramework client = SharedLabTest.connect(server.getConnectString())) {
-            client.checkExists().forPath("/");
-            assertEquals(7000, client.getZookeeperClient().getZooKeeper().getSessionTimeout());
+            assertNotNull(client.checkExists().forPath("/kept"));
         }
     }
 
     @Test
-    void clientLeavesTheKilledServerOfACluster() throws Exception {
-        try (TestingCluster cluster = new TestingCluster(3);
-                CuratorFramework client = SharedLabTest.connect(cluster.getConnectString())) {
-            cluster.start();
-            client.create().forPath("/a");
-            ZooKeeper handle = client.getZookeeperClient().getZooKeeper();
-            InstanceSpec first = cluster.findConnectionInstance(handle);
-            assertTrue(cluster.killServer(first));
-            client.setData().forPath("/a");
-            InstanceSpec second = cluster.findConnectionInstance(handle);
-            assertNotEquals(first, second);
-            assertTrue(cluster.restartServer(first));
-            assertTrue(cluster.killServer(second));
-            client.setData().forPath("/a");
-            assertFalse(cluster.killServer(InstanceSpec.newInstanceSpec()));
-        }
+    void serversOfAClusterCannotDifferInTheirSettings() {
+        InstanceSpec fast = new InstanceSpec(null, -1, -1, -1, true, -1, 100, -1);
+        assertThrows(IllegalArgumentException.class, new TestingCluster(InstanceSpec.newInstanceSpec(), fast)::start);
     }
 }

@@ -1,7 +1,9 @@
 package zklab;
 
+import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -24,27 +26,44 @@ import java.util.stream.Stream;
  * if the command fails. The arguments of a fault are those of its command, as in {@code
  * dropResponse("create", "/orders/*", "--nth=2")}. The program is the one that the variable {@code
  * ZKLAB} names, or the one in this jar, or else the one on the {@code PATH}.
+ *
+ * <p>Where zklab cannot run, Curator's test server provides the {@link #hosts}, and a command aborts
+ * the test.
  */
 public final class Lab implements AutoCloseable {
     private static final long PID = ProcessHandle.current().pid();
     private static final AtomicInteger NEXT_NUMBER = new AtomicInteger(1);
     private static final Set<Lab> RUNNING = ConcurrentHashMap.newKeySet();
+    private static final Pattern SUBSTITUTE_OPTIONS = Pattern.compile("(?:(?:--nodes|-n)[= ]?(\\d+))?");
 
     private final String name = "java-" + PID + "-" + NEXT_NUMBER.getAndIncrement();
     private final List<Fault> expected = new CopyOnWriteArrayList<>();
     private final String hosts;
+    /** Curator's servers where zklab cannot run, and otherwise null. */
+    private final Closeable substitute;
 
     /** Starts a lab with these options of {@code zklab up}. The default size is 3 nodes. */
     public Lab(String... options) {
+        if (!Programs.canRun()) {
+            TestingCluster cluster = startSubstitute(options);
+            hosts = cluster.getConnectString();
+            substitute = cluster;
+            return;
+        }
+        substitute = null;
         List<String> up = new ArrayList<>(List.of("up", "--relay", "--owner=" + PID));
         // zkd would otherwise hide a short election from most clients, which Apache does not.
         up.add("--set=leaderGapMaxMs=0");
         if (Arrays.stream(options).noneMatch(option -> option.matches("(--nodes|-n).*"))) {
             up.add("--nodes=3");
         }
-        run(up, options);
-        hosts = find("\"ZK_HOSTS\":\"([^\"]+)\"", run("env"));
+        hosts = find("\\[\"relay\",\\[([^]]+)]", run(up, options)).replace("\"", "");
         RUNNING.add(this);
+    }
+
+    Lab(String hosts, Closeable substitute) {
+        this.hosts = hosts;
+        this.substitute = substitute;
     }
 
     /** Returns the connect string for the code under test. */
@@ -134,28 +153,70 @@ public final class Lab implements AutoCloseable {
     @Override
     public void close() {
         RUNNING.remove(this);
-        run("down", "--if-up");
+        if (substitute == null) {
+            run("down", "--if-up");
+            return;
+        }
+        try {
+            substitute.close();
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
     }
 
-    /** Returns the labs of this JVM that are neither closed nor stopped by {@link #stopServers}. */
+    /** Returns the labs of this JVM that are not closed, except those of stopped test servers. */
     static Set<Lab> running() {
         return new HashSet<>(RUNNING);
     }
 
-    void stopServers() {
-        RUNNING.remove(this);
-        run("stop", "all");
-    }
-
-    void startServers() {
-        run("start", "all");
-        RUNNING.add(this);
+    void setRunning(boolean isRunning) {
+        if (isRunning) {
+            RUNNING.add(this);
+        } else {
+            RUNNING.remove(this);
+        }
     }
 
     /** Removes the faults of one test from a lab that further tests use. */
     void resetFaults() {
         expected.clear();
-        heal();
+        if (substitute == null) {
+            heal();
+        }
+    }
+
+    /** Returns true if this platform has zklab, or Curator's servers need no other options. */
+    static boolean canStart(String[] options) {
+        return Programs.canRun() || SUBSTITUTE_OPTIONS.matcher(String.join(" ", options)).matches();
+    }
+
+    private static TestingCluster startSubstitute(String[] options) {
+        Matcher nodes = SUBSTITUTE_OPTIONS.matcher(String.join(" ", options));
+        if (!nodes.matches()) {
+            throw unavailable("`zklab up " + String.join(" ", options) + "`");
+        }
+        TestingCluster cluster = new TestingCluster(nodes.group(1) == null ? 3 : Integer.parseInt(nodes.group(1)));
+        try {
+            cluster.start();
+            return cluster;
+        } catch (RuntimeException e) {
+            throw e;
+        } catch (Exception e) {
+            throw new IllegalStateException("failed to start Curator's test server", e);
+        }
+    }
+
+    /** Returns the exception that makes JUnit skip a test which needs zklab on another platform. */
+    private static RuntimeException unavailable(String need) {
+        String message = Programs.unsupportedPlatform() + ", and this test needs " + need;
+        for (String type : List.of("org.opentest4j.TestAbortedException", "org.junit.AssumptionViolatedException")) {
+            try {
+                return (RuntimeException) Class.forName(type).getConstructor(String.class).newInstance(message);
+            } catch (ReflectiveOperationException e) {
+                // The suite uses another version of JUnit, or none.
+            }
+        }
+        return new IllegalStateException(message);
     }
 
     private Fault inject(List<String> command, String[] selection) {
@@ -167,6 +228,9 @@ public final class Lab implements AutoCloseable {
 
     private String run(List<String> command, String[] args) {
         List<String> words = concat(command, args);
+        if (substitute != null) {
+            throw unavailable("`zklab " + String.join(" ", words) + "`");
+        }
         String program = Programs.zklab();
         List<String> line = new ArrayList<>(List.of(program, "--json", "--lab", name));
         line.addAll(words);

@@ -7,6 +7,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
+import java.util.stream.Stream;
 
 /** Locates the zklab program, which runs the zkd next to it. */
 final class Programs {
@@ -22,6 +23,22 @@ final class Programs {
             zklab = Programs.class.getResource(RESOURCES + "zklab") == null ? "zklab" : unpack();
         }
         return zklab;
+    }
+
+    /** Returns false on another system than Linux, or if the only programs are for another CPU. */
+    static boolean canRun() {
+        if (!System.getProperty("os.name").equals("Linux")) {
+            return false;
+        }
+        return Programs.class.getResource("bin/") == null
+                || !zklab().equals("zklab")
+                || Stream.of(System.getenv().getOrDefault("PATH", "").split(":"))
+                        .anyMatch(directory -> Files.isExecutable(Path.of(directory, "zklab")));
+    }
+
+    /** Describes the platform on which {@link #canRun} returns false. */
+    static String unsupportedPlatform() {
+        return "zklab is not available for " + System.getProperty("os.name") + " on " + System.getProperty("os.arch");
     }
 
     private static String unpack() {

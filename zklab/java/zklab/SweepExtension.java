@@ -35,8 +35,8 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
     /** Display name of a run without faults. */
     private static final String BASELINE_NAME = "without faults";
     private static final String SHARED_LAB_ADVICE =
-            "; the runs share a lab, so the test must be repeatable: delete its znodes in @AfterEach,"
-                    + " and replace a shared client whose session has expired";
+            "; the sweep resets the shared lab's znodes, but not the test's objects: create those that keep"
+                    + " state in @BeforeEach";
 
     @Override
     public boolean supportsTestTemplate(ExtensionContext context) {
@@ -53,6 +53,11 @@ public final class SweepExtension implements TestTemplateInvocationContextProvid
                         "@ZkLabSweep cannot be combined with @" + type.getSimpleName()
                                 + "; call this method from a @ZkLabSweep method for each set of arguments");
             }
+        }
+        if (!Programs.canRun()) {
+            Throwable reason = new TestAbortedException("the sweep was skipped: " + Programs.unsupportedPlatform());
+            System.out.println("zklab sweep of " + context.getDisplayName() + ": " + reason.getMessage());
+            return Stream.of(invocation(BASELINE_NAME, new Extension() {}), invocation("sweep", new Outcome(reason)));
         }
         Sweep sweep = new Sweep(context);
         // JUnit runs each invocation before it requests the next one.

@@ -11,6 +11,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.stream.Collectors;
 import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.InvocationInterceptor;
@@ -72,7 +73,7 @@ final class SweepRun implements BeforeEachCallback, InvocationInterceptor {
         return error;
     }
 
-    /** Returns true if this run has the lab of the first one, with that run's data. */
+    /** Returns true if this run has the lab of the first one. */
     boolean hasSharedLab() {
         return baseline != null && baseline.lab == lab;
     }
@@ -92,6 +93,11 @@ final class SweepRun implements BeforeEachCallback, InvocationInterceptor {
         ZkLabSweep options = test.getRequiredTestMethod().getAnnotation(ZkLabSweep.class);
         Arrays.stream(options.connectionErrors()).map(Class::getName).forEach(allowedErrors::add);
         ACTIVE.add(this);
+        if (baseline == null && !hasFaults) {
+            // The lab that the test uses is known only after its setup, which may change the data.
+            sweep.send(Lab.running().stream().map(Lab::name).collect(Collectors.toList()), "save", "false");
+            sweep.receive();
+        }
     }
 
     @Override

@@ -2,78 +2,84 @@ package zklab;
 
 import java.io.Closeable;
 import java.io.IOException;
+import java.lang.reflect.Method;
+import java.net.InetSocketAddress;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
-/** A lab of several nodes, in place of Curator's class of this name. */
+/**
+ * A lab of several nodes, in place of Curator's class of this name. The nodes are n1, n2 and so on,
+ * in the order of {@link #getInstances}.
+ */
 public class TestingCluster implements Closeable {
-    private final List<InstanceSpec> instances = new ArrayList<>();
-    private volatile Lab lab;
+    private final Servers servers;
 
     /** Chooses the ports of this many servers. {@link #start} starts them. */
     public TestingCluster(int size) {
-        if (size < 1) {
-            throw new IllegalArgumentException("a cluster needs at least 1 server, not " + size);
-        }
-        int firstPort = InstanceSpec.findFreePorts(size);
-        for (int index = 0; index < size; index++) {
-            instances.add(new InstanceSpec(null, firstPort + index, -1, -1, true, index + 1));
-        }
+        this(newSpecs(size));
+    }
+
+    public TestingCluster(InstanceSpec... specs) {
+        this(List.of(specs));
+    }
+
+    public TestingCluster(Collection<InstanceSpec> specs) {
+        servers = new Servers(new ArrayList<>(specs));
     }
 
     /** Returns the cluster's lab, which injects faults. */
     public Lab lab() {
-        if (lab == null) {
-            throw new IllegalStateException("the cluster has not been started");
-        }
-        return lab;
+        return servers.lab();
     }
 
     public Collection<InstanceSpec> getInstances() {
-        return new ArrayList<>(instances);
+        return new ArrayList<>(servers.specs);
+    }
+
+    public List<TestingZooKeeperServer> getServers() {
+        return servers.all().stream()
+                .map(index -> new TestingZooKeeperServer(servers, index))
+                .collect(Collectors.toList());
     }
 
     public String getConnectString() {
-        return instances.stream().map(InstanceSpec::getConnectString).collect(Collectors.joining(","));
+        return servers.specs.stream().map(InstanceSpec::getConnectString).collect(Collectors.joining(","));
     }
 
     /** Starts the servers that are not running. */
-    public synchronized void start() throws Exception {
-        if (lab == null) {
-            lab = new Lab("--nodes=" + instances.size(), "--publish=" + instances.get(0).getPort());
-        } else {
-            lab.startServers();
-        }
+    public void start() throws Exception {
+        servers.start(servers.all());
     }
 
     /** Stops the servers, and keeps their data. */
-    public synchronized void stop() throws IOException {
-        if (lab != null) {
-            lab.stopServers();
-        }
+    public void stop() throws IOException {
+        servers.stop(servers.all(), false);
     }
 
-    /** Tears the lab down. */
+    /** Tears the lab down, and deletes the data unless the {@link InstanceSpec}s keep it. */
     @Override
-    public synchronized void close() throws IOException {
-        if (lab != null) {
-            lab.close();
-            lab = null;
-        }
+    public void close() throws IOException {
+        servers.close();
     }
 
     /** Kills a server. Returns false if the server does not belong to this cluster. */
     public boolean killServer(InstanceSpec instance) throws Exception {
-        return runOn(instance, "kill");
+        int index = servers.specs.indexOf(instance);
+        if (index >= 0) {
+            servers.stop(List.of(index), true);
+        }
+        return index >= 0;
     }
 
     /** Starts a server again. Returns false if the server does not belong to this cluster. */
     public boolean restartServer(InstanceSpec instance) throws Exception {
-        return runOn(instance, "restart");
+        int index = servers.specs.indexOf(instance);
+        if (index >= 0) {
+            servers.restart(List.of(index));
+        }
+        return index >= 0;
     }
 
     /**
@@ -81,21 +87,30 @@ public class TestingCluster implements Closeable {
      * ZooKeeper}; this library does not depend on that class.
      */
     public InstanceSpec findConnectionInstance(Object client) throws Exception {
-        long session = (Long) client.getClass().getMethod("getSessionId").invoke(client);
-        String regex = String.format("\"id\":\"0x%x\"[^}]*?\"server\":\"n(\\d+)\"", session);
-        Matcher server = Pattern.compile(regex).matcher(lab().run("sessions"));
-        return server.find() ? instances.get(Integer.parseInt(server.group(1)) - 1) : null;
+        Class<?> type = Class.forName("org.apache.zookeeper.ZooKeeper", false, client.getClass().getClassLoader());
+        Method method = type.getDeclaredMethod("testableRemoteSocketAddress");
+        method.setAccessible(true);
+        InetSocketAddress address = (InetSocketAddress) method.invoke(client);
+        return servers.specs.stream()
+                .filter(spec -> address != null && spec.getPort() == address.getPort())
+                .findFirst()
+                .orElse(null);
     }
 
     /** Returns the lab, or null if the cluster has none. */
     Lab currentLab() {
-        return lab;
+        return servers.currentLab();
     }
 
-    private boolean runOn(InstanceSpec instance, String command) {
-        if (instances.contains(instance)) {
-            lab().run(command, "n" + instance.getServerId());
+    private static List<InstanceSpec> newSpecs(int size) {
+        if (size < 1) {
+            throw new IllegalArgumentException("a cluster needs at least 1 server, not " + size);
         }
-        return instances.contains(instance);
+        List<InstanceSpec> specs = new ArrayList<>();
+        int firstPort = InstanceSpec.findFreePorts(size);
+        for (int index = 0; index < size; index++) {
+            specs.add(new InstanceSpec(null, firstPort + index, -1, -1, true, index + 1));
+        }
+        return specs;
     }
 }

@@ -3,20 +3,15 @@ package zklab;
 import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
-import java.util.Map;
-import java.util.concurrent.ConcurrentHashMap;
+import java.util.List;
 
 /**
- * A lab of one node, in place of Curator's class of this name. The server is a separate process, so
- * the system properties of this JVM do not configure it.
+ * A lab of one node, in place of Curator's class of this name. The server gets ZooKeeper's system
+ * properties as they are at its first start.
  */
 public class TestingServer implements Closeable {
-    /** The stopped servers by port. Their labs keep the ports until other servers need them. */
-    private static final Map<Integer, TestingServer> STOPPED = new ConcurrentHashMap<>();
-
     private final InstanceSpec spec;
-    private volatile Lab lab;
-    private boolean isClosed;
+    private final Servers servers;
 
     /** Starts a server on a free port. */
     public TestingServer() throws Exception {
@@ -46,17 +41,15 @@ public class TestingServer implements Closeable {
 
     public TestingServer(InstanceSpec spec, boolean start) throws Exception {
         this.spec = spec;
+        servers = new Servers(List.of(spec));
         if (start) {
-            startLab();
+            servers.start(servers.all());
         }
     }
 
     /** Returns the server's lab, which injects faults. */
     public Lab lab() {
-        if (lab == null) {
-            throw new IllegalStateException("the server has not been started");
-        }
-        return lab;
+        return servers.lab();
     }
 
     public String getConnectString() {
@@ -71,58 +64,29 @@ public class TestingServer implements Closeable {
         return spec.getDataDirectory();
     }
 
-    /** Starts the server unless it is running. */
+    /** Starts the server unless it is running or closed. */
     public void start() throws Exception {
-        startLab();
+        servers.start(servers.all());
     }
 
     /** Stops the server, and keeps its data and its sessions. */
-    public synchronized void stop() throws IOException {
-        if (lab != null) {
-            lab.stopServers();
-            STOPPED.put(getPort(), this);
-        }
+    public void stop() throws IOException {
+        servers.stop(servers.all(), false);
     }
 
     /** Starts the server again, whether or not it is running. */
-    public synchronized void restart() throws Exception {
-        stop();
-        startLab();
+    public void restart() throws Exception {
+        servers.restart(servers.all());
     }
 
     /** Tears the lab down, and deletes the data unless the {@link InstanceSpec} keeps it. */
     @Override
-    public synchronized void close() throws IOException {
-        isClosed = true;
-        closeLab();
-        spec.deleteDataIfRequested();
+    public void close() throws IOException {
+        servers.close();
     }
 
     /** Returns the lab, or null if the server has none. */
     Lab currentLab() {
-        return lab;
-    }
-
-    private synchronized void startLab() {
-        if (isClosed) {
-            throw new IllegalStateException("the server is closed; use stop() to restart it later");
-        }
-        TestingServer previous = STOPPED.remove(getPort());
-        if (previous != null && previous != this) {
-            previous.closeLab();
-        }
-        if (lab == null) {
-            lab = new Lab(spec.standaloneOptions());
-        } else {
-            lab.startServers();
-        }
-    }
-
-    private synchronized void closeLab() {
-        STOPPED.remove(getPort(), this);
-        if (lab != null) {
-            lab.close();
-            lab = null;
-        }
+        return servers.currentLab();
     }
 }

@@ -1,20 +1,34 @@
 package zklab;
 
+import java.lang.reflect.Constructor;
 import java.util.List;
 import java.util.Optional;
+import org.junit.jupiter.api.TestInstance.Lifecycle;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.AfterTestExecutionCallback;
+import org.junit.jupiter.api.extension.ConditionEvaluationResult;
+import org.junit.jupiter.api.extension.ExecutionCondition;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
 import org.junit.jupiter.api.extension.ExtensionContext.Store.CloseableResource;
 import org.junit.jupiter.api.extension.ParameterContext;
+import org.junit.jupiter.api.extension.ParameterResolutionException;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
 /** The JUnit 5 extension that {@link ZkLab} registers. */
 public final class ZkLabExtension
-        implements ParameterResolver, AfterTestExecutionCallback, AfterEachCallback {
+        implements ExecutionCondition, ParameterResolver, AfterTestExecutionCallback, AfterEachCallback {
     private static final Namespace NAMESPACE = Namespace.create(ZkLabExtension.class);
+
+    @Override
+    public ConditionEvaluationResult evaluateExecutionCondition(ExtensionContext context) {
+        String[] options = options(context);
+        return Lab.canStart(options)
+                ? ConditionEvaluationResult.enabled("the lab can start")
+                : ConditionEvaluationResult.disabled(
+                        Programs.unsupportedPlatform() + ", and this test needs " + String.join(" ", options));
+    }
 
     @Override
     public boolean supportsParameter(ParameterContext parameter, ExtensionContext context) {
@@ -24,6 +38,15 @@ public final class ZkLabExtension
     @Override
     public Lab resolveParameter(ParameterContext parameter, ExtensionContext context) {
         boolean isShared = context.getTestMethod().isEmpty();
+        // JUnit resolves a constructor's parameters in the context of the class.
+        if (isShared
+                && parameter.getDeclaringExecutable() instanceof Constructor
+                && context.getTestInstanceLifecycle().orElse(null) != Lifecycle.PER_CLASS
+                && stored(context) == null) {
+            throw new ParameterResolutionException(
+                    "a Lab in a constructor would be shared by all tests; declare it in the test or in @BeforeEach"
+                            + " for a new lab each time, or also in @BeforeAll to share it");
+        }
         return context.getStore(NAMESPACE)
                 .getOrComputeIfAbsent(
                         key(context), key -> new StoredLab(new Lab(options(context)), isShared), StoredLab.class)

@@ -16,8 +16,10 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
  *
  * <p>The sweep aims at the {@link Lab} that the test or its fixtures receive as a parameter.
  * Without one, it aims at the {@code Lab}, {@link TestingServer} or {@link TestingCluster} in a
- * field of the test, or else at the only one that runs. A lab that the class shares keeps its data
- * between runs.
+ * field of the test, or else at the only one that runs. The znodes of a lab that the class
+ * shares are reset before each run.
+ *
+ * <p>Where zklab cannot run, the test runs once, and the sweep is reported as skipped.
  */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
