@@ -121,13 +121,15 @@ pub(super) struct ExperienceCounter {
     sessions: HashMap<HexSessionId, SessionState>,
     connections: HashMap<u64, ConnectionState>,
     /// Time and number of pending requests of each close that counts only during a fault.
-    server_closes: Vec<(u64, usize)>,
+    closes: Vec<(u64, usize)>,
 }
 
 #[derive(Debug, Default)]
 struct SessionState {
     is_kept_away: bool,
     has_expired: bool,
+    /// Time and number of pending requests of a close by the client, until the session is resumed.
+    client_close: Option<(u64, usize)>,
 }
 
 /// State of a connection. The default is that of one that is older than the trace.
@@ -148,6 +150,11 @@ impl ExperienceCounter {
             // A session that expires without a connection may belong to a process that has exited,
             // unless a fault has kept its client away.
             session.has_expired |= is_expiry(record) && (record.conn != 0 || session.is_kept_away);
+            // A client that closes its connection and resumes the session has lost its server.
+            let resumed = session
+                .client_close
+                .take_if(|_| completes_handshake(record));
+            self.closes.extend(resumed);
         }
         let connection = self.connections.entry(record.conn).or_default();
         let xids = &mut connection.pending_xids;
@@ -167,25 +174,24 @@ impl ExperienceCounter {
         } else if record.kind == TraceKind::Close
             && let Some(closed) = self.connections.remove(&record.conn)
             && !closed.lacks_session
-            && record.session.is_some()
-            && record.by.as_deref() != Some("client")
+            && let Some(id) = record.session
         {
-            if closed.is_hit {
+            let close = (record.t_us, closed.pending_xids.len());
+            if record.by.as_deref() == Some("client") {
+                if let Some(session) = self.sessions.get_mut(&id) {
+                    session.client_close = Some(close);
+                }
+            } else if closed.is_hit {
                 self.counts.disconnections += 1;
                 self.counts.lost_responses += closed.pending_xids.len();
             } else {
-                self.server_closes
-                    .push((record.t_us, closed.pending_xids.len()));
+                self.closes.push(close);
             }
         }
     }
 
     pub(super) fn finish(mut self, faults: &FaultPeriods) -> ExperiencedFaultCounts {
-        for (_, pending) in self
-            .server_closes
-            .iter()
-            .filter(|one| faults.contains(one.0))
-        {
+        for (_, pending) in self.closes.iter().filter(|one| faults.contains(one.0)) {
             self.counts.disconnections += 1;
             self.counts.lost_responses += pending;
         }
@@ -270,6 +276,19 @@ mod tests {
             ExperiencedFaultCounts::of(&trace.records, &FaultPeriods::default()).to_string(),
             "2 disconnections, 1 lost response, 1 expired session (2 sessions, 2 requests)"
         );
+    }
+
+    #[test]
+    fn close_by_a_client_counts_only_during_a_fault_and_if_the_session_is_resumed() {
+        let mut trace = TestTrace::default();
+        let count = |trace: &TestTrace, period| {
+            ExperiencedFaultCounts::of(&trace.records, &FaultPeriods(vec![period])).disconnections
+        };
+        trace.connect(1).close(1, "client");
+        assert_eq!(count(&trace, 0..=5000), 0);
+        trace.connect(1);
+        assert_eq!(count(&trace, 0..=5000), 1);
+        assert_eq!(count(&trace, 5000..=9000), 0);
     }
 
     #[test]
