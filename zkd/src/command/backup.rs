@@ -11,6 +11,8 @@ use zkd::ids::Zxid;
 use zkd::storage::backup::{self, SnapshotOnlyDirKind};
 use zkd::storage::{self, Dir, Disk, RealDisk, StorageError};
 use zkd::tree::DataTree;
+use zkd_replication::database;
+use zkd_state::data_state::has_no_client_changes;
 
 use super::data_dirs::{self, DataDirs};
 use super::timeline::{self, Point, Selection, SourceArgs};
@@ -49,6 +51,13 @@ pub(crate) struct RestoreArgs {
     /// ensemble, restore every server before you start any.
     #[arg(value_name = "CONFIG|DATADIR")]
     to: PathBuf,
+
+    /// Write a new ensemble id, which keeps out every server that still has the old data. Use this
+    /// on all servers when you restore a whole ensemble. The id is computed from the backup and
+    /// NAME, so give all servers the same NAME, and choose another one for each restore.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "")]
+    new_ensemble: Option<String>,
 }
 
 /// Writes a backup and prints what it contains.
@@ -89,9 +98,46 @@ pub(crate) fn run_restore(args: &RestoreArgs) -> ExitStatus {
         if let Some(version) = to.config_version {
             backup::raise_epoch_above_config(&disk, &tree, version)?;
         }
-        Ok(RESTART_CLIENTS.to_owned() + &finish_writing_database(&disk, &to, &tree)?)
+        let id_line = match &args.new_ensemble {
+            Some(name) => write_ensemble_id(&disk, &to, &tree, name)?,
+            None => String::new(),
+        };
+        Ok(RESTART_CLIENTS.to_owned() + &finish_writing_database(&disk, &to, &tree)? + &id_line)
     });
     report_result(copied)
+}
+
+/// Writes the id of the ensemble that is restored from `tree`, and returns a line that names it.
+fn write_ensemble_id(
+    disk: &RealDisk,
+    to: &DataDirs,
+    tree: &DataTree,
+    name: &str,
+) -> Result<String, CommandError> {
+    let dirs = database::DataDirs {
+        disk: disk.clone(),
+        parents: disk.parents(),
+        separate_log_dir: (to.logs != to.data).then(|| to.logs.display().to_string()),
+    };
+    let id = database::restored_ensemble_id(tree, name);
+    let is_reused = database::store_restored_id(&dirs, &id)?;
+    if has_no_client_changes(tree) {
+        return Ok(
+            "ensemble id none: the backup has no client writes, so a server that still has \
+            its old data can replace it\n"
+                .to_owned(),
+        );
+    }
+    if is_reused {
+        print_stderr(&format!(
+            "warning: this server has had the ensemble id {id} before, so that id does not keep out \
+             data from the earlier restore of this backup. To restore the whole ensemble again, run \
+             `zkd data discard` and then use --new-ensemble=NAME with a new NAME"
+        ));
+    }
+    Ok(format!(
+        "ensemble id {id}; it must be the same on every server\n"
+    ))
 }
 
 /// Rejects a source that is missing, or whose file names show that it is not a complete database.

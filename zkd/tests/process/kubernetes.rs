@@ -336,10 +336,10 @@ fn a_backup_on_the_first_volume_becomes_the_ensemble() {
     let (backup, volume) = (old.dir.path().join("backup"), set.pod(1).data_dir());
     for (command, paths) in [
         ("backup", [&old.data_dir(), &backup]),
-        ("restore", [&backup, &volume]),
+        ("restore --new-ensemble=1", [&backup, &volume]),
     ] {
         let mut zkd = std::process::Command::new(env!("CARGO_BIN_EXE_zkd"));
-        let output = zkd.arg(command).args(paths).output().unwrap();
+        let output = zkd.args(command.split(' ')).args(paths).output().unwrap();
         assert!(output.status.success());
     }
     fs::write(volume.join("start-alone"), "").unwrap();

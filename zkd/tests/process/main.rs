@@ -28,6 +28,7 @@ mod network_addresses;
 mod operator_log;
 mod operator_status;
 mod quorum_auth;
+mod restore;
 mod security_settings;
 mod settings;
 mod shell;

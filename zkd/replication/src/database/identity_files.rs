@@ -17,9 +17,12 @@ use super::{DataDirs, SetAside, StartSettings};
 use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::is_ensemble_id;
 use crate::ids::Zxid;
+use crate::prng::Prng;
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::spare_log::{self, WithSpareLog};
 use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError, spare_snapshot};
+use crate::tree::DataTree;
+use crate::zab::Write;
 
 /// Size in bytes above which a file is invalid. A record has one path and a few short names.
 const RECORD_BYTES_MAX: u64 = 64 << 10;
@@ -33,6 +36,9 @@ pub struct IdentityRecord {
     pub ensemble: Option<String>,
     /// The id that the operator has given up, until the new ensemble has its own.
     pub left_ensemble: Option<String>,
+    /// The id that `zkd data discard` has removed, until the server starts again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    discarded_ensemble: Option<String>,
     /// `NAMESPACE/NAME`, if the server ran as a pod.
     pub stateful_set: Option<String>,
     /// `dataLogDir`, if it is not `dataDir`.
@@ -44,7 +50,8 @@ pub struct IdentityRecord {
     pub standalone_since: Option<(i64, i64)>,
     /// The last zxid of a history that was in conflict with a leader's.
     pub conflict_at: Option<i64>,
-    /// The last zxid of a stopped server, if `dataDir` alone has the history up to it.
+    /// The last zxid at a clean stop, if `dataDir` alone has the history up to it. It stays until
+    /// the history changes.
     pub stopped_at: Option<i64>,
     /// The file identities of the newest snapshot and its spare log at the last clean stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,6 +150,7 @@ impl IdentityFiles {
             // An operator who copies the data to other servers has chosen it.
             conflict_at: stored.conflict_at.filter(|_| stored.server == server),
             stopped_at: None,
+            discarded_ensemble: None,
             ..stored
         };
         Self {
@@ -332,14 +340,18 @@ impl IdentityFiles {
         record.left_ensemble.take_if(|_| record.ensemble.is_some());
         record.standalone_since.take_if(|_| facts.was_synchronized);
         record.conflict_at = facts.conflict_zxid.map(|zxid| zxid.0);
-        record.stopped_at = facts.stopped_at.map(|zxid| zxid.0);
-        if record.stopped_at.is_some() {
+        if let Some(zxid) = facts.stopped_at {
+            record.stopped_at = Some(zxid.0);
             record.spare_file_ids = spare_log::file_ids(&dirs.disk);
         }
         let is_any_missing = || copies(dirs).any(|(disk, dir)| disk.is_missing(dir, IDENTITY_FILE));
         if self.last_succeeded == Some(true) && *record == before && !is_any_missing() {
             return;
         }
+        self.store_or_warn(dirs, status);
+    }
+
+    fn store_or_warn(&mut self, dirs: &DataDirs<impl Disk>, status: &DataStatus) {
         let result = self.store(dirs);
         if result.is_ok() && self.record.ensemble.is_some() {
             status.facts().is_id_unstored = false;
@@ -351,14 +363,60 @@ impl IdentityFiles {
         }
     }
 
+    /// Keeps the record of the last clean stop if the server starts where it stopped.
+    pub(super) fn keep_clean_stop(&mut self, last: Zxid) {
+        self.record.stopped_at = self.inner.stopped_at.filter(|zxid| *zxid == last.0);
+    }
+
+    /// Durably clears the record of the last clean stop if `writes` change the history. Call this
+    /// before they are executed, or a start without `dataLogDir` would not miss them.
+    pub fn clear_clean_stop_before(
+        &mut self,
+        writes: &[Write],
+        dirs: &DataDirs<impl Disk>,
+        status: &DataStatus,
+    ) {
+        let is_epoch = |it: &Write| matches!(it, Write::AcceptedEpoch(_) | Write::CurrentEpoch(_));
+        if self.record.stopped_at.is_some() && !writes.iter().all(is_epoch) {
+            self.record.stopped_at = None;
+            self.store_or_warn(dirs, status);
+        }
+    }
+
     /// Records that the server is empty on purpose, and belongs to no ensemble.
     pub(super) fn store_as_empty(self, dirs: &DataDirs<impl Disk>) -> Result<(), StorageError> {
         let record = IdentityRecord {
             stateful_set: self.record.stateful_set,
+            discarded_ensemble: self.record.ensemble,
             ..IdentityRecord::default()
         };
         record.store(&dirs.parents, Dir::Snap)
     }
+}
+
+/// Returns the id for an ensemble that is restored from `tree` under `name`. Each server computes it
+/// alone, possibly with another release, so the result must never change.
+pub fn restored_ensemble_id(tree: &DataTree, name: &str) -> String {
+    let source = [tree.last_processed_zxid().0, tree.digest()].map(i64::to_be_bytes);
+    let bytes = source.into_iter().flatten().chain(name.bytes());
+    let id = bytes.fold(0, |id, byte| Prng::new(id ^ u64::from(byte)).next_u64());
+    format!("{id:016x}")
+}
+
+/// Gives `id` to directories into which a restore is being written. Returns true if the server had
+/// that id before.
+///
+/// # Errors
+/// If the disk fails.
+pub fn store_restored_id(dirs: &DataDirs<impl Disk>, id: &str) -> Result<bool, StorageError> {
+    let old = IdentityRecord::read(&dirs.parents, Dir::Snap).unwrap_or_default();
+    let record = IdentityRecord {
+        ensemble: Some(id.to_owned()),
+        stateful_set: old.stateful_set,
+        ..IdentityRecord::default()
+    };
+    copies(dirs).try_for_each(|(disk, dir)| record.store(disk, dir))?;
+    Ok(old.ensemble.or(old.discarded_ensemble) == record.ensemble)
 }
 
 /// Returns the directories of the copies, in an order that leaves no false alarm after a crash.
@@ -410,6 +468,44 @@ mod tests {
                 IdentityRecord::read(&disk, Dir::Snap).is_some(),
                 excess == 0
             );
+        }
+    }
+
+    #[test]
+    fn the_id_of_a_restore_depends_only_on_the_backup_and_the_name() {
+        let id = |zxid, name| {
+            let mut tree = DataTree::new();
+            tree.set_last_processed_zxid(Zxid(zxid));
+            restored_ensemble_id(&tree, name)
+        };
+        assert_eq!(id(1, "a"), "5f3c5d2aaa024257");
+        let ids = [id(1, ""), id(1, "a"), id(1, "b"), id(2, ""), id(2, "a")];
+        assert_eq!(std::collections::BTreeSet::from(ids).len(), 5);
+    }
+
+    #[test]
+    fn a_clean_stop_is_recorded_until_the_history_changes() {
+        let dirs = DataDirs {
+            disk: FaultyDisk::default(),
+            parents: FaultyDisk::default(),
+            separate_log_dir: Some("log".to_owned()),
+        };
+        let read = || IdentityFiles::read(&dirs, &StartSettings::default());
+        write_atomically(&dirs.disk, Dir::Snap, "snapshot.7", |_| Ok(())).unwrap();
+        for (last, write, is_kept) in [
+            (7, Write::CurrentEpoch(crate::ids::Epoch(2)), true),
+            (8, Write::CurrentEpoch(crate::ids::Epoch(2)), false),
+            (7, Write::TruncateLog(Zxid(6)), false),
+            (7, Write::Snapshot(Zxid(9)), false),
+        ] {
+            let (stopped, status) = (DataStatus::default(), DataStatus::default());
+            stopped.facts().stopped_at = Some(Zxid(7));
+            read().update(&dirs, &stopped);
+            let mut files = read();
+            files.keep_clean_stop(Zxid(last));
+            files.update(&dirs, &status);
+            files.clear_clean_stop_before(&[write], &dirs, &status);
+            assert_eq!(read().inner.stopped_at.is_some(), is_kept);
         }
     }
 

@@ -13,6 +13,7 @@ use std::io::ErrorKind;
 use zkd_proto::log;
 
 pub use self::identity_files::{IdentityFiles, IdentityRecord};
+pub use self::identity_files::{restored_ensemble_id, store_restored_id};
 pub use self::set_aside::{SetAside, replace_database};
 pub use self::upkeep::{COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS};
 pub use self::upkeep::{SnapshotActivity, SnapshotPlan, Upkeep};
@@ -159,6 +160,9 @@ impl<D: Disk> Database<D> {
         database.track_standalone_operation(is_member, stored_epoch);
         if is_member {
             database.protect_writes()?;
+        }
+        if database.report.reason == DataReason::Intact {
+            database.files.keep_clean_stop(database.recovered.last_zxid);
         }
         Ok(database)
     }

@@ -3,10 +3,11 @@
 //!
 //! A leader adds its identity to the response to a learner's lease probe, which only zkd sends.
 //! From then on both sides may send *identity packets*: a REVALIDATE with nothing but the trailer.
-//! A server without an id adopts that of the other side, because the two share a history by then.
+//! A server without an id adopts that of its leader, and a leader that of a voter, because the two
+//! share a history by then. No id comes from a server without a vote: it may have missed a restore.
 //!
 //! So that one history does not get two ids, a leader chooses an id only once clients have changed
-//! the data tree and all its learners have reported that they have none, and only if
+//! the data tree and all its learners have reported, and only if
 //! - every voter is connected, or
 //! - the first change was made under this leader.
 //!
@@ -16,7 +17,7 @@
 //! must then be wiped. The leader does not wait for such a server: it may have missed a restore, and
 //! only an id keeps it from winning the next election.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use zkd_proto::log;
 
@@ -27,6 +28,7 @@ use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{Envelope, Input, QuorumPeer};
 use crate::pipeline::ZkServer;
 use crate::record::quorum::{QuorumPacket, packet};
+use crate::zab::leader::LearnerStatus;
 use crate::zab::{Outgoing, ZabPhase, wire};
 
 /// Action that the driver must perform for an [`IdentityExchange`].
@@ -47,10 +49,8 @@ pub struct IdentityExchange {
     is_voter: bool,
     /// True until the reporters have heard that this server has stored its new id.
     is_storing_id: bool,
-    /// The links of the learners that have sent an identity packet.
-    reporters: BTreeSet<LinkId>,
-    /// The link on which a leader last sent its identity.
-    leader_link: Option<LinkId>,
+    /// The links of the learners that have sent an identity packet, each with the id in it.
+    reporters: BTreeMap<LinkId, Option<String>>,
     /// True from the start of a role with an unchanged data tree until a client changes the tree.
     began_unused: bool,
     actions: Vec<IdentityAction>,
@@ -64,8 +64,7 @@ impl IdentityExchange {
             is_voter: false,
             is_storing_id: false,
             own,
-            reporters: BTreeSet::new(),
-            leader_link: None,
+            reporters: BTreeMap::new(),
             began_unused: false,
             actions: Vec::new(),
         }
@@ -112,10 +111,6 @@ impl IdentityExchange {
             Input::LearnerPacket(link, packet) if may_have_trailer(packet) => {
                 self.on_packet(*link, packet, false)
             }
-            Input::LeaderClosed(link, _) => {
-                self.leader_link.take_if(|it| it == link);
-                true
-            }
             Input::LearnerClosed(link) => {
                 self.reporters.remove(link);
                 true
@@ -139,25 +134,24 @@ impl IdentityExchange {
             return false;
         }
         // A learner's first packet precedes its synchronization, so its id is not adopted yet.
-        if packet.kind == packet::REVALIDATE {
-            match is_from_leader {
-                true => self.leader_link = Some(link),
-                false => _ = self.reporters.insert(link),
+        if packet.kind != packet::REVALIDATE {
+            if let Some(sid) = wire::read_learner_info(packet).ok().and_then(|it| it.sid) {
+                (self.own.status).record_id_presence(sid, theirs.ensemble.is_some());
             }
-            match (own.ensemble, theirs.ensemble) {
-                (None, Some(id)) if self.is_voter || !theirs.is_unstored => {
-                    self.adopt_ensemble_id(id);
-                    // An observer master passes an observer's id on.
-                    if let Some(leader) = self.leader_link.filter(|it| *it != link) {
-                        self.send_identity(leader);
-                    }
-                }
-                (Some(_), None) => self.send_identity(link),
-                _ => {}
+            return !message.is_empty();
+        }
+        if !is_from_leader {
+            self.reporters.insert(link, theirs.ensemble.clone());
+        }
+        match (own.ensemble, theirs.ensemble) {
+            (None, Some(id)) if is_from_leader && (self.is_voter || !theirs.is_unstored) => {
+                self.adopt_ensemble_id(id)
             }
-            if is_from_leader && !message.is_empty() {
-                self.send_identity(link);
-            }
+            (Some(_), None) => self.send_identity(link),
+            _ => {}
+        }
+        if is_from_leader && !message.is_empty() {
+            self.send_identity(link);
         }
         !message.is_empty()
     }
@@ -168,7 +162,7 @@ impl IdentityExchange {
         self.actions.push(IdentityAction::Record);
     }
 
-    /// Chooses the ensemble id if this server leads and no other id can exist for its history. Call
+    /// Gives a leader the id of a voter, or chooses one if no other can exist for its history. Call
     /// this after each `Ready`.
     #[inline]
     pub fn choose_id_if_safe(
@@ -184,8 +178,9 @@ impl IdentityExchange {
         }
         self.is_voter = voters.contains(&server.options().server_id);
         let may_lack_voters = self.began_unused;
+        let is_any_id_reported = self.reporters.values().any(Option::is_some);
         if !self.is_voter
-            || !may_lack_voters && self.reporters.len() + 1 < voters.len()
+            || !may_lack_voters && !is_any_id_reported && self.reporters.len() + 1 < voters.len()
             || peer.zab_phase() != ZabPhase::Broadcast
         {
             return;
@@ -193,18 +188,28 @@ impl IdentityExchange {
         let Some(leader) = peer.zab_leader() else {
             return;
         };
+        if is_any_id_reported && let Some(id) = self.id_of_a_voter(&leader.learners()) {
+            return self.adopt_ensemble_id(id);
+        }
         if has_no_client_changes(&server.tree().read()) {
             return;
         }
         self.began_unused = false;
         let (learners, me) = (leader.learners(), server.options().server_id);
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
-        if learners.iter().all(|it| self.reporters.contains(&it.link))
+        if learners
+            .iter()
+            .all(|it| self.reporters.contains_key(&it.link))
             && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
             && let Some(id) = random()
         {
             self.adopt_ensemble_id(format!("{id:016x}"));
         }
+    }
+
+    fn id_of_a_voter(&self, learners: &[LearnerStatus]) -> Option<String> {
+        let mut voters = learners.iter().filter(|learner| learner.votes);
+        voters.find_map(|voter| self.reporters.get(&voter.link)?.clone())
     }
 
     fn adopt_ensemble_id(&mut self, id: String) {
@@ -226,7 +231,7 @@ impl IdentityExchange {
     }
 
     fn spread_id(&mut self) {
-        for link in self.reporters.clone() {
+        for link in Vec::from_iter(self.reporters.keys().copied()) {
             self.send_identity(link);
         }
     }
@@ -261,20 +266,28 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_master_passes_the_id_of_an_observer_to_its_leader() {
-        let mut master = IdentityExchange::new(SharedIdentity::default());
-        let packet = |id: Option<&str>| {
-            let identity = Identity {
-                ensemble: id.map(str::to_owned),
-                ..Identity::default()
-            };
-            QuorumPacket::with_payload(packet::REVALIDATE, Zxid::NONE, identity.append_to(&[]))
+    fn only_a_voters_id_is_offered_to_the_server_that_it_follows() {
+        let mut exchange = IdentityExchange::new(SharedIdentity::default());
+        exchange.is_voter = true;
+        let identity = Identity {
+            ensemble: Some("a1".to_owned()),
+            ..Identity::default()
         };
-        master.screen(&Input::LeaderPacket(LinkId(1), packet(None)));
-        master.screen(&Input::LearnerPacket(LinkId(2), packet(Some("a1"))));
-        let is_sent_to_leader =
-            |action: &IdentityAction| matches!(action, IdentityAction::Send(LinkId(1), _));
-        assert!(master.take_actions().iter().any(is_sent_to_leader));
+        let data = identity.append_to(&[]);
+        let packet = QuorumPacket::with_payload(packet::REVALIDATE, Zxid::NONE, data);
+        exchange.screen(&Input::LearnerPacket(LinkId(2), packet));
+        assert_eq!(exchange.own.get().ensemble, None);
+        for votes in [false, true] {
+            let learner = LearnerStatus {
+                link: LinkId(2),
+                sid: crate::ids::ServerId(2),
+                kind: crate::zab::learner::LearnerKind::Participant,
+                synced: true,
+                votes,
+                last_zxid: Zxid::ZERO,
+            };
+            assert_eq!(exchange.id_of_a_voter(&[learner]).is_some(), votes);
+        }
     }
 
     #[test]
@@ -283,7 +296,7 @@ mod tests {
             let [mut leader, mut learner] =
                 [(); 2].map(|()| IdentityExchange::new(SharedIdentity::default()));
             learner.is_voter = is_voter;
-            leader.reporters.insert(LinkId(1));
+            leader.reporters.insert(LinkId(1), None);
             leader.adopt_ensemble_id("a1".to_owned());
             leader.spread_id_if_stored();
             assert_eq!(deliver(&mut leader, &mut learner).is_some(), is_voter);

@@ -24,7 +24,7 @@ const MAGIC: &[u8] = b"\xffzkd-id\xff";
 /// The ensemble that a server belongs to, as far as the server can prove it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
-    /// The ensemble id: random hex digits that a leader chose.
+    /// The ensemble id: hex digits that a leader chose or a restore wrote.
     #[serde(skip_serializing_if = "Option::is_none")]
     ensemble: Option<String>,
     /// `NAMESPACE/NAME` of a pod's StatefulSet. A pod has it even before it has data.
@@ -122,12 +122,15 @@ impl SharedIdentity {
     }
 
     /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
+    /// Otherwise records whether the sender has an id.
     pub fn rejects_frame(&self, payload: &[u8], sid: ServerId, peer: impl fmt::Display) -> bool {
         let Some((message, theirs)) = Identity::split_from(payload) else {
+            self.status.record_id_presence(sid, false);
             return false;
         };
         let own = self.get();
         if !own.conflicts_with(&theirs) {
+            (self.status).record_id_presence(sid, theirs.ensemble.is_some());
             return false;
         }
         // A notification starts with the sender's state, and 0 is LOOKING.

@@ -21,7 +21,6 @@ use crate::data_state::{
 use crate::election::{Election, Vote};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::planted::{self, Planted};
-use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::DataTree;
 use crate::zab::leader::Leader;
 use crate::zab::{Conflict, History, Write, ZabPhase};
@@ -67,33 +66,11 @@ struct KeptOutVoters {
 }
 
 impl Conflicts {
-    /// Returns true if only the leader's tree can show whether it has this server's writes.
-    pub(super) fn requires_snap(&self) -> bool {
-        matches!(self.protected, ProtectedData::Writes(_))
-    }
-
     /// Returns true if the leader's tree may replace this server's. Otherwise the role must end.
     pub(super) fn admit_tree(&mut self, theirs: &DataTree) -> bool {
         let verdict = self.protected.assess_leader_tree(theirs);
         self.tree_verdict = Some(verdict).filter(|it| *it != LeaderVerdict::Compatible);
         self.tree_verdict.is_none()
-    }
-
-    /// Applies [`Self::admit_tree`] to a TRUNC that would leave an empty tree.
-    #[inline]
-    pub(super) fn admit_packet(&mut self, packet: &QuorumPacket) -> bool {
-        packet.kind != packet::TRUNC
-            || packet.zxid != Zxid::ZERO
-            || self.admit_tree(&DataTree::new())
-    }
-
-    /// Returns true for a TRUNC to the start of an epoch, which is where the history of an unused
-    /// leader ends. Only that leader's tree shows whether it has any data.
-    #[inline]
-    pub(super) fn requires_snap_instead_of(&self, packet: &QuorumPacket) -> bool {
-        packet.kind == packet::TRUNC
-            && packet.zxid.counter() == 0
-            && !matches!(self.protected, ProtectedData::None)
     }
 
     fn end_quarantine(&mut self) {
@@ -116,6 +93,37 @@ impl Conflicts {
 }
 
 impl PeerCore {
+    /// Returns the servers with which this one synchronizes only by SNAP, in either role: those with
+    /// an ensemble id, if no client has changed this server's tree. This server may have been wiped
+    /// and then used their zxids for sessions, so only the trees can be compared.
+    pub(super) fn servers_requiring_snap(&self) -> BTreeSet<ServerId> {
+        match has_no_client_changes(&self.server.tree().read()) {
+            true => self.server.metrics().data.facts().servers_with_id.clone(),
+            false => BTreeSet::new(),
+        }
+    }
+
+    /// Protects the writes of a server that has served, like those of a starting one, if `leader`
+    /// lacks the id. A leader with the id may have restored an empty tree on purpose.
+    pub(super) fn protect_writes_from(&mut self, leader: ServerId) {
+        let facts = self.server.metrics().data.facts();
+        let lacks_id = facts.ensemble_id.is_some() && !facts.servers_with_id.contains(&leader);
+        drop(facts);
+        if lacks_id
+            && matches!(self.conflicts.protected, ProtectedData::None)
+            && self.data_reason() == DataReason::Intact
+            && !has_no_client_changes(&self.server.tree().read())
+        {
+            self.conflicts.protected = ProtectedData::AnyWrite;
+        }
+    }
+
+    /// Returns true if this server's `last_zxid` may denote another transaction on `leader`.
+    pub(super) fn requires_snap_from(&self, leader: ServerId, last_zxid: Zxid) -> bool {
+        matches!(self.conflicts.protected, ProtectedData::Writes(_))
+            || last_zxid > Zxid::ZERO && self.servers_requiring_snap().contains(&leader)
+    }
+
     /// Handles the voters that conflict with this leader. The leader resigns only if the following
     /// election cannot lose a write: the quorum has no data, or no voter is ahead of the quorum.
     pub(super) fn resolve_conflicts(&mut self, leader: &mut Leader) {
@@ -422,31 +430,4 @@ fn remedy(sid: ServerId) -> String {
         "To keep the quorum's data, stop server {sid} and run `zkd data discard` there. To keep the \
          data of server {sid}, do that on all other servers"
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::data_state::ClientWrites;
-
-    #[test]
-    fn protected_writes_are_not_truncated_to_an_empty_tree() {
-        let writes = ClientWrites::collect(&DataTree::new(), Zxid::ZERO, None);
-        for (protected, may_be_emptied, requires_snap) in [
-            (ProtectedData::None, true, false),
-            (ProtectedData::AnyWrite, false, false),
-            (ProtectedData::Writes(writes), false, true),
-        ] {
-            let mut conflicts = Conflicts {
-                protected,
-                ..Conflicts::default()
-            };
-            assert_eq!(conflicts.requires_snap(), requires_snap);
-            let mut admits = |kind, zxid| {
-                conflicts.admit_packet(&QuorumPacket::without_payload(kind, Zxid(zxid)))
-            };
-            assert!(admits(packet::DIFF, 0) && admits(packet::TRUNC, 1));
-            assert_eq!(admits(packet::TRUNC, 0), may_be_emptied);
-        }
-    }
 }

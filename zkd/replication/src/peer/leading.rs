@@ -25,7 +25,7 @@ use crate::ids::{LinkId, Zxid};
 use crate::metrics::Problem;
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
-
+use crate::record::quorum::packet::ACKEPOCH;
 use crate::record::txn::TxnRecord;
 use crate::session::SessionTracker;
 use crate::storage::diff_bytes_max;
@@ -124,6 +124,9 @@ impl Leading {
         match input {
             Input::LearnerConnected(link) => self.zab.step(now, LeaderInput::Connected(link)),
             Input::LearnerPacket(link, packet) => {
+                if packet.kind == ACKEPOCH {
+                    self.zab.snap_only_learners = core.servers_requiring_snap();
+                }
                 self.zab.step(now, LeaderInput::Packet(link, packet));
                 self.on_learner_messages(core);
             }

@@ -22,7 +22,6 @@ use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
-use crate::record::quorum::QuorumPacket;
 use crate::record::txn::TxnRecord;
 use crate::storage::RecoveredData;
 use crate::time::Instant;
@@ -105,6 +104,8 @@ impl LearnerRole {
         state: ServerState,
         leader: ServerId,
     ) -> Self {
+        core.protect_writes_from(leader);
+        let requires_snap = core.requires_snap_from(leader, history.last_zxid);
         let config = &core.config;
         let kind = match state {
             ServerState::Observing => LearnerKind::Observer,
@@ -133,7 +134,7 @@ impl LearnerRole {
             zab.force_snap_in_epoch(epoch);
         }
         if core.defect == HistoryDefect::Content && !planted::is(Planted::DivergedVotes)
-            || core.conflicts.requires_snap()
+            || requires_snap
         {
             zab.accept_only_snap();
         }
@@ -180,19 +181,6 @@ impl LearnerRole {
         self.zab.poll_timeout().into_iter().chain(heartbeat).min()
     }
 
-    #[inline]
-    fn on_packet(&mut self, core: &mut PeerCore, packet: QuorumPacket) {
-        if !core.conflicts.admit_packet(&packet) {
-            return self.zab.reject_unrelated_leader();
-        }
-        if core.conflicts.requires_snap_instead_of(&packet) {
-            let reason = "the leader may have no data; asking for its snapshot";
-            return self.zab.leave_for_snapshot(reason.to_owned());
-        }
-        self.zab
-            .step(core.now.instant, LearnerInput::Packet(packet));
-    }
-
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         let now = core.now.instant;
         if !self.serving
@@ -206,7 +194,9 @@ impl LearnerRole {
                 self.connected = true;
                 self.zab.step(now, LearnerInput::Connected);
             }
-            Input::LeaderPacket(link, packet) if link == self.link => self.on_packet(core, packet),
+            Input::LeaderPacket(link, packet) if link == self.link => {
+                self.zab.step(now, LearnerInput::Packet(packet));
+            }
             Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
             Input::LeaderSending(link) if link == self.link => {
                 self.zab.step(now, LearnerInput::Receiving);

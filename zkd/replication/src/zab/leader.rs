@@ -210,6 +210,8 @@ pub struct Leader {
     pub(crate) grace: LeaseGrace,
     /// The learners whose ports this server cannot connect to.
     pub(crate) unreachable_learners: Vec<ServerId>,
+    /// The learners that get a SNAP, whatever their last zxid is.
+    pub(crate) snap_only_learners: BTreeSet<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
     /// stalled.
     half_tick_at: Instant,
@@ -258,6 +260,7 @@ impl Leader {
             bytes: ProposalBytes::default(),
             grace: LeaseGrace::NoEarlyElection,
             unreachable_learners: Vec::new(),
+            snap_only_learners: BTreeSet::new(),
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
             planned_step_down: None,

@@ -26,13 +26,15 @@ impl Leader {
     /// Starts the synchronization of a learner (TLA+ `LeaderSyncFollower`), or first checks in the
     /// background whether the transaction log can save a SNAP.
     pub(super) fn start_learner_sync(&mut self, link: LinkId) {
-        let Some(after) = self.links.get(&link).map(|link| self.sync_start(link)) else {
+        let Some(learner) = self.links.get(&link) else {
             return;
         };
+        let after = self.sync_start(learner);
         let until = self.writes.last_txn();
         let is_txn = |zxid: Zxid| zxid > Zxid::ZERO && zxid.counter() != 0;
         let oldest = self.writes.history().committed.oldest_zxid();
-        if self.plan(after) == SyncPlan::Snap && is_txn(after) && Some(after) < oldest {
+        let may_diff = is_txn(after) && !self.snap_only_learners.contains(&learner.sid);
+        if self.plan(learner) == SyncPlan::Snap && may_diff && Some(after) < oldest {
             // The files cannot always prove that this epoch directly follows the inherited history.
             let after = match after == self.discovery.leader_summary.last_zxid {
                 true => Zxid::new(self.epoch(), 0),
@@ -161,8 +163,12 @@ impl Leader {
         self.writes.retain_committed(oldest, self.logged_until);
     }
 
-    /// Returns the synchronization plan for a learner whose last zxid is `peer_last`.
-    fn plan(&self, peer_last: Zxid) -> SyncPlan {
+    /// Returns the synchronization plan for a learner.
+    fn plan(&self, link: &LearnerLink) -> SyncPlan {
+        if self.snap_only_learners.contains(&link.sid) {
+            return SyncPlan::Snap;
+        }
+        let peer_last = self.sync_start(link);
         let (last_txn, committed) = (self.writes.last_txn(), &self.writes.history().committed);
         SyncPlan::new(peer_last, self.last_processed(), last_txn, committed)
     }
@@ -186,7 +192,7 @@ impl Leader {
         let Some(link) = self.links.get(&id) else {
             return;
         };
-        let uses_snap = from_log.is_none() && self.plan(self.sync_start(link)) == SyncPlan::Snap;
+        let uses_snap = from_log.is_none() && self.plan(link) == SyncPlan::Snap;
         let is_same_kind = |link: &&LearnerLink| {
             (link.phase == LinkPhase::Syncing || link.is_receiving_snapshot())
                 && link.uses_snap == uses_snap
@@ -228,7 +234,7 @@ impl Leader {
                 to: self.writes.last_txn(),
                 cursor: start,
             },
-            None => self.plan(start),
+            None => self.plan(link),
         };
         let (mode, to, mut cursor) = match plan {
             SyncPlan::Diff { cursor, .. } if start < peer_last => (SyncMode::Trunc, start, cursor),

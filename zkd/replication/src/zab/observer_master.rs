@@ -7,7 +7,7 @@
 //! The epoch is already established, so no quorum is needed. The caller forwards the observers'
 //! requests to the leader. Apache counterpart: `ObserverMaster`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::committed_log::CommittedLog;
 use super::feed::{Feed, FeedSource, FeedStage, FlowLimits};
@@ -65,6 +65,8 @@ pub struct ObserverMaster {
     /// Ranges of the transaction log to read for observers that are behind.
     pub(crate) read: Vec<ReadTxns>,
     pub(crate) limits: FlowLimits,
+    /// The observers that get a SNAP, whatever their last zxid is.
+    pub(crate) snap_only_learners: BTreeSet<ServerId>,
     /// `None` until the first observer is synchronized.
     history: Option<InformedHistory>,
 }
@@ -192,7 +194,10 @@ impl ObserverMaster {
             }
         });
         let bare = |kind, zxid| Outgoing::Packet(QuorumPacket::without_payload(kind, zxid));
-        let plan = SyncPlan::new(peer_last, last_processed, applied, &history.committed);
+        let plan = match self.links.get(&id) {
+            Some(link) if self.snap_only_learners.contains(&link.sid) => SyncPlan::Snap,
+            _ => SyncPlan::new(peer_last, last_processed, applied, &history.committed),
+        };
         let (first, cursor) = match plan {
             SyncPlan::Diff { to, cursor } => (bare(packet::DIFF, to), cursor),
             SyncPlan::Trunc { to, cursor } => (bare(packet::TRUNC, to), cursor),

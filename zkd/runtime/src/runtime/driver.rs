@@ -6,7 +6,6 @@
 //! `io_uring` made a single write slower.
 
 pub(crate) mod dynamic_config;
-pub(super) mod identity_writer;
 pub(crate) mod metrics;
 pub(crate) mod oracle;
 mod reconfig;
@@ -35,7 +34,6 @@ use crate::time::Instant;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{BatchId, Outgoing, Write};
 
-use self::identity_writer::IdentityWriter;
 use self::metrics::DriverMetrics;
 use self::slow_log::SlowLog;
 use self::turn::InputQueue;
@@ -46,6 +44,7 @@ use super::inbox::{DriverInput, DriverSender, PeerStatus};
 use super::net::{ReservedPort, endpoints};
 use super::os::clock;
 use super::quorum_port::{LinkRole, QuorumLinks};
+use super::storage::identity_writer::IdentityWriter;
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::{Job, StorageThread};
 

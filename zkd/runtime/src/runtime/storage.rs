@@ -9,6 +9,7 @@
 //! during an fsync gained nothing either.
 
 pub(crate) mod backlog;
+pub(super) mod identity_writer;
 pub(crate) mod inline_sync;
 mod queue;
 pub(super) mod set_aside;
@@ -38,6 +39,7 @@ use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
 
 use self::backlog::DiskBacklog;
+use self::identity_writer::SharedIdentityFiles;
 use self::queue::JobQueue;
 use self::set_aside::DiscardedDirs;
 use self::snapshot_task::SnapshotTask;
@@ -182,7 +184,7 @@ pub(super) struct StorageThread {
 impl StorageThread {
     pub(super) fn start(
         storage: Storage<RealDisk>,
-        upkeep: Upkeep,
+        (upkeep, clean_stop): (Upkeep, Option<SharedIdentityFiles>),
         server: Arc<ZkServer>,
         metrics: Arc<Metrics>,
         driver: DriverSender,
@@ -191,6 +193,7 @@ impl StorageThread {
     ) -> std::io::Result<Self> {
         let worker = Worker {
             upkeep,
+            clean_stop,
             ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
         };
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
@@ -275,6 +278,8 @@ struct Worker {
     backlog: Arc<DiskBacklog>,
     snapshots: SnapshotThreads,
     upkeep: Upkeep,
+    /// The `identity` files, while they record a clean stop.
+    clean_stop: Option<SharedIdentityFiles>,
 }
 
 /// The state that the threads that write snapshots share.
@@ -419,6 +424,7 @@ impl Worker {
             },
             snapshots: SnapshotThreads::default(),
             upkeep: Upkeep::default(),
+            clean_stop: None,
         }
     }
 
@@ -527,6 +533,8 @@ impl Worker {
         let txns = writes.iter().filter(is_txn).count() as u64;
         let queued = &self.host.metrics.sync_processor_queue_time_ms;
         queued.record_us_repeated(micros(begin - queued_at), txns);
+        self.clean_stop
+            .take_if(|files| files.clear_clean_stop_before(&writes));
         if self.upkeep.must_preserve_files_from(&writes) {
             let _old_files = self.host.old_files_lock.lock();
             let disk = self.batch_executor.storage().disk();

@@ -166,7 +166,7 @@ pub fn assess_leader_epoch(offered: Epoch, current: Epoch, is_unused: bool) -> L
     }
 }
 
-/// What a starting server knows to be acknowledged, and must not lose to its first leader.
+/// What a server knows to be acknowledged, and must not lose to its next leader.
 #[derive(Clone, Debug, Default)]
 pub enum ProtectedData {
     /// Nothing: any write may be an uncommitted proposal.

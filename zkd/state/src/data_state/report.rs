@@ -1,12 +1,16 @@
 //! The data state of a running server, and its text in the server log, the commands and the metrics.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use parking_lot::{Mutex, MutexGuard};
 use zkd_proto::log;
 
 use super::{DataReason, DataState};
-use crate::ids::Zxid;
+use crate::ids::{ServerId, Zxid};
+
+/// Maximum size of [`DataFacts::servers_with_id`], because a sender chooses its own server id.
+const SERVERS_WITH_ID_MAX: usize = 4096;
 
 impl DataState {
     /// Returns the stable name, as metrics and the manual have it.
@@ -125,6 +129,8 @@ pub struct DataFacts {
     pub ensemble_id: Option<String>,
     /// True while the `identity` files do not have that id yet.
     pub is_id_unstored: bool,
+    /// The other servers whose last vote or learner info had an id that this server accepts.
+    pub servers_with_id: BTreeSet<ServerId>,
     /// True while the server is part of a serving quorum.
     pub is_synchronized: bool,
     /// True once it has been.
@@ -165,6 +171,16 @@ impl DataStatus {
     /// Records a rejected server of another ensemble. That is no conflict for a serving quorum.
     pub fn record_other_ensemble(&self) {
         self.update(|facts| facts.has_met_other_ensemble = !facts.is_synchronized);
+    }
+
+    /// Records whether an accepted message of `sid` had an ensemble id.
+    pub fn record_id_presence(&self, sid: ServerId, has_id: bool) {
+        let servers = &mut self.facts().servers_with_id;
+        if !has_id {
+            servers.remove(&sid);
+        } else if servers.len() < SERVERS_WITH_ID_MAX {
+            servers.insert(sid);
+        }
     }
 
     /// Changes the facts, and logs the state if that changes it.

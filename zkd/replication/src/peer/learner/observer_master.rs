@@ -17,6 +17,7 @@ use crate::peer::lease::{
 };
 use crate::peer::{Envelope, Input, PeerCore};
 use crate::record::opcode::OpCode;
+use crate::record::quorum::packet::ACKEPOCH;
 use crate::zab::{LearnerMessage, LearnerRequest, Revalidation};
 
 impl PeerCore {
@@ -78,6 +79,9 @@ impl LearnerRole {
             }
             Input::LearnerPacket(link, packet) => {
                 self.observers.on_activity(now, link);
+                if packet.kind == ACKEPOCH {
+                    self.observers.snap_only_learners = core.servers_requiring_snap();
+                }
                 let view = &core.config.view;
                 match self.observers.on_packet(link, packet, &self.zab, view) {
                     Some(LearnerMessage::Request(request)) => self.forward(request),

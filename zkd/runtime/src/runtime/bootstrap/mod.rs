@@ -33,7 +33,6 @@ use self::listeners::{open_client_port, open_ensemble_ports};
 use self::validate::ValidatedConfig;
 use super::admin;
 use super::driver::RuntimeDriver;
-use super::driver::identity_writer::IdentityWriter;
 use super::driver::metrics::DriverMetrics;
 use super::driver::oracle;
 use super::driver::slow_log::SlowLog;
@@ -50,6 +49,7 @@ use super::os::memory_monitor;
 use super::os::pause_monitor;
 use super::quorum_port::{LinkLimits, QuorumLinks};
 use super::status_source::StatusSource;
+use super::storage::identity_writer::{IdentityWriter, SharedIdentityFiles};
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::inline_sync::watchdog;
 use super::storage::{PurgeHandle, StorageThread};
@@ -209,7 +209,7 @@ async fn start_services(
     let server = new_zk_server(config, my_id, &metrics)?;
     let state = install_tree(&server, database.recovered, my_id.map(|_| &peer_config));
     let limits = link_limits(config, fd_budget);
-    let (tls, identity_writer) =
+    let (tls, (identity_writer, clean_stop)) =
         peer_handshake(config, pod.as_ref(), database.files, &dirs, &metrics)?;
     let identity = IdentityExchange::new(tls.identity.clone());
     let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone());
@@ -219,7 +219,7 @@ async fn start_services(
     let (election, quorum_port) = ports.await?;
     let storage = StorageThread::start(
         database.storage,
-        database.upkeep,
+        (database.upkeep, clean_stop),
         Arc::clone(&server),
         Arc::clone(&metrics),
         sender.clone(),
@@ -295,7 +295,7 @@ fn peer_handshake(
     files: IdentityFiles,
     dirs: &DataDirs<RealDisk>,
     metrics: &Metrics,
-) -> Result<(PeerHandshake, IdentityWriter), ServeError> {
+) -> Result<(PeerHandshake, (IdentityWriter, Option<SharedIdentityFiles>)), ServeError> {
     let mut handshake = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
     handshake.recent = pod.map(Pod::addresses).unwrap_or_default();
     handshake.identity = SharedIdentity {
