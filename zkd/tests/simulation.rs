@@ -10,13 +10,15 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use zkd::sim::{Coverage, Mutation, Outcome, Plan, World};
+use zkd::sim::{Coverage, Mutation, Outcome, Plan, Violation, World};
 
 /// Seeds that run by default.
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..200;
 /// Situations that need an operator action and a fault at the same time. They must occur once in
 /// 1,000 seeds, and all others once in 50.
-const RARE_SITUATIONS: [&str; 7] = [
+const RARE_SITUATIONS: [&str; 9] = [
+    "fenced_servers",
+    "emptied_quorums",
     "stale_starts",
     "pauses_at_stale_starts",
     "stored_conflicts",
@@ -59,14 +61,26 @@ fn record_path(seed: u64) -> PathBuf {
     dir.join(format!("{seed}.events"))
 }
 
-fn failure_report(outcome: &Outcome) -> Option<String> {
-    if outcome.checks.violations().is_empty() {
+/// Report of a seed that has violated a rule.
+struct Failure {
+    /// True if the run has only recovered slowly, and has passed the final checks.
+    is_slow: bool,
+    text: String,
+}
+
+fn failure_report(outcome: &Outcome) -> Option<Failure> {
+    let violations = outcome.checks.violations();
+    if violations.is_empty() {
         return None;
     }
     let path = record_path(outcome.seed);
     std::fs::write(&path, &outcome.record).expect("failed to write to the target directory");
-    let mut text = format!("seed {} violates", outcome.seed);
-    for violation in outcome.checks.violations() {
+    let is_slow = violations.iter().all(Violation::is_slow_recovery);
+    let mut text = match is_slow {
+        true => format!("seed {} recovers slowly, and loses no data", outcome.seed),
+        false => format!("seed {} is UNSAFE", outcome.seed),
+    };
+    for violation in violations {
         text.push_str(&format!("\n  {violation}"));
     }
     text.push_str(&format!(
@@ -74,14 +88,14 @@ fn failure_report(outcome: &Outcome) -> Option<String> {
         path.display(),
         outcome.seed
     ));
-    Some(text)
+    Some(Failure { is_slow, text })
 }
 
 /// Runs the seeds on all CPUs, and returns the failure reports and the combined coverage.
-fn run_all(range: std::ops::Range<u64>) -> (Vec<String>, Coverage) {
+fn run_all(range: std::ops::Range<u64>) -> (Vec<Failure>, Coverage) {
     let next = AtomicU64::new(range.start);
     let threads = thread::available_parallelism().map_or(1, usize::from);
-    let parts: Vec<(Vec<String>, Coverage)> = thread::scope(|scope| {
+    let parts: Vec<(Vec<Failure>, Coverage)> = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads)
             .map(|_| {
                 scope.spawn(|| {
@@ -118,11 +132,21 @@ fn no_seed_breaks_a_promise() {
     let started = std::time::Instant::now();
     let (failures, coverage) = run_all(range);
     let rate = count as f64 / started.elapsed().as_secs_f64();
-    println!("{count} seeds, {rate:.1} a second: {coverage}");
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    if count < 200 {
-        return;
+    let slow = failures.iter().filter(|it| it.is_slow).count();
+    let not_safe = failures.len() - slow;
+    println!("{count} seeds, {not_safe} unsafe, {slow} slow, {rate:.1} a second: {coverage}");
+    for failure in &failures {
+        println!("{}", failure.text);
     }
+    assert!(not_safe == 0, "some seeds are unsafe");
+    if count >= 200 {
+        assert_coverage(&coverage, count);
+    }
+    // scripts/soak recognizes this message, so the assertion must be the last one.
+    assert!(slow == 0, "the only failures are slow recoveries");
+}
+
+fn assert_coverage(coverage: &Coverage, count: u64) {
     let rare: Vec<_> = coverage
         .counts()
         .into_iter()

@@ -48,7 +48,7 @@ impl World {
             self.close_from_client_side(client);
         }
         if self.clients[client].connection.is_none() {
-            if !self.are_clients_closing {
+            if !self.are_clients_closing && !self.operator.is_holding_clients() {
                 self.connect_client(client);
             }
             return;

@@ -95,6 +95,10 @@ coverage! {
     pauses_at_stale_starts,
     /// Elections after such a server had stored its conflict and restarted.
     stored_conflicts,
+    /// Servers that kept their old files during a restore with `--new-ensemble`.
+    fenced_servers,
+    /// Times that all servers but one lost their disks.
+    emptied_quorums,
     /// Older copies of a server's files that were put over the current ones.
     late_copies,
     /// Servers that stopped after a signal.

@@ -348,7 +348,11 @@ impl World {
                 IdentityAction::Send(link, packet) => {
                     self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
                 }
-                IdentityAction::Close(link) => self.close_link(LinkEnd { server: id, link }),
+                IdentityAction::Close(link) => {
+                    let at = LinkEnd { server: id, link };
+                    self.close_link(at);
+                    self.schedule(0, Event::LinkEnded { at, incarnation });
+                }
                 IdentityAction::Record => {
                     self.schedule(IDENTITY_WRITE_US, Event::RecordIdentity(id, incarnation));
                 }
@@ -419,6 +423,9 @@ impl World {
     }
 
     fn record_proposals(&mut self, id: ServerId, writes: &[Write]) {
+        if self.server(id).has_interim_history() {
+            return;
+        }
         for write in writes {
             if let Write::Txn(proposal) = write {
                 let record = TxnRecord::from_bytes(&proposal.txn).expect("our own txns decode");
@@ -538,7 +545,9 @@ impl World {
         if matches!(delivery, Delivery::GapEnds { .. }) {
             self.wake_clients_of(id);
         }
-        if let Delivery::Txn(record) = delivery {
+        if let Delivery::Txn(record) = delivery
+            && !self.server(id).has_interim_history()
+        {
             let tree = zk.tree().read();
             // Hide an injected divergence from the checkers: the server must detect it by itself.
             let digest = match record.digest {
@@ -622,6 +631,8 @@ impl Driver for SimDriver<'_> {
         process.identity.on_serving(&process.zk);
         let job = UpkeepJob::Serving(process.peer.state(), process.peer.epoch());
         self.world.queue_upkeep(self.id, job);
+        self.world
+            .check_not_emptied_by_leader(self.id, serving.zxid.epoch());
         let now_us = self.world.now_us;
         let server = self.world.server(self.id);
         server.serving_since_us = now_us;

@@ -21,6 +21,9 @@ impl World {
 
     /// Passes the start of an epoch to the checkers.
     pub(super) fn check_leadership(&mut self, id: ServerId, event: &PeerEvent) {
+        if self.server(id).has_interim_history() {
+            return;
+        }
         if let PeerEvent::EpochEstablished { epoch } = event {
             let leads = |server: &&SimServer| {
                 let leader = server.process.as_ref().and_then(|p| p.peer.zab_leader());

@@ -202,10 +202,9 @@ impl World {
         let Some(server) = server.filter(|it| it.incarnation == incarnation && !it.paused) else {
             return;
         };
-        let dirs = server.dirs(&self.profile);
         if let Some(process) = &mut server.process {
             let status = &process.zk.metrics().data;
-            process.identity_files.update(&dirs, status);
+            process.identity_files.update(&process.dirs, status);
         }
     }
 

@@ -170,6 +170,7 @@ impl World {
                     idle_us / 1_000
                 ),
             });
+            self.end_degradation();
         }
     }
 

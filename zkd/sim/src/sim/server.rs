@@ -78,6 +78,8 @@ pub(super) struct SimServer {
     pub(super) starts_on_full_disk: bool,
     /// Whether the server has missed a restore, and so may be kept out.
     pub(super) has_other_history: bool,
+    /// Whether the server was wiped with a whole quorum, and has not rejoined the survivor yet.
+    pub(super) was_emptied: bool,
     /// The last zxid that the sender's tree reached while this server's last SNAP was being sent.
     pub(super) last_snap_sender_zxid: Zxid,
     /// Whether the tree is to diverge before the next transaction is applied.
@@ -123,6 +125,7 @@ pub(super) struct Process {
     pub(super) upkeep: Upkeep,
     pub(super) identity: IdentityExchange,
     pub(super) identity_files: IdentityFiles,
+    pub(super) dirs: DataDirs<FaultyDisk>,
     pub(super) jobs: VecDeque<Job>,
     pub(super) catch_up: CatchUpReader,
     /// Whether two trees exceed the memory limit, so that the old one is freed before a load.
@@ -229,6 +232,7 @@ impl SimServer {
             undamaged_files: None,
             starts_on_full_disk: false,
             has_other_history: false,
+            was_emptied: false,
             last_snap_sender_zxid: Zxid::ZERO,
             will_diverge: false,
             has_diverged: false,
@@ -303,7 +307,7 @@ impl SimServer {
         self.paused = false;
         self.is_powered_off = false;
         let files = (database.storage, database.upkeep, database.files);
-        self.process = Some(Process::new(peer, zk, files, seed.is_multiple_of(4)));
+        self.process = Some(Process::new(peer, zk, files, dirs, seed.is_multiple_of(4)));
         Ok(recovery)
     }
 
@@ -372,6 +376,7 @@ impl Process {
         peer: QuorumPeer,
         zk: Arc<ZkServer>,
         (storage, upkeep, identity_files): (Storage<FaultyDisk>, Upkeep, IdentityFiles),
+        dirs: DataDirs<FaultyDisk>,
         is_memory_tight: bool,
     ) -> Self {
         let identity = IdentityExchange::new(SharedIdentity {
@@ -382,6 +387,7 @@ impl Process {
             upkeep,
             identity,
             identity_files,
+            dirs,
             peer,
             zk,
             worker: Worker::new(storage),

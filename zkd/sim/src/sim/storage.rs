@@ -241,6 +241,11 @@ impl Process {
                         self.jobs.push_front(Job::Batch(writes, mark));
                         break;
                     }
+                    (self.identity_files).clear_clean_stop_before(
+                        &writes,
+                        &self.dirs,
+                        &zk.metrics().data,
+                    );
                     if self.upkeep.must_preserve_files_from(&writes) {
                         let disk = worker.storage().disk();
                         self.upkeep.set_files_aside(disk, &mut DroppedFiles)?;

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use super::check::CheckerState;
 use super::client::{Client, Connection};
@@ -19,8 +20,9 @@ use super::oracle::OracleGrant;
 use super::profile::RunProfile;
 use super::quorum_port::{LeaderDialState, Retransmission};
 use super::scripted;
-use super::server::SimServer;
+use super::server::{Process, SimServer};
 use super::sessions::ExpiryTimes;
+use crate::data_state::DataState;
 use crate::ids::{ConnId, LinkId, ServerId, Zxid};
 use crate::peer::Input;
 use crate::prng::Prng;
@@ -284,8 +286,9 @@ impl World {
         }
     }
 
-    /// Runs all phases: faults, healing, fault-free operation and the final checks. Stops at the
-    /// first violation. A server that panics on one of its own invariants counts as a violation.
+    /// Runs all phases: faults, healing, fault-free operation and the final checks. A slow
+    /// recovery ends the faults early, and any other violation ends the run. A server that panics on
+    /// one of its own invariants counts as a violation.
     #[must_use]
     pub fn run(mut self) -> Outcome {
         let result = catch_unwind(AssertUnwindSafe(|| self.run_phases()));
@@ -327,7 +330,7 @@ impl World {
         self.schedule(0, Event::CheckLiveness);
         self.schedule(1_000_000, Event::CloseExpiredConnections);
         let end_of_faults = self.now_us + self.plan.trouble_ms * 1000;
-        self.run_until(end_of_faults, |_| false);
+        self.run_until(end_of_faults, |world| !world.checks.violations().is_empty());
         self.heal_everything();
         let end_of_workload = self.now_us + FAULT_FREE_MS * 1000;
         self.run_until(end_of_workload, |_| false);
@@ -340,10 +343,10 @@ impl World {
         self.run_final_checks(converged);
     }
 
-    /// Handles events until `end_us`, a violation, or `is_done`. Returns true only in the last
-    /// case.
+    /// Handles events until `end_us`, a safety violation, or `is_done`. Returns true only in the
+    /// last case.
     pub(super) fn run_until(&mut self, end_us: u64, is_done: impl Fn(&Self) -> bool) -> bool {
-        while self.checks.violations().is_empty() {
+        while self.checks.is_safe() {
             if is_done(self) {
                 return true;
             }
@@ -365,9 +368,19 @@ impl World {
         false
     }
 
+    /// Returns the servers that must converge: all but those that were reported as kept out.
+    fn admitted_servers(&self) -> impl Iterator<Item = &SimServer> {
+        let is_reported = self.checks.has_violated("KeptOut");
+        let is_in_conflict = |process: &Process| {
+            process.zk.metrics().data.report().reason.state() == DataState::Conflict
+        };
+        let servers = self.servers.iter();
+        servers.filter(move |it| !is_reported || !it.process.as_ref().is_some_and(is_in_conflict))
+    }
+
     /// Returns true if all servers are serving at the same zxid and all clients have disconnected.
     fn has_converged(&self) -> bool {
-        let mut zxids = self.servers.iter().map(|server| {
+        let mut zxids = self.admitted_servers().map(|server| {
             let process = server.process.as_ref()?;
             let serving =
                 process.zk.is_tree_committed() && process.batches_awaiting_fsync.is_empty();
@@ -384,7 +397,7 @@ impl World {
     }
 
     fn run_final_checks(&mut self, converged: bool) {
-        if !self.checks.violations().is_empty() {
+        if !self.checks.is_safe() {
             return;
         }
         if !converged {
@@ -403,18 +416,18 @@ impl World {
                 })
                 .collect();
             self.checks.on_client_violation(super::Violation {
-                rule: "Liveness",
+                rule: "Convergence",
                 evidence: format!(
                     "the servers have not converged {CONVERGENCE_TIMEOUT_MS} ms after healing: {states:?}"
                 ),
             });
             return;
         }
-        let trees: Vec<_> = self
-            .servers
-            .iter()
-            .filter_map(|server| Some((server.id, server.process.as_ref()?.zk.tree().read())))
+        let servers: Vec<_> = self
+            .admitted_servers()
+            .filter_map(|server| Some((server.id, Arc::clone(&server.process.as_ref()?.zk))))
             .collect();
+        let trees = Vec::from_iter(servers.iter().map(|(id, zk)| (*id, zk.tree().read())));
         let trees: Vec<_> = trees.iter().map(|(id, tree)| (*id, &**tree)).collect();
         self.checks.finish(&trees);
     }

@@ -47,6 +47,15 @@ pub struct Violation {
     pub evidence: String,
 }
 
+impl Violation {
+    /// Returns true if a quorum has missed its time limit or a server is kept out. No data is lost
+    /// by that, so the run goes on to the final checks.
+    #[must_use]
+    pub fn is_slow_recovery(&self) -> bool {
+        matches!(self.rule, "Liveness" | "KeptOut")
+    }
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.rule, self.evidence)
@@ -331,7 +340,19 @@ impl CheckerState {
 
     /// Records a violation that a client detected.
     pub fn on_client_violation(&mut self, violation: Violation) {
-        self.violations.push(violation);
+        // A slow recovery lasts for many checks.
+        if !violation.is_slow_recovery() || !self.has_violated(violation.rule) {
+            self.violations.push(violation);
+        }
+    }
+
+    pub(super) fn has_violated(&self, rule: &str) -> bool {
+        self.violations.iter().any(|it| it.rule == rule)
+    }
+
+    /// Returns true if nothing but slow recoveries has been found.
+    pub(super) fn is_safe(&self) -> bool {
+        self.violations.iter().all(Violation::is_slow_recovery)
     }
 
     /// Runs the final checks after all faults have been healed. `trees` are the data trees of all

@@ -31,14 +31,20 @@ impl Backup {
         read.expect("the backup was read when it was taken").0
     }
 
-    /// Does what `zkd restore` does in empty directories.
-    fn restore_on(&self, server: &SimServer, profile: &RunProfile) {
+    /// Does what `zkd restore` does in empty directories, with `--new-ensemble=NAME` if there is a
+    /// `name`.
+    fn restore_on(&self, server: &SimServer, profile: &RunProfile, name: Option<&str>) {
         let (disk, tree) = (&server.disk, self.tree());
         let views = server.views.as_ref().filter(|_| profile.spares > 0);
         let version = views.map_or(0, |views| views.view.version());
         backup::begin(disk)
             .and_then(|()| backup::raise_epoch_above_config(disk, &tree, version))
-            .and_then(|()| backup::finish(disk, &tree, profile.log_place != LogPlace::DataDir))
+            .and_then(|()| {
+                let id = name.map(|name| database::restored_ensemble_id(&tree, name));
+                id.map(|id| database::store_restored_id(&server.dirs(profile), &id))
+                    .transpose()
+            })
+            .and_then(|_| backup::finish(disk, &tree, profile.log_place != LogPlace::DataDir))
             .expect("an idle disk has no pending fault");
     }
 }
@@ -111,6 +117,11 @@ impl World {
             return StepOutcome::Blocked(Task::Restore(method, backup));
         }
         let stale = (method == RestoreMethod::AllButOne).then(|| self.any_voter());
+        let name = (method == RestoreMethod::NewEnsemble).then(|| self.now_us.to_string());
+        let fenced = match name {
+            Some(_) => self.choose_servers_to_miss_restore(),
+            None => Vec::new(),
+        };
         self.trace(format_args!("operator: restores the backup ({method:?})"));
         // Like Apache, a server rejects files that are newer than its `currentEpoch`.
         let is_older = |server: &SimServer| server.served_epoch < backup.point.zxid.epoch();
@@ -122,26 +133,29 @@ impl World {
             server.served_epoch = Epoch(0);
             server.expectation = None;
             server.disk.simulate_process_crash();
-            if stale == Some(id) {
+            if stale == Some(id) || fenced.contains(&id) {
                 server.kept_down_until_us = u64::MAX;
             } else if method == RestoreMethod::CopyFiles {
                 server.disk.remove_files(|name| {
                     is_data_file(name) || !keeps_epochs && name.ends_with("Epoch")
                 });
                 server.disk.copy_files(&backup.files, is_data_file);
-            } else if method == RestoreMethod::AllServers {
+            } else if method != RestoreMethod::AllButOne {
                 self.discard_data(id);
-                backup.restore_on(self.server(id), &profile);
+                backup.restore_on(self.server(id), &profile, name.as_deref());
             } else {
                 server.disk.remove_files(|_| true);
                 match copies_directory {
                     true => server.disk.copy_files(&backup.files, |_| true),
-                    false => backup.restore_on(server, &profile),
+                    false => backup.restore_on(server, &profile, None),
                 }
             }
         }
         self.rewind_to(backup.point);
         self.checks.coverage.offline_restores += 1;
+        if !fenced.is_empty() {
+            return self.start_fenced_servers(fenced);
+        }
         stale.map_or(StepOutcome::Done, |id| {
             StepOutcome::Next(Task::Stale(StaleServer::new(id)), DOWNTIME_US + 3_000_000)
         })
@@ -150,6 +164,10 @@ impl World {
     /// Makes the checkers and the clients continue from a restored history.
     pub(super) fn rewind_to(&mut self, point: HistoryPoint) {
         self.checks.on_offline_restore(point);
+        self.restart_clients();
+    }
+
+    pub(super) fn restart_clients(&mut self) {
         for client in 0..self.clients.len() {
             self.close_from_client_side(client);
             self.clients[client].forget_session();
@@ -237,6 +255,14 @@ impl World {
         let voters = &self.servers[..self.profile.voters()];
         self.operator.prng.pick(voters).id
     }
+}
+
+/// Returns true if the server runs, and has an ensemble id in its files.
+pub(super) fn has_stored_id(server: &SimServer) -> bool {
+    server.process.as_ref().is_some_and(|process| {
+        let facts = process.zk.metrics().data.facts();
+        facts.ensemble_id.is_some() && !facts.is_id_unstored
+    })
 }
 
 /// Returns the last zxid that a serving server has applied, if all its writes are durable.

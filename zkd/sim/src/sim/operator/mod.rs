@@ -7,6 +7,8 @@
 
 mod configuration;
 mod data;
+mod emptied_quorum;
+mod fenced_servers;
 mod late_copy;
 mod stale_server;
 
@@ -16,6 +18,7 @@ use bytes::Bytes;
 
 pub(super) use self::configuration::{SMALL_MAX_BUFFER, Settings};
 use self::data::Backup;
+use self::emptied_quorum::EmptiedStep;
 use self::late_copy::LiveCopy;
 use self::stale_server::StaleServer;
 use super::profile::{NoQuorumFeature, RunProfile};
@@ -39,6 +42,8 @@ pub(super) struct Operator {
     /// Whether servers have had different values of `maxSessionTimeout`.
     pub(super) has_changed_timeouts: bool,
     task: Task,
+    /// The task that starts when the other faults have ended.
+    last_task: Option<Task>,
     /// When the current step of the task became due.
     due_us: u64,
     /// How often each server has forwarded each large request.
@@ -52,6 +57,8 @@ enum RestoreMethod {
     CopyFiles,
     /// `zkd data discard` and `zkd restore` on all servers.
     AllServers,
+    /// The same with `--new-ensemble`. Some servers may keep their old files.
+    NewEnsemble,
     /// `version-2` is replaced on all servers but one, which later starts with its old data.
     AllButOne,
     /// The admin server's `restore` command on the leader.
@@ -67,6 +74,14 @@ enum Task {
     AwaitEpoch(Epoch),
     /// Continue with a server that has missed a restore.
     Stale(StaleServer),
+    /// Stop the servers that have missed a restore with `--new-ensemble`.
+    StopFenced(Vec<ServerId>),
+    /// Discard the data of those servers.
+    DiscardFenced(Vec<ServerId>),
+    /// Continue with a quorum that loses its disks.
+    Emptied(EmptiedStep),
+    /// Let the run end.
+    Finish,
     /// Copy all files of a running server.
     CopyLiveFiles,
     /// Stop that server, and put the copy over its files.
@@ -100,8 +115,11 @@ impl Operator {
         let is_possible = profile.corruptible.is_none()
             && profile.late_starting_server.is_none()
             && !profile.has(NoQuorumFeature::Oracle);
+        let is_present = is_possible && !prng.one_in(3);
+        let empties_quorum = is_present && seed % 4 == 3 && can_miss_restore(profile);
         Self {
-            is_present: is_possible && !prng.one_in(3),
+            is_present,
+            last_task: empties_quorum.then_some(Task::Emptied(EmptiedStep::Wipe)),
             prng,
             has_changed_timeouts: false,
             // The earlier the backup, the further ahead is the server that misses its restore.
@@ -114,11 +132,28 @@ impl Operator {
         }
     }
 
-    /// Returns true if the current task goes on after the other faults have ended.
+    /// Returns true if a task goes on or starts after the other faults have ended.
     pub(super) fn has_final_task(&self) -> bool {
+        self.task.is_final() || self.last_task.is_some()
+    }
+
+    /// Returns true while no client may connect.
+    pub(super) fn is_holding_clients(&self) -> bool {
+        matches!(self.task, Task::Emptied(step) if !matches!(step, EmptiedStep::Wipe))
+    }
+}
+
+impl Task {
+    /// Returns true if the task goes on after the other faults have ended.
+    fn is_final(&self) -> bool {
         matches!(
-            self.task,
-            Task::Restore(RestoreMethod::AllButOne, _) | Task::Stale(_)
+            self,
+            Self::Restore(RestoreMethod::AllButOne, _)
+                | Self::Stale(_)
+                | Self::StopFenced(_)
+                | Self::DiscardFenced(_)
+                | Self::Emptied(_)
+                | Self::Finish
         )
     }
 }
@@ -136,14 +171,16 @@ fn can_miss_restore(profile: &RunProfile) -> bool {
 impl World {
     /// Performs the operator's next step and schedules the one after it.
     pub(super) fn operate(&mut self) {
-        let is_final = self.operator.has_final_task();
-        let task = std::mem::replace(&mut self.operator.task, Task::Choose);
-        if self.is_fault_phase_over && !is_final {
-            return;
+        let mut task = std::mem::replace(&mut self.operator.task, Task::Choose);
+        if self.is_fault_phase_over && !task.is_final() {
+            let Some(last) = self.operator.last_task.take() else {
+                return;
+            };
+            task = last;
         }
         let is_overdue = self.now_us > self.operator.due_us + PRECONDITION_TIMEOUT_US;
         // No other task may start while the outcome of a restore is open.
-        let must_finish = is_final || matches!(task, Task::AwaitEpoch(_));
+        let must_finish = task.is_final() || matches!(task, Task::AwaitEpoch(_));
         let (task, pause_us) = match self.perform(task) {
             StepOutcome::Blocked(task) if must_finish || !is_overdue => {
                 self.operator.task = task;
@@ -171,6 +208,10 @@ impl World {
                 _ => StepOutcome::Blocked(Task::AwaitEpoch(epoch)),
             },
             Task::Stale(stale) => self.continue_with_stale_server(stale),
+            Task::StopFenced(ids) => self.stop_fenced_servers(ids),
+            Task::DiscardFenced(ids) => self.discard_fenced_servers(ids),
+            Task::Emptied(step) => self.continue_with_emptied_quorum(step),
+            Task::Finish => StepOutcome::Done,
             Task::CopyLiveFiles => self.copy_live_files(),
             Task::PutCopyBack(copy) => self.put_copy_back(copy),
             Task::IsolateFollower => self.isolate_follower(),
@@ -186,7 +227,7 @@ impl World {
         let is_static = self.profile.spares == 0;
         let can_lose_one = can_lose_one(&self.profile);
         // The weights favor tasks whose preconditions rarely hold.
-        match self.operator.prng.below(28) {
+        match self.operator.prng.below(31) {
             0 => Some(Task::TakeBackup(RestoreMethod::CopyFiles)),
             1 => Some(Task::TakeBackup(RestoreMethod::AllServers)),
             2 => can_miss_restore(&self.profile)
@@ -199,6 +240,7 @@ impl World {
             7..=11 => can_lose_one.then_some(Task::IsolateFollower),
             12..=15 => Some(self.plan_rolling_restart()),
             16 => Some(Task::SendForeignVotes),
+            28..=30 => Some(Task::TakeBackup(RestoreMethod::NewEnsemble)),
             _ => (!is_static).then(|| self.plan_stale_configuration()),
         }
     }
