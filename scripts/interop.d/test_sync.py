@@ -102,6 +102,8 @@ def test_diff(t):
     for leader in one_of_each_kind(t.ensemble):
         make_lead(t.ensemble, leader, f"{t.path}-{leader.kind}-lead")
         learner = a_learner(t.ensemble, leader)
+        # A zkd learner whose tree no client has changed may request a SNAP.
+        write(learner, f"{t.path}-{leader.kind}-before", 1)
         learner.kill()
         write(leader, f"{t.path}-{leader.kind}", 50)
         syncs = SyncsSince(learner)

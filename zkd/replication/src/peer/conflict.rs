@@ -19,7 +19,7 @@ use crate::data_state::{
     DataReason, DataState, LeaderVerdict, ProtectedData, assess_leader_epoch, has_no_client_changes,
 };
 use crate::election::{Election, Vote};
-use crate::ids::{Epoch, ServerId, Zxid};
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::planted::{self, Planted};
 use crate::tree::DataTree;
 use crate::zab::leader::Leader;
@@ -119,9 +119,18 @@ impl PeerCore {
     }
 
     /// Returns true if this server's `last_zxid` may denote another transaction on `leader`.
+    ///
+    /// A server that merely missed the first write looks like a wiped one. A SNAP would close the
+    /// sessions that it holds, so it then relies on the digest check, as after any other divergence.
     pub(super) fn requires_snap_from(&self, leader: ServerId, last_zxid: Zxid) -> bool {
+        let holds_sessions = || {
+            let mut connections = self.server.connection_stats().into_iter();
+            self.failover.is_some() && connections.any(|it| it.session != SessionId::NONE)
+        };
         matches!(self.conflicts.protected, ProtectedData::Writes(_))
-            || last_zxid > Zxid::ZERO && self.servers_requiring_snap().contains(&leader)
+            || last_zxid > Zxid::ZERO
+                && self.servers_requiring_snap().contains(&leader)
+                && !holds_sessions()
     }
 
     /// Handles the voters that conflict with this leader. The leader resigns only if the following
