@@ -36,7 +36,7 @@ pub struct IdentityRecord {
     pub ensemble: Option<String>,
     /// The id that the operator has given up, until the new ensemble has its own.
     pub left_ensemble: Option<String>,
-    /// The id that `zkd data discard` has removed, until the server starts again.
+    /// The id that a discard or a restore has removed, until the server starts again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     discarded_ensemble: Option<String>,
     /// `NAMESPACE/NAME`, if the server ran as a pod.
@@ -410,13 +410,16 @@ pub fn restored_ensemble_id(tree: &DataTree, name: &str) -> String {
 /// If the disk fails.
 pub fn store_restored_id(dirs: &DataDirs<impl Disk>, id: &str) -> Result<bool, StorageError> {
     let old = IdentityRecord::read(&dirs.parents, Dir::Snap).unwrap_or_default();
-    let record = IdentityRecord {
-        ensemble: Some(id.to_owned()),
+    let mut record = IdentityRecord {
+        discarded_ensemble: old.ensemble.or(old.discarded_ensemble),
         stateful_set: old.stateful_set,
         ..IdentityRecord::default()
     };
+    // Only the copy beside the snapshot gets the id: a repeated restore removes both together.
     copies(dirs).try_for_each(|(disk, dir)| record.store(disk, dir))?;
-    Ok(old.ensemble.or(old.discarded_ensemble) == record.ensemble)
+    record.ensemble = Some(id.to_owned());
+    record.store(&dirs.disk, Dir::Snap)?;
+    Ok(record.discarded_ensemble == record.ensemble)
 }
 
 /// Returns the directories of the copies, in an order that leaves no false alarm after a crash.

@@ -21,6 +21,7 @@ use crate::data_state::{
 use crate::election::{Election, Vote};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::planted::{self, Planted};
+use crate::record::quorum::{QuorumPacket, packet};
 use crate::tree::DataTree;
 use crate::zab::leader::Leader;
 use crate::zab::{Conflict, History, Write, ZabPhase};
@@ -71,6 +72,15 @@ impl Conflicts {
         let verdict = self.protected.assess_leader_tree(theirs);
         self.tree_verdict = Some(verdict).filter(|it| *it != LeaderVerdict::Compatible);
         self.tree_verdict.is_none()
+    }
+
+    /// Applies [`Self::admit_tree`] to a TRUNC that would leave an empty tree. A leader without any
+    /// zxid cannot be asked for a SNAP.
+    #[inline]
+    pub(super) fn admit_packet(&mut self, packet: &QuorumPacket) -> bool {
+        packet.kind != packet::TRUNC
+            || packet.zxid != Zxid::ZERO
+            || self.admit_tree(&DataTree::new())
     }
 
     fn end_quarantine(&mut self) {
@@ -439,4 +449,30 @@ fn remedy(sid: ServerId) -> String {
         "To keep the quorum's data, stop server {sid} and run `zkd data discard` there. To keep the \
          data of server {sid}, do that on all other servers"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_state::ClientWrites;
+
+    #[test]
+    fn protected_writes_are_not_truncated_to_an_empty_tree() {
+        let writes = ClientWrites::collect(&DataTree::new(), Zxid::ZERO, None);
+        for (protected, may_be_emptied) in [
+            (ProtectedData::None, true),
+            (ProtectedData::AnyWrite, false),
+            (ProtectedData::Writes(writes), false),
+        ] {
+            let mut conflicts = Conflicts {
+                protected,
+                ..Conflicts::default()
+            };
+            let mut admits = |kind, zxid| {
+                conflicts.admit_packet(&QuorumPacket::without_payload(kind, Zxid(zxid)))
+            };
+            assert!(admits(packet::DIFF, 0) && admits(packet::TRUNC, 1));
+            assert_eq!(admits(packet::TRUNC, 0), may_be_emptied);
+        }
+    }
 }

@@ -195,7 +195,10 @@ impl LearnerRole {
                 self.zab.step(now, LearnerInput::Connected);
             }
             Input::LeaderPacket(link, packet) if link == self.link => {
-                self.zab.step(now, LearnerInput::Packet(packet));
+                match core.conflicts.admit_packet(&packet) {
+                    true => self.zab.step(now, LearnerInput::Packet(packet)),
+                    false => self.zab.reject_unrelated_leader(),
+                }
             }
             Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
             Input::LeaderSending(link) if link == self.link => {
