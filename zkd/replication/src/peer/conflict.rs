@@ -83,6 +83,15 @@ impl Conflicts {
             || self.admit_tree(&DataTree::new())
     }
 
+    /// Returns true for a TRUNC to the start of an epoch, which is where the history of an unused
+    /// leader ends. Apache ZooKeeper and earlier releases send no SNAP by themselves.
+    #[inline]
+    pub(super) fn requires_snap_instead_of(&self, packet: &QuorumPacket) -> bool {
+        packet.kind == packet::TRUNC
+            && packet.zxid.counter() == 0
+            && !matches!(self.protected, ProtectedData::None)
+    }
+
     fn end_quarantine(&mut self) {
         self.quarantined_at = None;
         if self.start_reason.state() == DataState::Conflict {

@@ -22,6 +22,7 @@ use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
 use crate::record::opcode::OpCode;
+use crate::record::quorum::QuorumPacket;
 use crate::record::txn::TxnRecord;
 use crate::storage::RecoveredData;
 use crate::time::Instant;
@@ -181,6 +182,19 @@ impl LearnerRole {
         self.zab.poll_timeout().into_iter().chain(heartbeat).min()
     }
 
+    #[inline]
+    fn on_packet(&mut self, core: &mut PeerCore, packet: QuorumPacket) {
+        if !core.conflicts.admit_packet(&packet) {
+            return self.zab.reject_unrelated_leader();
+        }
+        if core.conflicts.requires_snap_instead_of(&packet) {
+            let reason = "the leader may have no data; asking for its snapshot";
+            return self.zab.leave_for_snapshot(reason.to_owned());
+        }
+        self.zab
+            .step(core.now.instant, LearnerInput::Packet(packet));
+    }
+
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         let now = core.now.instant;
         if !self.serving
@@ -194,12 +208,7 @@ impl LearnerRole {
                 self.connected = true;
                 self.zab.step(now, LearnerInput::Connected);
             }
-            Input::LeaderPacket(link, packet) if link == self.link => {
-                match core.conflicts.admit_packet(&packet) {
-                    true => self.zab.step(now, LearnerInput::Packet(packet)),
-                    false => self.zab.reject_unrelated_leader(),
-                }
-            }
+            Input::LeaderPacket(link, packet) if link == self.link => self.on_packet(core, packet),
             Input::SnapshotNeedsMemory(link) if link == self.link => self.discard_tree(core),
             Input::LeaderSending(link) if link == self.link => {
                 self.zab.step(now, LearnerInput::Receiving);
