@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
-use zkd_proto::prng::Prng;
 
 use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
@@ -52,7 +51,7 @@ struct ChaosSearch<'a> {
 pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError> {
     let first_seed = match args.seed {
         FirstSeed::Given(seed) => seed,
-        FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
+        FirstSeed::Random => super::seed::draw()?,
     };
     let mut search = ChaosSearch {
         context,

@@ -10,7 +10,6 @@ use zkd_proto::prng::Prng;
 use super::external::ExternalEnsemble;
 use super::{Context, events, hangup, interrupt};
 use crate::cli::LoadArgs;
-use crate::clock::now_us;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::LabEventKind;
@@ -41,7 +40,10 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     interrupt::install_signal_handler()?;
     let runtime = client_runtime()?;
     let target = find_target(context, &args, &runtime)?;
-    let seed = args.seed.unwrap_or_else(now_us);
+    let seed = match args.seed {
+        Some(seed) => seed,
+        None => super::seed::draw()?.0,
+    };
     let plan = LoadConfig {
         lab: target.lab,
         addresses: target.addresses,

@@ -33,6 +33,7 @@ mod relay;
 mod report;
 mod run;
 mod scenario;
+mod seed;
 mod start;
 mod target_lab;
 mod test;

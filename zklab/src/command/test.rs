@@ -6,13 +6,10 @@ mod setup;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zkd_proto::prng::Prng;
-
 use super::run::{assign_run_dirs, network_for_plan, update_last_symlink};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
-use crate::clock::now_us;
 use crate::error::{Exit, LabError};
 use crate::fault::amount::AmountDistribution;
 use crate::report::run as page;
@@ -21,7 +18,6 @@ use crate::report::terminal::test::{self as report, ApplicationSummary};
 use crate::scenario::runner::run_with;
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::{Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict};
-use crate::supervisor::protocol::HexSeed;
 use crate::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
@@ -72,7 +68,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
     }
     let seed = match args.seed {
         FirstSeed::Given(seed) => seed,
-        FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
+        FirstSeed::Random => super::seed::draw()?,
     };
     let plan = Plan::from_scenario(&scenario, seed)?;
     // All rounds run on one lab, so fix its size to that of the first plan.

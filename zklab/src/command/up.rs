@@ -6,11 +6,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 
-use zkd_proto::prng::Prng;
-
 use super::{Context, hangup};
 use crate::cli::{UpArgs, absolute_data_dir};
-use crate::clock::now_us;
 use crate::disk::InterceptMode;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::fault::LinkProfile;
@@ -106,7 +103,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
         net,
         data: data_location(args.data.as_deref()),
         publish: args.publish,
-        seed: args.seed.map_or_else(draw_seed, |seed| seed.0),
+        seed: args.seed.map_or_else(super::seed::draw, Ok)?.0,
         timeout_ms: millis(timeout),
         disks,
         one_by_one: args.one_by_one,
@@ -140,11 +137,6 @@ pub(super) fn intercept_mode(syncs: bool, writes: bool) -> InterceptMode {
         (false, true) => InterceptMode::Syncs,
         (false, false) => InterceptMode::No,
     }
-}
-
-/// Returns a random seed that is short enough to retype.
-fn draw_seed() -> u64 {
-    Prng::new(now_us()).below(1 << 24)
 }
 
 /// Waits for Ctrl-C, then stops the lab. Exits earlier if the lab or the terminal is gone.

@@ -5,11 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zkd_proto::prng::Prng;
-
 use super::{nothing_started_error, supported_network_for_plan};
 use crate::cli::run::{FirstSeed, RunArgs};
-use crate::clock::now_us;
 use crate::command::queue::{CaseStream, QueuedCase};
 use crate::error::{Exit, LabError};
 use crate::net::NetKind;
@@ -52,7 +49,7 @@ impl CaseGenerator {
         }
         let first_seed = match args.seed {
             FirstSeed::Given(seed) => seed,
-            FirstSeed::Random => HexSeed(Prng::new(now_us()).below(1 << 24)),
+            FirstSeed::Random => crate::command::seed::draw()?,
         };
         let stall_us = u64::try_from(args.stall_limit.as_micros()).unwrap_or(u64::MAX);
         let generator = |(index, scenario): (usize, &Scenario)| Self {
