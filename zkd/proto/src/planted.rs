@@ -1,5 +1,5 @@
 //! Switches for deliberate bugs that show whether the simulator and the lab detect them
-//! (docs/internals/planted.md).
+//! (docs/internals/testing.md).
 //!
 //! Without the cargo feature `planted`, [`is`] is the constant `false` and the buggy branches are
 //! compiled away. With it, `ZKD_PLANTED` selects one bug for a server or a test run. No shipped
