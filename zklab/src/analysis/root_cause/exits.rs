@@ -102,8 +102,8 @@ fn last_error(log: &str) -> Option<&str> {
     let mut trace = lines[at + 1..].iter();
     let outermost = trace.next().copied();
     let innermost = trace
-        .filter_map(|line| line.strip_prefix("Caused by: "))
-        .last();
+        .rev()
+        .find_map(|line| line.strip_prefix("Caused by: "));
     let message = lines[at]
         .split_once(" - ")
         .map_or(lines[at], |(_, message)| message);

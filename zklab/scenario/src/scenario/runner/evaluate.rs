@@ -32,6 +32,16 @@ const SYNC_LIMIT_TICKS: u64 = 5;
 /// zkd's default `leaderTimeoutMs`, in microseconds.
 const LEADER_TIMEOUT_US: u64 = 1_400_000;
 
+/// Returns whether all servers are zkd, if that is known.
+fn is_zkd(case: &Case, events: &[LabEvent]) -> Option<bool> {
+    // Only zkd has an event feed. A path in `--server` may name any server.
+    let has_feed = events.iter().any(|event| event.src == EventSource::Zkd);
+    match case.servers.has_apache() {
+        true => Some(false),
+        false => has_feed.then_some(true),
+    }
+}
+
 /// Runs the checks, evaluates the expectations, and stores them in `record` with the verdict.
 pub(super) fn evaluate(
     case: &Case,
@@ -57,13 +67,7 @@ pub(super) fn evaluate(
         return;
     }
     let history = run_dir.file("history.ndjson");
-    // Only zkd has an event feed. A path in `--server` may name any server.
-    let has_feed = events.iter().any(|event| event.src == EventSource::Zkd);
-    let is_zkd = match case.servers.has_apache() {
-        true => Some(false),
-        false => has_feed.then_some(true),
-    };
-    record.checks = verdict::check_history(&history, &case.plan.check, is_zkd);
+    record.checks = verdict::check_history(&history, &case.plan.check, is_zkd(case, events));
     if case.plan.check.digest {
         let digest = verdict::digest_check(&execution.convergence.trees);
         record.checks.push(digest);
