@@ -227,7 +227,7 @@ impl World {
         let is_static = self.profile.spares == 0;
         let can_lose_one = can_lose_one(&self.profile);
         // The weights favor tasks whose preconditions rarely hold.
-        match self.operator.prng.below(31) {
+        match self.operator.prng.below(35) {
             0 => Some(Task::TakeBackup(RestoreMethod::CopyFiles)),
             1 => Some(Task::TakeBackup(RestoreMethod::AllServers)),
             2 => can_miss_restore(&self.profile)
@@ -241,6 +241,7 @@ impl World {
             12..=15 => Some(self.plan_rolling_restart()),
             16 => Some(Task::SendForeignVotes),
             28..=30 => Some(Task::TakeBackup(RestoreMethod::NewEnsemble)),
+            31..=34 => can_lose_one.then_some(Task::Wipe { laggard: None }),
             _ => (!is_static).then(|| self.plan_stale_configuration()),
         }
     }
