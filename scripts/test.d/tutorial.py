@@ -19,7 +19,6 @@ import termios
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from restricted_hosts import ROOT, USER, install_filter
 
