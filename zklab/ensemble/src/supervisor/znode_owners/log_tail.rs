@@ -67,6 +67,11 @@ impl LogTail {
                 break;
             }
         }
+        // The first zxid of an epoch has no transaction. Moving on to it keeps the discarded
+        // proposals in a former leader's log from being read when that server leads again.
+        if committed.counter() == 0 && !batch.has_gap {
+            batch.last = batch.last.max(committed);
+        }
         batch
     }
 
@@ -211,6 +216,20 @@ mod tests {
         assert_eq!(times(&tail.read(last, Zxid(i64::MAX))), [next_epoch + 1]);
         let mut other = LogTail::new(dir.path().into());
         assert_eq!(times(&other.read(Zxid(1), Zxid(3))), [2, 3]);
+    }
+
+    #[test]
+    fn skips_proposals_that_a_later_epoch_has_discarded() {
+        let logs = [(log(&[1]), 1 << 32), (log(&[1, 2]), 2 << 32)];
+        let (mut last, mut seen) = (Zxid::ZERO, Vec::new());
+        for (bytes, committed) in logs {
+            let dir = tempfile::tempdir().unwrap();
+            fs::write(dir.path().join("log.1"), bytes).unwrap();
+            let batch = LogTail::new(dir.path().into()).read(last, Zxid(committed));
+            seen.extend(times(&batch));
+            last = batch.last;
+        }
+        assert_eq!(seen, [1]);
     }
 
     #[test]

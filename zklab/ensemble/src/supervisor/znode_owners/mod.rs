@@ -159,8 +159,7 @@ impl LogFollower {
             let (batch, tail) = read.await.ok()?;
             self.tail = Some((source, tail));
             self.last_zxid = Some(batch.last).filter(|_| !batch.has_gap);
-            // The first zxid of an epoch has no transaction.
-            let is_complete = batch.last == committed || committed.counter() == 0;
+            let is_complete = batch.last == committed;
             self.apply_batch(lab, batch).await;
             if !is_complete && self.last_zxid.is_some() {
                 return None;
