@@ -14,7 +14,7 @@ use crate::supervisor::protocol::FailureMode;
 pub struct KillLeaderArgs {
     /// Kill your application's leader instead: the application that owns this ephemeral znode, or
     /// the first child of this lock. --budget then limits the time until another takes over, and
-    /// --timeout is added to the session timeout
+    /// --timeout is added to the session timeout. `--as host` is only for servers
     #[arg(long, value_name = "PATH")]
     pub(crate) owner: Option<String>,
     /// Number of kills; with 2 or more, each killed node is restarted

@@ -129,6 +129,7 @@ fn scenario_limits_the_time_without_an_owner() {
                 let report = report.unwrap();
                 assert!(report.contains("/latch: 1 gap") && report.contains(" has exited"));
                 assert_eq!(report.contains(" ended; "), code == 0);
+                assert_eq!(text.contains("without an owner of /latch: "), code == 0);
                 // The kill has reached one application, although its traffic does not show that.
                 assert!(
                     !text.contains("no fault reached the application,"),

@@ -8,6 +8,7 @@ use crate::analysis::root_cause::RootCause;
 use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
 use crate::report::{Printer, format_ms};
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
+use crate::scenario::spec::expect::NO_OWNER_MAX;
 use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
 
 /// Maximum number of faults listed for a failed case. The run directory has all of them.
@@ -99,9 +100,21 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
         _ => return failed(out, record, &label, find, proof),
     }
     print_recovery(out, record);
+    for line in met_owner_limits(record) {
+        out.line(&format!("       {line}"));
+    }
     if record.verdict == Verdict::Pass && !record.message.is_empty() {
         out.line(&format!("       {}", record.message));
     }
+}
+
+/// Describes the measured gap of each `no_owner_max` that the run has met.
+pub(super) fn met_owner_limits(record: &RunRecord) -> impl Iterator<Item = String> {
+    let met = record.expects.iter().filter(|one| one.ok);
+    met.filter_map(|one| {
+        let (path, got) = (one.what.strip_prefix(NO_OWNER_MAX)?, &one.got);
+        Some(format!("longest time without an owner of{path}: {got}"))
+    })
 }
 
 fn print_recovery(out: &Printer, record: &RunRecord) {

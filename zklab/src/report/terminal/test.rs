@@ -188,6 +188,9 @@ pub(crate) fn print_result_with(
     if let Some(experience) = &summary.experience {
         out.stderr_line(&experience_line(experience));
     }
+    for line in super::cases::met_owner_limits(record) {
+        out.stderr_line(&line);
+    }
     for notice in &summary.notices {
         out.stderr_line(&format!("note: {notice}"));
     }

@@ -68,7 +68,8 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
     page.element("h2", &[], "Owners of ephemeral znodes and locks");
     let meaning = "The lab sees who owns a znode, not who acts as the leader: only your own check \
                    finds a split brain. A gap is a time without an owner, or with one whose \
-                   application has exited.";
+                   application has exited. A paused or isolated owner stays the owner until its \
+                   session ends.";
     page.element("p", &[("class", &"meaning")], meaning);
     for history in histories.iter().take(TABLES_MAX) {
         if history.is_prominent {
