@@ -110,6 +110,13 @@ fn network_faults_select_the_owner_also_after_an_election() {
 }
 
 #[test]
+fn directory_of_members_is_not_a_lock() {
+    let script = "echo create /members; echo create -e /members/$ZKLAB_NODE; sleep 1000";
+    let text = up("--nodes 1", script).expect(2, "kill-leader --owner /members");
+    assert!(text.contains("/members is not a lock"), "{text}");
+}
+
+#[test]
 fn scenario_limits_the_time_without_an_owner() {
     std::thread::scope(|scope| {
         for (limit, code) in [("2m", 0), ("1ms", 3)] {

@@ -113,7 +113,7 @@ pub(super) fn met_owner_limits(record: &RunRecord) -> impl Iterator<Item = Strin
     let met = record.expects.iter().filter(|one| one.ok);
     met.filter_map(|one| {
         let (path, got) = (one.what.strip_prefix(NO_OWNER_MAX)?, &one.got);
-        Some(format!("longest time without an owner of{path}: {got}"))
+        Some(format!("longest time without an owner of{path}: {got} (a paused or isolated owner still counts as one)"))
     })
 }
 

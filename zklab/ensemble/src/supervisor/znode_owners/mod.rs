@@ -126,6 +126,16 @@ impl LogFollower {
                 .hint("wait for a quorum with `zklab wait`, and keep both words enabled"));
         }
         let found = self.table.find(pattern);
+        if let Some((path, _, owner)) = &found
+            && *path == owner.znode
+            && path
+                .rsplit_once('/')
+                .is_some_and(|(parent, _)| parent == pattern)
+        {
+            let cause = format!("{pattern} is not a lock: its child {path} has no sequence number");
+            return Err(LabError::usage(cause)
+                .hint("name the leader's znode; `zklab sessions` lists the ephemeral znodes"));
+        }
         let client = found.as_ref().and_then(|found| self.table.client(found.1));
         let mut report = OwnerReport {
             path: found.as_ref().map_or(pattern, |found| found.0).to_owned(),
