@@ -3,7 +3,7 @@
 /// Selection of clients, and optionally of their requests.
 ///
 /// ```
-/// use zklab::testing::Select;
+/// use zklab_testing::Select;
 ///
 /// let second_order = Select::requests("create", "/orders/*").nth(2);
 /// let lock_holder = Select::all().owner("/locks");

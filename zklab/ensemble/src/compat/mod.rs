@@ -104,7 +104,15 @@ pub(crate) mod in_observe {
         pub use crate::observe::elections::*;
     }
     pub use crate::load::{self, steady as clients};
-    pub use zklab_check::check::{self, logs, trees};
+    pub mod check {
+        pub use zklab_check::check::*;
+        pub mod trees {
+            pub use crate::observe::tree_readers::TreeReaders;
+            pub use crate::observe::tree_readers::TreeReaders as Readers;
+            pub use zklab_check::check::trees::*;
+        }
+    }
+    pub use self::check::{logs, trees};
     pub use zklab_check::history;
 }
 
