@@ -12,7 +12,7 @@ mod scripts;
 mod trust;
 mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -130,9 +130,11 @@ fn load_with(
 }
 
 /// Returns the names in this process's environment, because an [`EnvLookup`] cannot be listed.
+/// The official image's id and members are always included, so that any lookup can supply them.
 fn variable_names() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    names.collect()
+    let official = ["ZOO_MY_ID", "ZOO_SERVERS"].map(str::to_owned);
+    Vec::from_iter(BTreeSet::from_iter(names.chain(official)))
 }
 
 /// Loads the container image's `zoo.cfg`, or its variables if that file is missing.
