@@ -10,7 +10,7 @@ use zkd::record::opcode::OpCode;
 
 use crate::admin::enable_admin;
 use crate::client::{Client, create_body, read_to_close};
-use crate::harness::{Address, Ensemble, Node, until_uninterrupted};
+use crate::harness::{ADMIN_PORT, Address, Ensemble, Node, until_uninterrupted};
 
 const SHORT_SESSION_MS: i32 = 2000;
 /// Settings that allow sessions of [`SHORT_SESSION_MS`].
@@ -85,7 +85,7 @@ fn the_admin_server_requires_all_permissions_on_the_root() {
     node.start();
     let (address, url) = (
         node.address.client(),
-        format!("http://{}", node.address.host),
+        format!("http://{}:{ADMIN_PORT}", node.address.host),
     );
     assert_eq!(top_json(&[&address]).0, Some(4));
     assert_eq!(top_json(&[&url]).0, Some(0));
@@ -110,7 +110,7 @@ fn the_initial_acl_does_not_authorize_ending_a_session() {
     let mut node = Node::standalone(SHORT_SESSIONS);
     enable_admin(&node, "");
     node.start();
-    let url = format!("http://{}", node.address.host);
+    let url = format!("http://{}:{ADMIN_PORT}", node.address.host);
     let (code, _, errors) = zkd(&["end-session", "0x77", &url]);
     assert!(
         code == Some(1) && errors.contains("world:anyone"),

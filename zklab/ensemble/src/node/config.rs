@@ -225,8 +225,11 @@ mod tests {
         let two = net.address(NodeId(2));
         let text = zoo_cfg(&nodes[1], common);
         assert!(text.contains("peerType=observer\n"));
+        // The lab avoids the usual ports if another program has them.
+        let (client, (quorum, election)) = (net.client_port(), net.peer_ports());
         assert!(text.contains(&format!(
-            "server.1={one}:2888:3888:participant;{one}:2181\nserver.2={two}:2888:3888:observer;{two}:2181\n"
+            "server.1={one}:{quorum}:{election}:participant;{one}:{client}\n\
+             server.2={two}:{quorum}:{election}:observer;{two}:{client}\n"
         )));
         assert!(!zoo_cfg(&nodes[0], common).contains("peerType"));
     }
@@ -252,7 +255,8 @@ mod tests {
             settings: &Settings::default(),
         };
         let text = zoo_cfg(&nodes[0], common);
-        assert!(text.contains("tickTime=500\n") && text.contains("clientPort=2181\n"));
+        assert!(text.contains("tickTime=500\n"));
+        assert!(text.contains(&format!("clientPort={}\n", net.client_port())));
         assert!(!text.contains("server."));
     }
 }

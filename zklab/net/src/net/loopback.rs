@@ -150,9 +150,10 @@ mod tests {
     fn join_fails_if_port_is_in_use() {
         let net = Loopback::claim(&[NodeId(1)]).unwrap();
         net.join(NodeId(2)).unwrap();
-        let _other = TcpListener::bind((net.address(NodeId(2)), ELECTION_PORT)).unwrap();
+        let (_, port) = net.peer_ports();
+        let _other = TcpListener::bind((net.address(NodeId(2)), port)).unwrap();
         let failure = net.join(NodeId(2)).unwrap_err();
-        assert!(failure.cause.contains(":3888"), "{failure}");
+        assert!(failure.cause.contains(&format!(":{port}")), "{failure}");
     }
 
     #[test]
