@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{Address, CLIENT_PORT, Ensemble, Node};
+use crate::harness::{ADMIN_PORT, Address, CLIENT_PORT, Ensemble, Node};
 
 /// Runs `zkd status` and returns its exit code, stdout and stderr.
 fn status(dir: &Path, args: &[&str]) -> (Option<i32>, String, String) {
@@ -128,12 +128,14 @@ fn the_log_has_the_phrases_that_test_suites_wait_for() {
     let (host, client) = (address.host.clone(), address.client());
     let config = format!(
         "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nadmin.enableServer=true\n\
-         admin.serverAddress={host}"
+         admin.serverAddress={host}\nadmin.serverPort={ADMIN_PORT}"
     );
     let mut node = Node::new(address, &config);
     node.start();
     node.await_log(&format!("binding to port /{client}"));
-    node.await_log(&format!("Started AdminServer on address {host}, port 8080"));
+    node.await_log(&format!(
+        "Started AdminServer on address {host}, port {ADMIN_PORT}"
+    ));
     node.await_log("ZooKeeper audit is disabled");
 }
 

@@ -138,7 +138,8 @@ fn every_command_prints_what_zkcli_prints() {
             assert_eq!(actual, expected);
             continue;
         }
-        let mut actual = shell.run(&command.replace("@host", &node.address.host));
+        let line = command.replace("@host:2181", &node.address.client());
+        let mut actual = shell.run(&line.replace("@host", &node.address.host));
         if is_exempt(command) {
             continue;
         }
