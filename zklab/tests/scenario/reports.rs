@@ -125,7 +125,9 @@ duration = "4s"
 step = [{ do = "kill any-follower", restart_after = "100ms" }]
 expect = { converge_within = "500ms" }"#,
     );
-    let (code, text) = lab.run(&["run", "slow.toml", "--server", slow.to_str().unwrap()]);
+    // A busy host must not excuse the delay.
+    let (server, limit) = (slow.to_str().unwrap(), "--stall-limit=1m");
+    let (code, text) = lab.run(&["run", "slow.toml", "--server", server, limit]);
     assert!(code == 3 && text.contains("converge_within"), "{text}");
 }
 
