@@ -194,3 +194,23 @@ impl DataStatus {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_with_id_are_recorded_up_to_the_limit() {
+        let status = DataStatus::default();
+        let last = i64::try_from(SERVERS_WITH_ID_MAX).unwrap();
+        let is_recorded = |sid| status.facts().servers_with_id.contains(&ServerId(sid));
+        for sid in 1..=last + 1 {
+            status.record_id_presence(ServerId(sid), true);
+        }
+        assert!(is_recorded(last) && !is_recorded(last + 1));
+        // A message without an id frees its server's entry.
+        status.record_id_presence(ServerId(1), false);
+        status.record_id_presence(ServerId(last + 1), true);
+        assert!(!is_recorded(1) && is_recorded(last + 1));
+    }
+}
