@@ -132,7 +132,6 @@ class CuratorContractTest {
     void sessionsLastFromOneToTwentyTicks() throws Exception {
         try (TestingServer server = new TestingServer()) {
             assertEquals(List.of(1000, 20_000), List.of(granted(server, 900), granted(server, 90_000)));
-            assertTrue(fourLetterWord(server.getPort(), "conf").contains("maxClientCnxns=60\n"));
         }
         Map<String, Object> settings = Map.of("maxSessionTimeout", "7000", "clientPortAddress", "127.0.0.1");
         InstanceSpec spec = new InstanceSpec(null, -1, -1, -1, true, -1, 1500, 9, settings, "localhost");
@@ -257,7 +256,7 @@ class CuratorContractTest {
         }
     }
 
-    private static String fourLetterWord(int port, String word) throws Exception {
+    static String fourLetterWord(int port, String word) throws Exception {
         try (Socket socket = new Socket("127.0.0.1", port)) {
             socket.getOutputStream().write(word.getBytes());
             return new String(socket.getInputStream().readAllBytes());

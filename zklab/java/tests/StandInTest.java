@@ -1,6 +1,7 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.File;
 import java.net.InetAddress;
@@ -45,6 +46,14 @@ class StandInTest {
         try (TestingServer server = new TestingServer(new InstanceSpec(dir, -1, -1, -1, false, -1), true);
                 CuratorFramework client = SharedLabTest.connect(server.getConnectString())) {
             assertNotNull(client.checkExists().forPath("/kept"));
+        }
+    }
+
+    /** A sweep multiplies the clients that a test leaves open. */
+    @Test
+    void connectionsAreUnlimitedByDefault() throws Exception {
+        try (TestingServer server = new TestingServer()) {
+            assertTrue(CuratorContractTest.fourLetterWord(server.getPort(), "conf").contains("maxClientCnxns=0\n"));
         }
     }
 

@@ -118,7 +118,7 @@ public class InstanceSpec {
         return tickTimeMs;
     }
 
-    /** Returns the limit of connections, or -1 for the default of 60. */
+    /** Returns the limit of connections, or -1 for the default, which is no limit in a lab. */
     public int getMaxClientCnxns() {
         return maxClientCnxns;
     }

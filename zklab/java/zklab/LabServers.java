@@ -16,7 +16,6 @@ import java.util.stream.IntStream;
 /** Servers in a lab, configured as Curator configures its own. */
 final class LabServers implements Servers.Backend {
     private static final int DEFAULT_TICK_MS = 1000;
-    private static final int DEFAULT_MAX_CLIENT_CNXNS = 60;
     /** The system properties that Apache ZooKeeper's server reads. zkd skips those of clients. */
     private static final String SERVER_PROPERTIES =
             "(zookeeper|jute|znode\\.container|readonlymode|fsync|java\\.security\\.(auth|krb5))\\..*";
@@ -160,8 +159,8 @@ final class LabServers implements Servers.Backend {
         String tick = "" + (spec.getTickTime() > 0 ? spec.getTickTime() : DEFAULT_TICK_MS);
         settings.put("tickTime", tick);
         settings.put("minSessionTimeout", tick);
-        int limit = spec.getMaxClientCnxns();
-        settings.put("maxClientCnxns", "" + (limit >= 0 ? limit : DEFAULT_MAX_CLIENT_CNXNS));
+        // Curator's default is 60, which a sweep exceeds if each run leaves a client open.
+        settings.put("maxClientCnxns", "" + Math.max(spec.getMaxClientCnxns(), 0));
         if (Boolean.getBoolean("readonlymode.enabled")) {
             settings.put("localSessionsEnabled", "true");
             settings.put("localSessionsUpgradingEnabled", "true");
