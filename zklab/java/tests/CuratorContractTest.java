@@ -18,6 +18,7 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
+import javax.security.auth.login.Configuration;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.Watcher.Event.KeeperState;
@@ -153,6 +154,23 @@ class CuratorContractTest {
             client.create().withTtl(60_000).withMode(CreateMode.PERSISTENT_WITH_TTL).forPath("/ttl");
         } finally {
             properties.keySet().forEach(System::clearProperty);
+        }
+    }
+
+    @Test
+    void pathsAreRelativeToTheWorkingDirectory(@TempDir Path dir) throws Exception {
+        Path jaas = Files.writeString(
+                dir.resolve("jaas.conf"),
+                "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_a=\"b\"; };");
+        Path here = Path.of("").toAbsolutePath();
+        // The first two parts make the path invalid in any other directory.
+        System.setProperty("java.security.auth.login.config", "../" + here.getFileName() + "/" + here.relativize(jaas));
+        Configuration.setConfiguration(null);
+        try (TestingServer server = new TestingServer()) {
+            assertEquals("imok", fourLetterWord(server.getPort(), "ruok"));
+        } finally {
+            System.clearProperty("java.security.auth.login.config");
+            Configuration.setConfiguration(null);
         }
     }
 

@@ -1,5 +1,6 @@
 package zklab;
 
+import java.io.File;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -19,6 +20,8 @@ final class LabServers implements Servers.Backend {
     /** The system properties that Apache ZooKeeper's server reads. zkd skips those of clients. */
     private static final String SERVER_PROPERTIES =
             "(zookeeper|jute|znode\\.container|readonlymode|fsync|java\\.security\\.(auth|krb5))\\..*";
+    /** The settings and system properties whose value is the path of a file. */
+    private static final String FILE_KEYS = ".*\\.(location|passwordPath|login\\.config|krb5\\.conf)";
 
     private final List<InstanceSpec> specs;
     /** The lab's directory, in which each node's data directory is a link to that of its spec. */
@@ -141,17 +144,24 @@ final class LabServers implements Servers.Backend {
         }
         List<String> options = new ArrayList<>(List.of("--nodes=" + specs.size()));
         options.add("--tick=" + settings.remove("tickTime") + "ms");
-        settings.forEach((key, value) -> options.add("--set=" + key + "=" + value));
+        settings.forEach((key, value) -> options.add("--set=" + assignment(key, value)));
         String flags =
                 new TreeSet<>(System.getProperties().stringPropertyNames()).stream()
                         .filter(name -> name.matches(SERVER_PROPERTIES))
-                        .map(name -> "'" + ("-D" + name + "=" + System.getProperty(name)).replace("'", "'\"'\"'") + "'")
+                        .map(name -> assignment(name, System.getProperty(name, "")))
+                        .map(flag -> "'-D" + flag.replace("'", "'\"'\"'") + "'")
                         .collect(Collectors.joining(" "));
         if (!flags.isEmpty()) {
             // Unlike JVMFLAGS, this variable may contain quotes.
             options.add("--env=JAVA_TOOL_OPTIONS=" + flags);
         }
         return options;
+    }
+
+    /** Returns KEY=VALUE for a server, whose working directory is not that of this JVM. */
+    private static String assignment(String key, String value) {
+        File file = new File(value);
+        return key + "=" + (key.matches(FILE_KEYS) && file.isFile() ? file.getAbsolutePath() : value);
     }
 
     private static Map<String, String> settings(InstanceSpec spec, int size) {
