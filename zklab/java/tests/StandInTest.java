@@ -1,4 +1,5 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -55,6 +56,21 @@ class StandInTest {
         try (TestingServer server = new TestingServer()) {
             assertTrue(CuratorContractTest.fourLetterWord(server.getPort(), "conf").contains("maxClientCnxns=0\n"));
         }
+    }
+
+    @Test
+    void interruptedThreadStopsAndClosesTheServer() throws Exception {
+        TestingServer server = new TestingServer();
+        try (server) {
+            Thread.currentThread().interrupt();
+            // Waiting for a command that has already exited would not notice the interrupt.
+            for (int i = 0; i < 10; i++) {
+                server.stop();
+            }
+        } finally {
+            assertTrue(Thread.interrupted());
+        }
+        assertFalse(server.getTempDirectory().exists());
     }
 
     @Test

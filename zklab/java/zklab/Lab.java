@@ -154,7 +154,7 @@ public final class Lab implements AutoCloseable {
     public void close() {
         RUNNING.remove(this);
         if (substitute == null) {
-            run("down", "--if-up");
+            runDespiteInterrupt("down", "--if-up");
             return;
         }
         try {
@@ -167,6 +167,18 @@ public final class Lab implements AutoCloseable {
     /** Returns the labs of this JVM that are not closed, except those of stopped test servers. */
     static Set<Lab> running() {
         return new HashSet<>(RUNNING);
+    }
+
+    /** Runs a command of a teardown, whose test may have left the thread's interrupt status set. */
+    void runDespiteInterrupt(String... args) {
+        boolean wasInterrupted = Thread.interrupted();
+        try {
+            run(args);
+        } finally {
+            if (wasInterrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
     }
 
     void setRunning(boolean isRunning) {

@@ -106,7 +106,7 @@ final class LabServers implements Servers.Backend {
     private void run(String command, List<Integer> indexes) {
         List<String> words = new ArrayList<>(List.of(command));
         indexes.forEach(index -> words.add(name(index)));
-        lab.run(words.toArray(String[]::new));
+        lab.runDespiteInterrupt(words.toArray(String[]::new));
     }
 
     private static String name(int index) {
