@@ -8,6 +8,7 @@ import java.io.File;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.apache.curator.framework.CuratorFramework;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -71,6 +72,22 @@ class StandInTest {
             assertTrue(Thread.interrupted());
         }
         assertFalse(server.getTempDirectory().exists());
+    }
+
+    @Test
+    void clusterOfSpecsUsesTheAddressesOfItsLab() throws Exception {
+        Map<String, Object> settings = Map.of("quorumListenOnAllIPs", "true");
+        InstanceSpec[] specs =
+                Stream.generate(() -> new InstanceSpec(null, -1, -1, -1, true, -1, -1, -1, settings))
+                        .limit(3)
+                        .toArray(InstanceSpec[]::new);
+        try (TestingCluster cluster = new TestingCluster(specs)) {
+            cluster.start();
+            try (CuratorFramework client = SharedLabTest.connect(cluster.lab().hosts().split(",")[1])) {
+                client.checkExists().forPath("/");
+                assertEquals(specs[1], cluster.findConnectionInstance(client.getZookeeperClient().getZooKeeper()));
+            }
+        }
     }
 
     @Test

@@ -178,6 +178,7 @@ final class LabServers implements Servers.Backend {
         spec.getCustomProperties().forEach((key, value) -> settings.put(key, String.valueOf(value)));
         // The lab has its own addresses, and several servers are never standalone.
         settings.remove("clientPortAddress");
+        settings.remove("quorumListenOnAllIPs");
         if (size > 1 || "true".equals(settings.get("standaloneEnabled"))) {
             settings.remove("standaloneEnabled");
         }

@@ -91,8 +91,17 @@ public class TestingCluster implements Closeable {
         Method method = type.getDeclaredMethod("testableRemoteSocketAddress");
         method.setAccessible(true);
         InetSocketAddress address = (InetSocketAddress) method.invoke(client);
+        Lab lab = currentLab();
+        if (address == null || lab == null) {
+            return null;
+        }
+        // Curator's later sessions use the lab's addresses, which it reads in /zookeeper/config.
+        int node = List.of(lab.hosts().split(",")).indexOf(address.getAddress().getHostAddress() + ":" + address.getPort());
+        if (node >= 0) {
+            return servers.specs.get(node);
+        }
         return servers.specs.stream()
-                .filter(spec -> address != null && spec.getPort() == address.getPort())
+                .filter(spec -> spec.getPort() == address.getPort())
                 .findFirst()
                 .orElse(null);
     }
