@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.File;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
 import org.apache.curator.framework.CuratorFramework;
@@ -86,6 +88,28 @@ class StandInTest {
             try (CuratorFramework client = SharedLabTest.connect(cluster.lab().hosts().split(",")[1])) {
                 client.checkExists().forPath("/");
                 assertEquals(specs[1], cluster.findConnectionInstance(client.getZookeeperClient().getZooKeeper()));
+            }
+        }
+    }
+
+    @Test
+    void labsOfStoppedServersDoNotAccumulate() throws Exception {
+        List<TestingServer> later = new ArrayList<>();
+        try (TestingServer first = new TestingServer()) {
+            Lab lab = first.lab();
+            lab.run("cli", "create", "/kept");
+            first.stop();
+            for (int i = 0; i < 8; i++) {
+                lab.run("env");
+                later.add(new TestingServer());
+                later.get(i).stop();
+            }
+            assertThrows(IllegalStateException.class, () -> lab.run("env"));
+            first.restart();
+            first.lab().run("cli", "get", "/kept");
+        } finally {
+            for (TestingServer server : later) {
+                server.close();
             }
         }
     }

@@ -6,7 +6,9 @@ import java.nio.file.Path;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
@@ -18,6 +20,10 @@ import java.util.stream.Stream;
 final class Servers {
     /** The servers by port. Stopped ones keep their ports until others need them. */
     private static final Map<Integer, Servers> BY_PORT = new ConcurrentHashMap<>();
+    /** The servers that are all stopped but keep their lab for a restart, oldest first. */
+    private static final Queue<Servers> STOPPED = new ConcurrentLinkedQueue<>();
+    /** Limit on such labs, because many suites never close a server that they have stopped. */
+    private static final int STOPPED_MAX = 8;
 
     final List<InstanceSpec> specs;
     private final boolean[] isRunning;
@@ -81,17 +87,30 @@ final class Servers {
             // A new backend runs all servers.
             List<Integer> others = all();
             others.removeAll(indexes);
-            stop(others, false);
+            stopBackend(others, false);
         } else {
             backend.start(indexes);
         }
         indexes.forEach(index -> isRunning[index] = true);
+        STOPPED.remove(this);
     }
 
-    synchronized void stop(List<Integer> indexes, boolean isKill) throws IOException {
+    void stop(List<Integer> indexes, boolean isKill) throws IOException {
+        stopBackend(indexes, isKill);
+        // Holding this object's lock here could deadlock with a parallel test.
+        Servers oldest = STOPPED.size() > STOPPED_MAX ? STOPPED.poll() : null;
+        if (oldest != null) {
+            oldest.releaseIfStopped();
+        }
+    }
+
+    private synchronized void stopBackend(List<Integer> indexes, boolean isKill) throws IOException {
         if (backend != null && !indexes.isEmpty()) {
             backend.stop(indexes, isKill);
             indexes.forEach(index -> isRunning[index] = false);
+            if (isStopped() && !STOPPED.contains(this)) {
+                STOPPED.add(this);
+            }
         }
     }
 
@@ -99,7 +118,7 @@ final class Servers {
         if (isClosed) {
             throw new IllegalStateException("the server is closed; use stop() to restart it later");
         }
-        stop(indexes, false);
+        stopBackend(indexes, false);
         start(indexes);
     }
 
@@ -131,12 +150,17 @@ final class Servers {
     }
 
     private synchronized void releaseIfStopped() throws IOException {
-        if (all().stream().noneMatch(index -> isRunning[index])) {
+        if (isStopped()) {
             release();
         }
     }
 
+    private boolean isStopped() {
+        return all().stream().noneMatch(index -> isRunning[index]);
+    }
+
     private void release() throws IOException {
+        STOPPED.remove(this);
         specs.forEach(spec -> BY_PORT.remove(spec.getPort(), this));
         Backend released = backend;
         backend = null;
