@@ -1,5 +1,6 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -7,10 +8,14 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.File;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
+import java.util.zip.ZipEntry;
+import java.util.zip.ZipOutputStream;
 import org.apache.curator.framework.CuratorFramework;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -118,5 +123,38 @@ class StandInTest {
     void serversOfAClusterCannotDifferInTheirSettings() {
         InstanceSpec fast = new InstanceSpec(null, -1, -1, -1, true, -1, 100, -1);
         assertThrows(IllegalArgumentException.class, new TestingCluster(InstanceSpec.newInstanceSpec(), fast)::start);
+    }
+
+    @Test
+    void programsOfAJarAreUnpackedOnce(@TempDir Path dir) throws Exception {
+        Path first = unpack(dir, "1", dir);
+        Files.writeString(first, "truncated");
+        assertEquals(first, unpack(dir, "1", dir));
+        assertNotEquals(first, unpack(dir, "2", dir));
+        // A regular file is no usable cache.
+        assertFalse(Files.exists(unpack(dir, "1", first)));
+    }
+
+    /** Returns the program that a new JVM runs, given a jar whose programs print their own path. */
+    private static Path unpack(Path dir, String version, Path cache) throws Exception {
+        Path jar = dir.resolve("programs.jar");
+        try (ZipOutputStream zip = new ZipOutputStream(Files.newOutputStream(jar))) {
+            for (String name : List.of("zkd", "zklab")) {
+                zip.putNextEntry(new ZipEntry("zklab/bin/Linux-" + System.getProperty("os.arch") + "/" + name));
+                zip.write(("#!/bin/sh\necho '[\"relay\",['$0']]' " + version).getBytes());
+            }
+        }
+        String classes = jar + ":" + System.getProperty("java.class.path");
+        ProcessBuilder java = new ProcessBuilder("java", "-cp", classes, HostsPrinter.class.getName());
+        java.environment().putAll(Map.of("ZKLAB", "", "XDG_CACHE_HOME", cache.toString()));
+        Process process = java.redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        assertEquals(0, process.waitFor());
+        return Path.of(new String(process.getInputStream().readAllBytes()));
+    }
+
+    static class HostsPrinter {
+        public static void main(String[] args) {
+            System.out.print(new Lab().hosts());
+        }
     }
 }
