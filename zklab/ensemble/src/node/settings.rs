@@ -6,7 +6,7 @@
 //!   and are not reachable from outside.
 
 use serde::{Deserialize, Serialize};
-use zkd_config::config::Config;
+use zkd_config::config::{Config, FLAG_VARIABLES};
 
 use super::SERVER_JVMFLAGS;
 use crate::error::LabError;
@@ -199,8 +199,9 @@ impl Settings {
     #[must_use]
     pub fn allows_lab_super_user(&self) -> bool {
         let keys = self.config.iter().map(|(key, _)| key.clone());
-        let texts = keys.chain(self.env.iter().map(|(_, value)| value.clone()));
-        let mut texts = texts.chain(self.jvm.clone()).chain(self.jvm_flags());
+        let flags = FLAG_VARIABLES.iter().filter_map(|name| self.variable(name));
+        let values = self.env.iter().map(|(_, value)| value.clone());
+        let mut texts = keys.chain(self.jvm.clone()).chain(flags).chain(values);
         !texts.any(|text| text.contains("DigestAuthenticationProvider"))
     }
 
@@ -223,14 +224,15 @@ impl Settings {
 
     /// Returns [`SERVER_JVMFLAGS`] from these settings, or else from this process's environment.
     pub(super) fn jvm_flags(&self) -> Option<String> {
-        let explicit = self
-            .env
-            .iter()
-            .rev()
-            .find(|(name, _)| name == SERVER_JVMFLAGS);
+        self.variable(SERVER_JVMFLAGS)
+    }
+
+    /// Returns a variable of the servers, which inherit this process's environment.
+    fn variable(&self, name: &str) -> Option<String> {
+        let explicit = self.env.iter().rfind(|(other, _)| other == name);
         explicit
             .map(|(_, value)| value.clone())
-            .or_else(|| std::env::var(SERVER_JVMFLAGS).ok())
+            .or_else(|| std::env::var(name).ok())
     }
 }
 
