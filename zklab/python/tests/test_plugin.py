@@ -397,3 +397,23 @@ def test_each_case_on_a_shared_lab_starts_from_the_same_data(pytester):
     result = pytester.runpytest("--zklab-sweep", "--zklab-faults=drop-response,expire")
     result.assert_outcomes(failed=1, passed=1)
     result.stdout.fnmatch_lines(["*test_submit: * 1 misbehaved; fails under drop-response*", "*test_next: 1 of 1 case passed*"])
+
+
+def test_own_super_user_is_kept_and_data_that_it_protects_is_no_flakiness(pytester, monkeypatch):
+    digest = "super:eXJov8znpQ4dl1Mi6FnyKh1mSgw="
+    monkeypatch.setenv("JVMFLAGS", f"-Dzookeeper.DigestAuthenticationProvider.superDigest={digest}")
+    pytester.makepyfile("""
+        import pytest
+        from kazoo.client import KazooClient
+        from kazoo.security import make_digest_acl
+        pytestmark = pytest.mark.zklab(nodes=1)
+
+        def test_secret(zklab_module, request):
+            zk = KazooClient(zklab_module.hosts, auth_data=[("digest", "super:x")])
+            zk.start()
+            request.addfinalizer(zk.stop)
+            zk.create("/secret", acl=[make_digest_acl("other", "y", all=True)])
+            zk.get("/secret")
+    """)
+    result = pytester.runpytest("--zklab-sweep", "--zklab-faults=drop-response")
+    result.stdout.fnmatch_lines(["*test_secret: the test is not repeatable; * not fully reset: *NoAuth*"])

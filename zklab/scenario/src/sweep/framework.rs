@@ -150,14 +150,11 @@ impl Framework {
         }
         let baseline = self.repeat_on_shared_lab(baseline).await?;
         if !baseline.result.ok {
-            self.release_shared_lab().await;
-            let text = "fails without any fault when it runs again";
-            send(&["finding", &baseline.number.to_string(), text])?;
-            return send(&["done", "incomplete", "the test is not repeatable"]);
+            return report_unrepeatable(&baseline, &self.release_shared_lab().await);
         }
         let timeout = longest_timeout(&baseline.trace);
         let mut queue = CaseQueue::new(&baseline, filter, policy);
-        let mut notes = self.spare_shared_sessions(&mut queue, &baseline);
+        let notes = self.spare_shared_sessions(&mut queue, &baseline);
         while queue.tally.failure_without_fault.is_none()
             && let Some(job) = queue.next()
         {
@@ -165,10 +162,11 @@ impl Framework {
             let run = self.run(&job.injections, limit).await?;
             queue.on_result(job, Box::new(run));
         }
-        if let Some(problem) = self.release_shared_lab().await {
-            notes += &format!("; the shared lab's data was not fully reset: {problem}");
+        let (leftovers, tally) = (self.release_shared_lab().await, queue.finish());
+        match &tally.failure_without_fault {
+            Some(run) if !leftovers.is_empty() => report_unrepeatable(run, &leftovers),
+            _ => report(&tally, &(notes + &leftovers)),
         }
-        report(&queue.finish(), &notes)
     }
 
     /// Finds data on which the test is repeatable, if its lab has outlived the `first` run. Returns
@@ -182,6 +180,10 @@ impl Framework {
         let lab = self.shared_lab.insert(saved.unwrap_or(running));
         let states = lab.start_states(&first.trace).await;
         let (limit, mut last) = (case_time_limit(&first), first);
+        if states.is_empty() {
+            // The data cannot be restored, so the test must pass on what it has left.
+            return self.run(&[], limit).await;
+        }
         for state in &states {
             self.start_and_end = states.last().map(|end| (state.clone(), end.clone()));
             last = self.run(&[], limit).await?;
@@ -212,16 +214,22 @@ impl Framework {
         )
     }
 
-    /// Leaves a shared lab with the data that one run without faults leaves. Returns why the data
-    /// could not always be restored.
-    async fn release_shared_lab(&mut self) -> Option<String> {
-        let mut lab = self.shared_lab.take()?;
+    /// Leaves a shared lab with the data that one run without faults leaves. Returns a clause on why
+    /// the data could not always be restored, or an empty string.
+    async fn release_shared_lab(&mut self) -> String {
+        let Some(mut lab) = self.shared_lab.take() else {
+            return String::new();
+        };
         // An ephemeral znode that the first run has left may be gone with its session by now.
         let problem = lab.problem.take();
         if let Some((_, end)) = &self.start_and_end {
             lab.reset(end).await;
         }
-        problem
+        problem.map_or_else(String::new, |problem| {
+            format!(
+                "; the shared lab's data was not fully reset: {problem} (give the test its own lab)"
+            )
+        })
     }
 
     /// Returns the name of the run's lab, after saving the labs that the framework names before.
@@ -349,6 +357,14 @@ impl Framework {
             server: String::new(),
         })
     }
+}
+
+/// Reports a `run` without faults that has failed on what earlier runs left behind.
+fn report_unrepeatable(run: &CaseRun, leftovers: &str) -> Result<(), LabError> {
+    let text = format!("fails without any fault when it runs again{leftovers}");
+    send(&["finding", &run.number.to_string(), &text])?;
+    let summary = format!("the test is not repeatable{leftovers}");
+    send(&["done", "incomplete", &summary])
 }
 
 /// Sends one finding for each exception, with all faults and requests that cause it, and the
