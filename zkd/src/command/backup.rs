@@ -3,6 +3,8 @@
 //! Invariant: the source is read as a server reads it at startup, with every checksum and digest,
 //! and existing data are never overwritten.
 
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -21,6 +23,9 @@ use super::{CommandError, print, print_stderr};
 /// The first line of a restore. A server rejects a client that has seen a later zxid than its own.
 const RESTART_CLIENTS: &str = "Restart every client that was connected before the restore: the \
     zxids go back, and the servers reject clients that have seen a later zxid\n";
+
+/// The file in `dataDir` that lists the ensemble ids of all completed restores, one on each line.
+const RESTORED_IDS_FILE: &str = "restored-ids";
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
@@ -98,17 +103,17 @@ pub(crate) fn run_restore(args: &RestoreArgs) -> ExitStatus {
         if let Some(version) = to.config_version {
             backup::raise_epoch_above_config(&disk, &tree, version)?;
         }
-        let id_line = match &args.new_ensemble {
-            Some(name) => write_ensemble_id(&disk, &to, &tree, name)?,
-            None => String::new(),
+        let output = match &args.new_ensemble {
+            Some(name) => finish_as_new_ensemble(&disk, &to, &tree, name)?,
+            None => finish_writing_database(&disk, &to, &tree)?,
         };
-        Ok(RESTART_CLIENTS.to_owned() + &finish_writing_database(&disk, &to, &tree)? + &id_line)
+        Ok(RESTART_CLIENTS.to_owned() + &output)
     });
     report_result(copied)
 }
 
-/// Writes the id of the ensemble that is restored from `tree`, and returns a line that names it.
-fn write_ensemble_id(
+/// Writes `tree` with an ensemble id that no earlier restore of this server has used.
+fn finish_as_new_ensemble(
     disk: &RealDisk,
     to: &DataDirs,
     tree: &DataTree,
@@ -120,24 +125,37 @@ fn write_ensemble_id(
         separate_log_dir: (to.logs != to.data).then(|| to.logs.display().to_string()),
     };
     let id = database::restored_ensemble_id(tree, name);
-    let is_reused = database::store_restored_id(&dirs, &id)?;
-    if has_no_client_changes(tree) {
-        return Ok(
-            "ensemble id none: the backup has no client writes, so a server that still has \
-            its old data can replace it\n"
-                .to_owned(),
-        );
+    let used_ids_path = to.data.join(RESTORED_IDS_FILE);
+    let used_ids = fs::read_to_string(&used_ids_path).unwrap_or_default();
+    if used_ids.lines().any(|used| used == id) {
+        return Err(CommandError::invalid(format!(
+            "{}: this backup was already restored under this name, so its ensemble id {id} would not \
+             keep out the data of that restore. Restore all servers with --new-ensemble=NAME and a \
+             new NAME. To restore one server of a running ensemble, omit --new-ensemble",
+            used_ids_path.display()
+        )));
     }
-    if is_reused {
+    database::store_restored_id(&dirs, &id)?;
+    let summary = finish_writing_database(disk, to, tree)?;
+    // This comes last, so that an interrupted restore can be repeated.
+    let file = File::options()
+        .create(true)
+        .append(true)
+        .open(&used_ids_path);
+    let recorded = file.and_then(|mut file| writeln!(file, "{id}").and_then(|()| file.sync_all()));
+    if let Err(error) = recorded {
         print_stderr(&format!(
-            "warning: this server has had the ensemble id {id} before, so that id does not keep out \
-             data from the earlier restore of this backup. To restore the whole ensemble again, run \
-             `zkd data discard` and then use --new-ensemble=NAME with a new NAME"
+            "warning: failed to write {}: {error}; a later restore will not detect a reused name",
+            used_ids_path.display()
         ));
     }
-    Ok(format!(
-        "ensemble id {id}; it must be the same on every server\n"
-    ))
+    Ok(match has_no_client_changes(tree) {
+        true => format!(
+            "{summary}ensemble id none: the backup has no client writes, so a server that still has \
+             its old data can replace it\n"
+        ),
+        false => format!("{summary}ensemble id {id}; it must be the same on every server\n"),
+    })
 }
 
 /// Rejects a source that is missing, or whose file names show that it is not a complete database.

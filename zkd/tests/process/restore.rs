@@ -78,15 +78,25 @@ fn a_voter_that_missed_a_restore_cannot_win_an_election() {
 }
 
 #[test]
-fn a_repeated_restore_warns_unless_it_has_another_name() {
+fn a_repeated_restore_is_rejected_unless_it_has_another_name() {
     let mut node = Node::standalone("");
     node.start();
     create(&node, "/backed-up");
     node.stop();
     let backup = back_up(&node);
-    for (name, is_repeated) in [("", false), ("", true), ("=a", false), ("=a", true)] {
-        let output = restore(&node, &format!("--new-ensemble{name} {backup}"));
-        assert_eq!(output.contains("warning"), is_repeated, "{output}");
+    let names = ["", "", "=a", "=b", "=a", "", "=c"];
+    for (index, name) in names.iter().enumerate() {
+        zkd(&node, "data discard", 0);
+        let command = format!("restore --new-ensemble{name} {backup}");
+        if names[..index].contains(name) {
+            assert!(zkd(&node, &command, 2).contains("a new NAME"));
+            assert_eq!(node.run_to_exit().0, Some(3));
+        } else {
+            zkd(&node, &command, 0);
+            node.start();
+            assert!(has(&node, "/backed-up"));
+            node.stop();
+        }
     }
 }
 

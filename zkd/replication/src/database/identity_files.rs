@@ -36,9 +36,6 @@ pub struct IdentityRecord {
     pub ensemble: Option<String>,
     /// The id that the operator has given up, until the new ensemble has its own.
     pub left_ensemble: Option<String>,
-    /// The id that a discard or a restore has removed, until the server starts again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    discarded_ensemble: Option<String>,
     /// `NAMESPACE/NAME`, if the server ran as a pod.
     pub stateful_set: Option<String>,
     /// `dataLogDir`, if it is not `dataDir`.
@@ -150,7 +147,6 @@ impl IdentityFiles {
             // An operator who copies the data to other servers has chosen it.
             conflict_at: stored.conflict_at.filter(|_| stored.server == server),
             stopped_at: None,
-            discarded_ensemble: None,
             ..stored
         };
         Self {
@@ -387,7 +383,6 @@ impl IdentityFiles {
     pub(super) fn store_as_empty(self, dirs: &DataDirs<impl Disk>) -> Result<(), StorageError> {
         let record = IdentityRecord {
             stateful_set: self.record.stateful_set,
-            discarded_ensemble: self.record.ensemble,
             ..IdentityRecord::default()
         };
         record.store(&dirs.parents, Dir::Snap)
@@ -403,23 +398,20 @@ pub fn restored_ensemble_id(tree: &DataTree, name: &str) -> String {
     format!("{id:016x}")
 }
 
-/// Gives `id` to directories into which a restore is being written. Returns true if the server had
-/// that id before.
+/// Gives `id` to directories into which a restore is being written.
 ///
 /// # Errors
 /// If the disk fails.
-pub fn store_restored_id(dirs: &DataDirs<impl Disk>, id: &str) -> Result<bool, StorageError> {
+pub fn store_restored_id(dirs: &DataDirs<impl Disk>, id: &str) -> Result<(), StorageError> {
     let old = IdentityRecord::read(&dirs.parents, Dir::Snap).unwrap_or_default();
     let mut record = IdentityRecord {
-        discarded_ensemble: old.ensemble.or(old.discarded_ensemble),
         stateful_set: old.stateful_set,
         ..IdentityRecord::default()
     };
     // Only the copy beside the snapshot gets the id: a repeated restore removes both together.
     copies(dirs).try_for_each(|(disk, dir)| record.store(disk, dir))?;
     record.ensemble = Some(id.to_owned());
-    record.store(&dirs.disk, Dir::Snap)?;
-    Ok(record.discarded_ensemble == record.ensemble)
+    record.store(&dirs.disk, Dir::Snap)
 }
 
 /// Returns the directories of the copies, in an order that leaves no false alarm after a crash.
