@@ -76,8 +76,9 @@ COPY configs/container/zkd-healthcheck configs/container/confluent-commands /usr
 # A login shell resets the PATH. The other links are the commands of the other images.
 RUN chmod 755 /docker-entrypoint.sh /opt/zkd/bin /opt/zkd/bin/* /usr/local/bin/* \
  && ln -s /opt/zkd/bin/zkServer.sh /opt/zkd/bin/zkCli.sh /opt/zkd/bin/zkCleanup.sh /usr/local/bin/ \
- && mkdir -p /opt/bitnami/zookeeper /etc/confluent/docker \
+ && mkdir -p /opt/bitnami/zookeeper /opt/bitnami/scripts/zookeeper /etc/confluent/docker \
  && ln -s /opt/zkd/bin /opt/bitnami/zookeeper/bin \
+ && ln -s /usr/local/bin/zkd-healthcheck /opt/bitnami/scripts/zookeeper/healthcheck.sh \
  && for name in /usr/bin/cub /usr/bin/zookeeper-shell /etc/confluent/docker/run; do \
         ln -s /usr/local/bin/confluent-commands "$name"; \
     done

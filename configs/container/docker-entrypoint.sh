@@ -19,7 +19,7 @@ case "$(id -u) ${1##*/}" in
         user=$(id -u zookeeper) group=$(id -g zookeeper) groups=--init-groups
         data=$(other_volume data_dir) log=$(other_volume data_log_dir)
         # The data of another image keeps its owner, so that the other image can open it again.
-        if [ -n "$data" ] && owner=$(stat -c %u:%g "$data/version-2" 2>/dev/null); then
+        if [ -n "$data" ] && owner=$({ stat -c %u:%g "$data/version-2" || stat -c %u:%g "$data"; } 2>/dev/null); then
             case ${owner%:*} in
                 0 | "$user") ;;
                 *) user=${owner%:*} group=${owner#*:} groups=--clear-groups ;;

@@ -95,7 +95,10 @@ const UNSUPPORTED: &[(&str, &str)] = &[
         "the quorum.auth.* keys in ZOO_CFG_EXTRA",
     ),
     ("ZOO_HEAP_SIZE", "the container's memory limit"),
-    ("ZOO_LOG_LEVEL", "ZKD_LOG"),
+    (
+        "ZOO_LOG_LEVEL ZOOKEEPER_LOG4J_LOGGERS ZOOKEEPER_LOG4J_ROOT_LOGLEVEL",
+        "ZKD_LOG",
+    ),
 ];
 
 /// The variables that are set, with their values.
@@ -227,7 +230,12 @@ impl Variables {
             }
         }
         let bitnami = self.get(SERVERS_VAR).filter(|_| found.is_empty());
-        for (entry, position) in entries(bitnami, &[';', ',', ' ', '\n']).zip(1..) {
+        let bitnami = Vec::from_iter(entries(bitnami, &[';', ',', ' ', '\n']));
+        // Bitnami's image runs a standalone server for a list of one, whatever its id is.
+        if bitnami.len() == 1 {
+            return found;
+        }
+        for (entry, position) in bitnami.into_iter().zip(1..) {
             let explicit = entry.rsplit_once("::");
             let explicit = explicit.and_then(|(address, id)| Some((address, id.parse().ok()?)));
             let (address, id): (&str, u64) = explicit.unwrap_or((entry, position));
@@ -501,6 +509,7 @@ mod tests {
         for id in ID_VARIABLES {
             for (members, count) in [
                 ("", 0),
+                ("ZOO_SERVERS=a:1:2", 0),
                 ("ZOO_SERVERS=a:1:2,b:1:2,c:1:2", 3),
                 ("ZOO_SERVERS=a:1:2::7 b:1:2::2", 2),
                 ("ZOO_SERVERS=server.1=a:1:2 server.2=b:1:2", 2),
@@ -555,6 +564,7 @@ mod tests {
             ),
             ("ZOO_ENABLE_AUTH=no", "JVMFLAGS"),
             ("ZOO_SKIP_ACL=yes", "skipACL"),
+            ("ZOOKEEPER_LOG4J_ROOT_LOGLEVEL=WARN", "ZKD_LOG"),
             ("ZOOKEEPER_DATA_DIR=/elsewhere", "ZOO_DATA_DIR"),
             ("ZOO_MY_ID=1|ZOO_SERVER_ID=2", "ZOO_MY_ID"),
             ("ZOO_SERVERS=server.1=a:1:2;3|ZOO_PORT=4", "ZOO_SERVERS"),

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::{Config, ConfigError, ConfigWarning, SourceLocation};
+use crate::storage::IDENTITY_FILE;
 
 /// The official image's directories for snapshots and for transaction logs.
 const OFFICIAL_DIRS: [&str; 2] = ["data", "datalog"];
@@ -43,10 +44,14 @@ impl Volumes {
     /// warning if the file would hide data that an earlier release, which ignored it, has written.
     pub(super) fn bitnami_config_file(&self) -> Option<Result<PathBuf, ConfigWarning>> {
         let file = Some(self.root.join(BITNAMI_CONFIG_FILE)).filter(|file| file.is_file())?;
-        let official = self.root.join(OFFICIAL_DIRS[0]);
-        if !has_data(&official) {
+        let text = fs::read(&file).unwrap_or_default();
+        let parsed = Config::parse(&String::from_utf8_lossy(&text), "");
+        let used = parsed.map(|(config, _)| [config.data_dir, config.data_log_dir]);
+        let is_used = |dir: &Path| used.iter().flatten().any(|it| is_same_dir(it, dir));
+        let mut dirs = OFFICIAL_DIRS.iter().map(|dir| self.root.join(dir));
+        let Some(official) = dirs.find(|dir| has_data(dir) && !is_used(dir)) else {
             return Some(Ok(file));
-        }
+        };
         let what = format!(
             "ignoring this file, because {} has data; mount it at /conf/zoo.cfg to apply it",
             official.display()
@@ -89,18 +94,37 @@ impl Volumes {
         others.retain(|place| place[0] != config.data_dir && place[0] != config.data_log_dir);
         let warnings = others.iter().map(|[unused, _]| {
             let what = format!(
-                "this volume is not used, because the data is in {} and {}; keep those, or stop \
-                 the server and move their version-2 into the volume",
+                "this volume is not used, because the data is in {} and {}. Unless you have \
+                 mounted those, `compose down` loses the data; stop the server and move their \
+                 version-2 into the volume",
                 config.data_dir.display(),
                 config.data_log_dir.display()
             );
             warning(unused, what)
         });
-        Ok(warnings.collect())
+        Ok(warnings.chain(self.missing_logs(config)).collect())
+    }
+
+    /// Warns if Confluent's image has left only its snapshots. Unless both of its directories are
+    /// mounted, it logs to an anonymous volume, which a container of another image does not get.
+    fn missing_logs(&self, config: &Config) -> Option<ConfigWarning> {
+        let (top, dirs) = OTHER_DIRS[1];
+        let [data, log] = dirs.map(|dir| self.root.join(top).join(dir));
+        let is_missing = config.data_dir == data
+            && has_file(&data, "snapshot.")
+            && !has_file(&data, IDENTITY_FILE)
+            && !has_file(&config.data_log_dir, "log.");
+        let what = format!(
+            "this volume has no transaction logs, so the writes after its last snapshot are \
+             missing. Confluent's image keeps them in a volume at {}; mount that volume too",
+            log.display()
+        );
+        is_missing.then(|| warning(&data, what))
     }
 
     /// Returns the directories of the other images that are in a volume or have data. If only one
-    /// of an image's two directories is, it holds all files, so that no write is lost.
+    /// of an image's two directories is, it holds all files, so that no write is lost. The
+    /// transaction logs stay there if the other one is mounted later.
     fn other_places(&self) -> Vec<DataPlace> {
         let places = OTHER_DIRS.iter().filter_map(|(top, dirs)| {
             let top = self.root.join(top);
@@ -109,7 +133,8 @@ impl Volumes {
                 has_data(dir) || mounts.any(|at| at.starts_with(&top) && dir.starts_with(at))
             };
             let kept = Vec::from_iter(dirs.iter().map(|dir| top.join(dir)).filter(is_kept));
-            Some([kept.first()?.clone(), kept.last()?.clone()])
+            let with_logs = kept.iter().rfind(|dir| has_file(dir, "log."));
+            Some([kept.first()?.clone(), with_logs.or(kept.last())?.clone()])
         });
         places.collect()
     }
@@ -121,6 +146,11 @@ fn has_data(dir: &Path) -> bool {
         Ok(mut entries) => entries.next().is_some(),
         Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
     }
+}
+
+fn has_file(dir: &Path, prefix: &str) -> bool {
+    let entries = fs::read_dir(dir.join("version-2")).into_iter().flatten();
+    (entries.flatten()).any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
 }
 
 fn is_same_dir(one: &Path, other: &Path) -> bool {
@@ -155,7 +185,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_owned();
         for name in filled {
-            fs::create_dir_all(root.join(name).join("version-2/snapshot.0")).unwrap();
+            fs::create_dir_all(root.join(name).join("version-2/identity")).unwrap();
         }
         let mount_points = mounts.iter().map(|name| root.join(name)).collect();
         (dir, Volumes { root, mount_points })
@@ -206,6 +236,23 @@ mod tests {
     }
 
     #[test]
+    fn finds_confluents_logs_or_warns() {
+        for (mounts, other_file, dirs, warnings) in [
+            (&[DATA][..], (DATA, "currentEpoch"), [DATA, DATA], 1),
+            (&[DATA], (DATA, "identity"), [DATA, DATA], 0),
+            (&[DATA, LOG], (DATA, "currentEpoch"), [DATA, LOG], 1),
+            (&[DATA, LOG], (DATA, "log.1"), [DATA, DATA], 0),
+            (&[DATA, LOG], (LOG, "log.1"), [DATA, LOG], 0),
+        ] {
+            let (_dir, volumes) = container(mounts, &[]);
+            for (dir, name) in [(DATA, "snapshot.0"), other_file] {
+                fs::create_dir_all(volumes.root.join(dir).join("version-2").join(name)).unwrap();
+            }
+            assert_eq!(select(&volumes, OFFICIAL_DIRS), selected(dirs, warnings));
+        }
+    }
+
+    #[test]
     fn other_mounts_are_no_data_volumes() {
         let (_dir, volumes) = container(&["", "var", "bitnami/zookeeper/certs"], &[]);
         assert_eq!(select(&volumes, OFFICIAL_DIRS), selected(OFFICIAL_DIRS, 0));
@@ -237,12 +284,19 @@ mod tests {
 
     #[test]
     fn bitnamis_file_does_not_hide_earlier_data() {
-        for (filled, is_used) in [(BITNAMI, true), ("data", false)] {
-            let (_dir, volumes) = container(&[], &[filled]);
+        for (filled, dirs, is_used) in [
+            (&[BITNAMI][..], [BITNAMI, BITNAMI], true),
+            (&["data"], [BITNAMI, BITNAMI], false),
+            (&["data"], ["data", "data"], true),
+            (&OFFICIAL_DIRS, ["data", "data"], false),
+            (&OFFICIAL_DIRS, OFFICIAL_DIRS, true),
+        ] {
+            let (_dir, volumes) = container(&[], filled);
             assert_eq!(volumes.bitnami_config_file(), None);
             let file = volumes.root.join(BITNAMI_CONFIG_FILE);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(file, "").unwrap();
+            let [data, log] = dirs.map(|dir| volumes.root.join(dir).display().to_string());
+            fs::write(file, format!("dataDir={data}\ndataLogDir={log}\n")).unwrap();
             assert_eq!(volumes.bitnami_config_file().unwrap().is_ok(), is_used);
         }
     }
