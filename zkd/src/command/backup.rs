@@ -57,7 +57,7 @@ pub(crate) struct RestoreArgs {
     #[arg(value_name = "CONFIG|DATADIR")]
     to: PathBuf,
 
-    /// Write a new ensemble id, which keeps out every server that still has the old data. Use this
+    /// Write a new ensemble id, which keeps out every server that still has the old id. Use this
     /// on all servers when you restore a whole ensemble. The id is computed from the backup and
     /// NAME, so give all servers the same NAME, and choose another one for each restore.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]

@@ -158,6 +158,7 @@ fn an_emptied_observer_master_does_not_truncate_the_only_copy() {
     start(voters);
     observer[0].spawn();
     observer[0].await_log("lacks writes that this server has acknowledged");
+    observer[0].await_log("run `zkd backup` here");
 }
 
 #[test]

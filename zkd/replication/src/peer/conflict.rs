@@ -31,6 +31,10 @@ const REJECTIONS_BEFORE_PAUSE: u32 = 8;
 /// The latest `acceptedEpoch` for which a leader starts an election. A later one is probably
 /// corrupt, and exceeding it could use up the ensemble's 31-bit epochs.
 const EPOCH_TO_EXCEED_MAX: Epoch = Epoch(1 << 30);
+/// Replaces [`remedy`] for an observer, which cannot lead and give its data to emptied voters.
+const OBSERVER_REMEDY: &str = "Restart this observer once the voters have their data again. If it has \
+    the only copy, run `zkd backup` here and restore the voters. To keep the quorum's data, stop it \
+    and run `zkd data discard`";
 
 /// The conflicts that keep this server, or another one, out of the ensemble.
 #[derive(Debug, Default)]
@@ -374,10 +378,13 @@ impl PeerCore {
             return self.conflicts.end_quarantine();
         }
         self.conflicts.quarantined_at = Some(history.last_zxid);
+        let advice = match self.config.view.is_observer(me) {
+            true => OBSERVER_REMEDY.to_owned(),
+            false => remedy(me),
+        };
         log::warn!(
             "staying out of the ensemble: the leader, server {leader}, lacks writes that this server \
-             has acknowledged, for example as znodes from standalone operation. {}",
-            remedy(me)
+             has acknowledged, for example as znodes from standalone operation. {advice}"
         );
     }
 
