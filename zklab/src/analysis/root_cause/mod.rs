@@ -292,18 +292,21 @@ impl<'a> Evidence<'a> {
             return groups;
         }
         let is_difference = |check: &CheckResult| ["logs", "digest"].contains(&&*check.rule);
+        let is_traced = |zxid: &Zxid| self.run_dir.flow.iter().any(|it| it.zxid.0 == zxid.0);
         let mut do_servers_differ = run.outcome == RunOutcome::Died;
         for check in run.failed_checks() {
             do_servers_differ |= is_difference(check);
             let txns = witness_of(check).into_iter().filter_map(|line| {
-                let zxid = line.zxid.filter(|zxid| zxid.counter() > 0)?;
-                (line.kind != EntryKind::Op || line.is_write())
-                    .then(|| (zxid, line.is_write().then_some(line)))
+                // A read concerns the transaction whose result it has returned.
+                let zxid = match line.kind == EntryKind::Op && !line.is_write() {
+                    true => line.mzxid.filter(is_traced),
+                    false => line.zxid.filter(|zxid| zxid.counter() > 0),
+                };
+                Some((zxid?, line.is_write().then_some(line)))
             });
             groups.push((groups.is_empty(), txns.collect()));
         }
         if do_servers_differ {
-            let is_traced = |zxid: &Zxid| self.run_dir.flow.iter().any(|it| it.zxid.0 == zxid.0);
             let points = self.disks.divergence_points().into_iter().filter(is_traced);
             let is_worst = run.root_failed_check().is_some_and(is_difference);
             groups.push((is_worst, points.map(|zxid| (zxid, None)).collect()));

@@ -186,6 +186,17 @@ fn acknowledged_txn_must_survive_a_restart() {
 }
 
 #[test]
+fn wrong_read_is_explained_by_the_txn_that_it_returned() {
+    for (mzxid, verdict) in [("1.7", "n1 ack-not-on-disk/DIFF"), ("1.2", "unknown")] {
+        let read = json!({"k": "op", "id": 1, "c": 1, "op": "get", "path": "/a", "t0": 1,
+            "out": "ok", "z": zxid("2.4").to_string(), "mz": zxid(mzxid).to_string()});
+        let run = TestRun::new(&format!("{CATCH_UP}; n1 starts; n1 leads 2 1.6 1"));
+        let run = run.failing("bug", "reads", json!([read]));
+        assert_eq!(run.verdict(), verdict);
+    }
+}
+
+#[test]
 fn leader_that_forgets_is_blamed_and_not_the_follower_that_obeys() {
     let script =
         format!("{COMMIT}; {CATCH_UP}; n1 leads 2 1.5 1; n2 joins 1.9; n2 TRUNC 1.5; n2 synced");

@@ -67,8 +67,8 @@ fn zxids(checks: &[CheckResult]) -> Vec<HexZxid> {
     let mut found: BTreeSet<HexZxid> = BTreeSet::new();
     for check in checks.iter().filter(|check| check.has_failed()) {
         found.extend(HexZxid::all_in(&check.message));
-        let witness = check.witness.iter();
-        found.extend(witness.filter_map(|line| HexZxid::parse(line["z"].as_str()?)));
+        let witness = check.witness.iter().flat_map(|it| [&it["z"], &it["mz"]]);
+        found.extend(witness.filter_map(|zxid| HexZxid::parse(zxid.as_str()?)));
     }
     found.retain(|zxid| zxid.0 > 0);
     found.into_iter().collect()
@@ -104,10 +104,10 @@ mod tests {
             check(
                 "fail",
                 "/r/1 got version 5 at 0x300000013, after version 5",
-                vec![json!({"k": "op", "z": "0x200000040"}), json!({"k": "op"})],
+                vec![json!({"k": "op", "z": "0x200000040"}), json!({"mz": "0x7"})],
             ),
         ];
         let zxids: Vec<String> = zxids(&checks).iter().map(ToString::to_string).collect();
-        assert_eq!(zxids, ["0x200000040", "0x300000013"]);
+        assert_eq!(zxids, ["0x7", "0x200000040", "0x300000013"]);
     }
 }
