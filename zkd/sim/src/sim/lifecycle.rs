@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    fn report_server(&mut self, id: ServerId, rule: &'static str, evidence: &str) {
+    pub(super) fn report_server(&mut self, id: ServerId, rule: &'static str, evidence: &str) {
         let evidence = format!("server {id} {evidence}");
         self.checks
             .on_client_violation(Violation { rule, evidence });

@@ -22,7 +22,7 @@ use super::quorum_port::{LeaderDialState, Retransmission};
 use super::scripted;
 use super::server::{Process, SimServer};
 use super::sessions::ExpiryTimes;
-use crate::data_state::DataState;
+use crate::data_state::{DataState, are_different_ids};
 use crate::ids::{ConnId, LinkId, ServerId, Zxid};
 use crate::peer::Input;
 use crate::prng::Prng;
@@ -373,9 +373,20 @@ impl World {
         let is_reported = self.checks.has_violated("KeptOut");
         let is_in_conflict = |process: &Process| {
             process.zk.metrics().data.report().reason.state() == DataState::Conflict
+                || self.is_kept_out_by_id(process)
         };
         let servers = self.servers.iter();
         servers.filter(move |it| !is_reported || !it.process.as_ref().is_some_and(is_in_conflict))
+    }
+
+    /// Returns true if the server does not serve, and one that does has another ensemble id. A server
+    /// without a vote may get no message that shows this.
+    fn is_kept_out_by_id(&self, process: &Process) -> bool {
+        let id = |it: &Process| it.zk.metrics().data.facts().ensemble_id.clone();
+        let running = self.servers.iter().filter_map(|it| it.process.as_ref());
+        let mut serving = running.filter(|it| it.zk.is_tree_committed());
+        !process.zk.is_tree_committed()
+            && serving.any(|other| are_different_ids(id(process).as_ref(), id(other).as_ref()))
     }
 
     /// Returns true if all servers are serving at the same zxid and all clients have disconnected.
@@ -396,9 +407,16 @@ impl World {
                 .all(|client| client.connection.is_none())
     }
 
-    fn run_final_checks(&mut self, converged: bool) {
+    fn run_final_checks(&mut self, mut converged: bool) {
         if !self.checks.is_safe() {
             return;
+        }
+        let is_kept_out = |server: &&SimServer| {
+            (server.process.as_ref()).is_some_and(|it| self.is_kept_out_by_id(it))
+        };
+        if let Some(id) = self.servers.iter().find(is_kept_out).map(|it| it.id) {
+            self.report_server(id, "KeptOut", "has another ensemble id than the quorum");
+            converged = self.has_converged();
         }
         if !converged {
             let states: Vec<_> = self

@@ -128,7 +128,8 @@ impl World {
             let leader = server.process.as_ref().and_then(|it| it.peer.zab_leader());
             leader.is_some_and(|it| it.epoch() == epoch) && server.has_interim_history()
         };
-        if !self.servers.iter().any(is_emptied_leader) {
+        // The emptied leader may have stopped since it sent UPTODATE.
+        if !self.servers.iter().any(is_emptied_leader) && !self.server(id).has_interim_history() {
             self.server(id).was_emptied = false;
         } else if !self.server(id).was_emptied {
             self.checks.on_client_violation(Violation {
