@@ -84,7 +84,15 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
         {
             let what = || {
                 let session = history.sessions[index];
-                format!("session {session} had ended by {gone} but was alive at {alive}")
+                match life.missing_ephemeral_create {
+                    Some(_) => format!(
+                        "an ephemeral znode was missing at {gone}, but its session {session} was \
+                         alive at {alive}"
+                    ),
+                    None => {
+                        format!("session {session} had ended by {gone} but was alive at {alive}")
+                    }
+                }
             };
             let witness: Vec<OpIndex> = life
                 .missing_ephemeral_create

@@ -45,7 +45,8 @@ pub(super) fn check_mutations(
             }
             Change::Set(actual) => {
                 if is_gone && !may_be_created {
-                    report(format!("was set at {at} after it had been deleted"), true);
+                    let since = "no create had been acknowledged since its deletion";
+                    report(format!("was set at {at}, but {since}"), true);
                 }
                 let since = previous.map_or(Zxid::ZERO, |previous| previous.zxid);
                 let is_same_znode = Zxid::ZERO < op.czxid && op.czxid <= since;

@@ -351,7 +351,9 @@ fn ephemerals_are_deleted_exactly_when_session_ends() {
     // The session's end is unknown, but it wrote at zxid 8 and its ephemeral was gone at zxid 7.
     let mut expired = ephemeral();
     expired[7] = op(8, 1, (85, 86), OpKind::Create, "/z", 8);
-    assert_eq!(violated(&ops(expired)), [Rule::Ephemerals]);
+    let expired = ops(expired);
+    assert_eq!(violated(&expired), [Rule::Ephemerals]);
+    assert!(format!("{:?}", verdict(&expired)).contains("an ephemeral znode was missing at 0x7"));
 
     let expiry = HistoryLine::Expired(SessionLine {
         client: 1,

@@ -183,7 +183,9 @@ impl RootCause {
                     }
                 }
                 found.extend(outcome.first.map(|finding| (finding, zxid, op)));
-                followed.push(zxid);
+                if is_worst && !followed.contains(&zxid) {
+                    followed.push(zxid);
+                }
             }
             found.sort_by_key(|(finding, ..)| finding.at_us);
             for (finding, zxid, op) in found {
@@ -358,17 +360,18 @@ impl<'a> Evidence<'a> {
 
     /// Describes where the evidence ends, if none of the `followed` transactions shows a cause.
     fn describe_end(&self, followed: &[Zxid]) -> String {
-        match followed.first() {
+        match followed {
             _ if self.run_dir.run.outcome == RunOutcome::Died => {
                 "The run has no record of this exit".to_owned()
             }
             _ if self.run_dir.scope.is_none() || !self.protocol.has_messages() => {
                 "The run has no record of the messages between the servers".to_owned()
             }
-            None => "The failed checks name no transaction to follow".to_owned(),
-            Some(zxid) => format!(
-                "The recorded messages and transaction logs show no broken rule of Zab for {zxid}. \
-                 They do not show how a server applied it"
+            [] => "The worst failed check names no transaction to follow".to_owned(),
+            _ => format!(
+                "The recorded messages and transaction logs show no broken rule of Zab for {}. \
+                 They do not show how a server applied a transaction",
+                Vec::from_iter(followed.iter().map(Zxid::to_string)).join(", ")
             ),
         }
     }

@@ -197,7 +197,7 @@ impl ServerState {
         let mut receipt = receipt.clone();
         receipt.text += &format!(", and {how}.");
         if receipt.has_failed_fsync {
-            receipt.text += " In between, the lab made its fsyncs fail.";
+            receipt.text += " The lab's fsync fault was active in that period.";
             receipt.step = "failed-fsync";
         }
         self.promise = Some(Promise {

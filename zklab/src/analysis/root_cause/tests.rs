@@ -197,6 +197,15 @@ fn wrong_read_is_explained_by_the_txn_that_it_returned() {
 }
 
 #[test]
+fn unknown_cause_names_each_followed_txn_once() {
+    let witness = ["1.2", "1.7", "1.2"].map(|it| json!({"k": "txn", "z": zxid(it).to_string()}));
+    let text = TestRun::new(COMMIT)
+        .failing("bug", "multi", json!(witness))
+        .text();
+    assert!(text.contains("for 0x100000002, 0x100000007. "), "{text}");
+}
+
+#[test]
 fn leader_that_forgets_is_blamed_and_not_the_follower_that_obeys() {
     let script =
         format!("{COMMIT}; {CATCH_UP}; n1 leads 2 1.5 1; n2 joins 1.9; n2 TRUNC 1.5; n2 synced");
