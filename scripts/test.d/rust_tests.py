@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds the Rust tests, or runs one group of them.
 
-  rust_tests.py build BUILD CARGO_ARGUMENT...   builds tests, and lists them in $LOGS/BUILD.*
-  rust_tests.py run BUILD GROUP                 runs those that belong to the group
+  rust_tests.py build BUILD CARGO_ARGUMENT...     builds tests, and lists them in $LOGS/BUILD.*
+  rust_tests.py run BUILD GROUP [--skip NAME]...  runs those that belong to the group
 
 Every test belongs to exactly one group. nextest runs them if it is installed, with the time limits
 of .config/nextest.toml. Otherwise the executables run as under `cargo test`, and the limit applies
@@ -127,7 +127,9 @@ def read_executables(messages: Path) -> list[Executable]:
     return found
 
 
-def run_nextest(nextest: str, prefix: str, chosen: list[Executable], group: str) -> list[Failure]:
+def run_nextest(
+    nextest: str, prefix: str, chosen: list[Executable], group: str, skips: list[str]
+) -> list[Failure]:
     with tempfile.TemporaryDirectory() as store:
         config = Path(store, "nextest.toml")
         config.write_text(
@@ -146,7 +148,7 @@ def run_nextest(nextest: str, prefix: str, chosen: list[Executable], group: str)
             "failure-output": "final",
         }
         command = [nextest, "nextest", "run", *(f"--{key}={one}" for key, one in options.items())]
-        code = subprocess.call(command)
+        code = subprocess.call([*command, "--", *skips])
         report = Path(store, "default/junit.xml")
         cases = list(ElementTree.parse(report).iter("testcase")) if report.exists() else []
     output = "\n".join(text for case in cases for text in case.itertext())
@@ -161,8 +163,8 @@ def run_nextest(nextest: str, prefix: str, chosen: list[Executable], group: str)
     return failures or [Failure(chosen[0], "")] * (code != 0)
 
 
-def run_executable(executable: Executable, group: str) -> list[Failure]:
-    command = executable.command(executable.filter_for(group) or [], EXECUTABLE_LIMIT_S)
+def run_executable(executable: Executable, group: str, skips: list[str]) -> list[Failure]:
+    command = executable.command((executable.filter_for(group) or []) + skips, EXECUTABLE_LIMIT_S)
     # A file, because a pipe would stay open as long as any server that a failed test has left.
     with tempfile.TemporaryFile("w+", errors="replace") as log:
         code = subprocess.call(command, shell=True, stdout=log, stderr=log)
@@ -177,15 +179,15 @@ def run_executable(executable: Executable, group: str) -> list[Failure]:
     return [Failure(executable, name) for name in names or [""]]
 
 
-def run(prefix: str, group: str) -> int:
+def run(prefix: str, group: str, skips: list[str]) -> int:
     built = read_executables(Path(f"{prefix}.json"))
     chosen = [one for one in built if one.filter_for(group) is not None]
     if not chosen:
         sys.exit(f"{prefix}.json lists no test executable of the group {group}")
     if nextest := find_nextest():
-        failures = run_nextest(nextest, prefix, chosen, group)
+        failures = run_nextest(nextest, prefix, chosen, group, skips)
     else:
-        failures = [failure for one in chosen for failure in run_executable(one, group)]
+        failures = [failure for one in chosen for failure in run_executable(one, group, skips)]
     if all(one.test and one.executable.name in REAL_TIME for one in failures):
         for one in failures:
             command = one.executable.command(["--exact", one.test], repetition.TEST_LIMIT_S)
@@ -197,7 +199,9 @@ def main() -> int:
     if len(sys.argv) < 4 or sys.argv[1] not in ("build", "run"):
         sys.exit(__doc__)
     prefix = f"{os.environ['LOGS']}/{sys.argv[2]}"
-    return build(prefix, sys.argv[3:]) if sys.argv[1] == "build" else run(prefix, sys.argv[3])
+    if sys.argv[1] == "build":
+        return build(prefix, sys.argv[3:])
+    return run(prefix, sys.argv[3], sys.argv[4:])
 
 
 if __name__ == "__main__":
