@@ -3,8 +3,8 @@
 //!
 //! A leader adds its identity to the response to a learner's lease probe, which only zkd sends.
 //! From then on both sides may send *identity packets*: a REVALIDATE with nothing but the trailer.
-//! A server without an id adopts that of its leader, and a leader that of a voter, because the two
-//! share a history by then. No id comes from a server without a vote: it may have missed a restore.
+//! A server without an id adopts that of its leader, and a leader that of a follower, because the
+//! two share a history by then. No id comes from an observer: it may have missed a restore.
 //!
 //! So that one history does not get two ids, a leader chooses an id only once clients have changed
 //! the data tree and all its learners have reported, and only if
@@ -29,6 +29,7 @@ use crate::peer::{Envelope, Input, QuorumPeer};
 use crate::pipeline::ZkServer;
 use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::leader::LearnerStatus;
+use crate::zab::learner::LearnerKind;
 use crate::zab::{Outgoing, ZabPhase, wire};
 
 /// Action that the driver must perform for an [`IdentityExchange`].
@@ -162,7 +163,7 @@ impl IdentityExchange {
         self.actions.push(IdentityAction::Record);
     }
 
-    /// Gives a leader the id of a voter, or chooses one if no other can exist for its history. Call
+    /// Gives a leader a follower's id, or chooses one if no other can exist for its history. Call
     /// this after each `Ready`.
     #[inline]
     pub fn choose_id_if_safe(
@@ -188,7 +189,7 @@ impl IdentityExchange {
         let Some(leader) = peer.zab_leader() else {
             return;
         };
-        if is_any_id_reported && let Some(id) = self.id_of_a_voter(&leader.learners()) {
+        if is_any_id_reported && let Some(id) = self.id_of_a_follower(&leader.learners()) {
             return self.adopt_ensemble_id(id);
         }
         if has_no_client_changes(&server.tree().read()) {
@@ -207,9 +208,12 @@ impl IdentityExchange {
         }
     }
 
-    fn id_of_a_voter(&self, learners: &[LearnerStatus]) -> Option<String> {
-        let mut voters = learners.iter().filter(|learner| learner.votes);
-        voters.find_map(|voter| self.reporters.get(&voter.link)?.clone())
+    /// Includes followers without a vote. After a reconfiguration, only they may have the id.
+    fn id_of_a_follower(&self, learners: &[LearnerStatus]) -> Option<String> {
+        let mut followers = learners
+            .iter()
+            .filter(|it| it.kind == LearnerKind::Participant);
+        followers.find_map(|follower| self.reporters.get(&follower.link)?.clone())
     }
 
     fn adopt_ensemble_id(&mut self, id: String) {
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_voters_id_is_offered_to_the_server_that_it_follows() {
+    fn only_a_followers_id_is_offered_to_the_server_that_it_follows() {
         let mut exchange = IdentityExchange::new(SharedIdentity::default());
         exchange.is_voter = true;
         let identity = Identity {
@@ -277,16 +281,20 @@ mod tests {
         let packet = QuorumPacket::with_payload(packet::REVALIDATE, Zxid::NONE, data);
         exchange.screen(&Input::LearnerPacket(LinkId(2), packet));
         assert_eq!(exchange.own.get().ensemble, None);
-        for votes in [false, true] {
+        for (kind, votes, is_offered) in [
+            (LearnerKind::Participant, true, true),
+            (LearnerKind::Participant, false, true),
+            (LearnerKind::Observer, false, false),
+        ] {
             let learner = LearnerStatus {
                 link: LinkId(2),
                 sid: crate::ids::ServerId(2),
-                kind: crate::zab::learner::LearnerKind::Participant,
+                kind,
                 synced: true,
                 votes,
                 last_zxid: Zxid::ZERO,
             };
-            assert_eq!(exchange.id_of_a_voter(&[learner]).is_some(), votes);
+            assert_eq!(exchange.id_of_a_follower(&[learner]).is_some(), is_offered);
         }
     }
 
