@@ -133,7 +133,7 @@ pub struct TxnDelivery<'a> {
 }
 
 /// The checkers' record of a run, and the violations found so far.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct CheckerState {
     /// Every transaction that any server delivered as committed, with the tree's digest after it.
     committed: BTreeMap<Zxid, (TxnRecord, i64)>,

@@ -23,7 +23,7 @@ pub(in crate::sim) struct HistoryPoint {
 }
 
 /// The losses that the operator has caused or made possible.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PermittedDataLosses {
     /// The backup that a leader was asked to restore, and that leader's epoch.
     requested_restore: Option<(HistoryPoint, Epoch)>,
@@ -34,6 +34,8 @@ pub(super) struct PermittedDataLosses {
     removed: Vec<Range<Zxid>>,
     /// The zxids at which the history resumed after a loss.
     resumed_at: BTreeSet<Zxid>,
+    /// The checkers' state before the latest loss, if a wipe caused it.
+    before_wipe_loss: Option<Box<CheckerState>>,
 }
 
 impl PermittedDataLosses {
@@ -77,6 +79,9 @@ impl CheckerState {
         start: HistoryPoint,
     ) -> Option<Range<Zxid>> {
         let at_risk = self.permitted_losses.zxids_at_risk_from_wipe.take();
+        if let Some(interim) = self.undo_wipe_loss(epoch, start.zxid) {
+            return Some(interim);
+        }
         let newest = self.last_committed();
         let is_new_restore = start.zxid.counter() >= RESTORED_COUNTER_MIN
             && !self.permitted_losses.resumed_at.contains(&start.zxid);
@@ -85,6 +90,7 @@ impl CheckerState {
         {
             self.check_restore(start, backup, requested_in);
             self.permitted_losses.resumed_at.insert(start.zxid);
+            self.permitted_losses.before_wipe_loss = None;
             backup
         } else if at_risk.is_some_and(|risk| {
             start.zxid < newest
@@ -92,6 +98,7 @@ impl CheckerState {
                 && self.committed_between(start.zxid, risk.start).is_none()
         }) {
             self.coverage.lossy_wipes += 1;
+            self.permitted_losses.before_wipe_loss = Some(Box::new(self.clone()));
             start
         } else {
             self.check_removed_not_resurrected(epoch, start.zxid);
@@ -101,6 +108,20 @@ impl CheckerState {
         let removed = Zxid(kept.zxid.0 + 1)..Zxid::new(epoch, 0);
         self.permitted_losses.removed.push(removed.clone());
         Some(removed)
+    }
+
+    /// Requires the writes that a wipe has lost again, if the leader of `epoch` brings them back: a
+    /// quorum without any client write yields to a server that has some. Returns the zxids of that
+    /// quorum's epochs, which are removed instead.
+    fn undo_wipe_loss(&mut self, epoch: Epoch, end: Zxid) -> Option<Range<Zxid>> {
+        let lost = self.permitted_losses.removed.last()?.clone();
+        let is_undone = lost.contains(&end) && self.acked.is_empty();
+        let before = (self.permitted_losses.before_wipe_loss).take_if(|_| is_undone)?;
+        let replaced = std::mem::replace(self, *before);
+        (self.violations, self.coverage) = (replaced.violations, replaced.coverage);
+        let interim = lost.end..Zxid::new(epoch, 0);
+        self.permitted_losses.removed.push(interim.clone());
+        Some(interim)
     }
 
     /// Returns a committed zxid after `after`, up to and including `until`.
@@ -170,6 +191,53 @@ impl AckedWatermark {
                 .entry(path.as_str().into())
                 .or_default();
             *newest = acked.zxid.max(*newest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ErrorCode;
+    use crate::ids::{SessionId, Xid};
+    use crate::record::opcode::OpCode;
+    use crate::sim::check::{AckedWrite, WriteRequest};
+
+    #[test]
+    fn a_history_returns_only_after_a_wipe_and_before_any_write() {
+        for (is_wipe, has_write) in [(true, false), (true, true), (false, false)] {
+            let (kept, lost) = (Zxid::new(Epoch(1), 4), Zxid::new(Epoch(1), 5));
+            let mut checks = CheckerState::default();
+            checks.rewind(HistoryPoint {
+                zxid: kept,
+                digest: 0,
+            });
+            checks
+                .permitted_losses
+                .removed
+                .push(lost..Zxid::new(Epoch(2), 0));
+            checks.permitted_losses.before_wipe_loss = is_wipe.then(Box::default);
+            checks.acked.extend(has_write.then(|| AckedWrite {
+                zxid: Zxid::new(Epoch(2), 1),
+                session: SessionId(1),
+                xid: Xid(1),
+                asked: WriteRequest {
+                    op: OpCode::SetData,
+                    path: "/".to_owned(),
+                    data: None,
+                },
+                err: ErrorCode::Ok,
+                created: None,
+                changed: None,
+            }));
+            checks.accept_loss(
+                Epoch(3),
+                HistoryPoint {
+                    zxid: lost,
+                    digest: 0,
+                },
+            );
+            assert_eq!(checks.is_safe(), is_wipe && !has_write);
         }
     }
 }
