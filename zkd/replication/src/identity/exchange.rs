@@ -209,10 +209,11 @@ impl IdentityExchange {
     }
 
     /// Includes followers without a vote. After a reconfiguration, only they may have the id.
+    /// The link of a promoted observer keeps its kind.
     fn id_of_a_follower(&self, learners: &[LearnerStatus]) -> Option<String> {
         let mut followers = learners
             .iter()
-            .filter(|it| it.kind == LearnerKind::Participant);
+            .filter(|it| it.votes || it.kind == LearnerKind::Participant);
         followers.find_map(|follower| self.reporters.get(&follower.link)?.clone())
     }
 
@@ -284,6 +285,7 @@ mod tests {
         for (kind, votes, is_offered) in [
             (LearnerKind::Participant, true, true),
             (LearnerKind::Participant, false, true),
+            (LearnerKind::Observer, true, true),
             (LearnerKind::Observer, false, false),
         ] {
             let learner = LearnerStatus {
