@@ -15,7 +15,7 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "zkd-in
 
 
 def is_apache_only(group: str) -> bool:
-    return re.fullmatch(r"differences-\w+-apache", group) is not None
+    return re.fullmatch(r"differences-(standalone|ensemble|own)-apache", group) is not None
 
 
 def record_of(group: str) -> Path:

@@ -135,6 +135,8 @@ def main():
         if args.group not in makers:
             parser.error(f"unknown group {args.group!r}; --list shows the groups")
         makers = {args.group: makers[args.group]}
+        if apache_cases.is_apache_only(args.group):
+            args.zkd = os.path.abspath("no-zkd-in-an-apache-only-group")
     elif args.skip_unchanged:
         for group in [g for g in makers if apache_cases.is_apache_only(g) and apache_cases.record_of(g).exists()]:
             print(f"skipped: {group} runs only Apache ZooKeeper, and has passed here with the same files and jars", flush=True)

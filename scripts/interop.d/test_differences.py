@@ -43,7 +43,10 @@ ENSEMBLE_KEYS = {
 
 
 def groups(kinds):
-    """Returns the server groups of these tests. Tests in an `own` group start their own servers."""
+    """Returns the server groups of these tests.
+
+    Tests in an `own` group start their own servers. So do those in a `handover` group, on files that zkd wrote.
+    """
     makers = {"differences-page": lambda run: None}
     for kind in kinds:
         standalone, ensemble = f"differences-standalone-{kind}", f"differences-ensemble-{kind}"
@@ -52,6 +55,7 @@ def groups(kinds):
         makers[ensemble] = functools.partial(
             Ensemble, name=ensemble, kinds=[kind] * 4, observers=(4,), keys=ENSEMBLE_KEYS)
         makers[f"differences-own-{kind}"] = lambda run: None
+        makers[f"differences-handover-{kind}"] = lambda run: None
     return makers
 
 
@@ -100,7 +104,7 @@ class Side(Case):
 
 
 def on_both(shape):
-    """Registers a test for both servers. `shape` is "standalone", "ensemble" or "own"."""
+    """Registers a test for both servers. `shape` is "standalone", "ensemble", "own" or "handover"."""
     def register(function):
         for kind in KINDS:
             @functools.wraps(function)

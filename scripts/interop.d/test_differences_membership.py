@@ -249,7 +249,7 @@ def test_configuration_version_above_the_zxids(t):
     same("members", member_ids(server), [1])
 
 
-@on_both("own")
+@on_both("handover")
 def test_data_of_another_ensemble(t):
     server = t.servers(1, keys=ONE_VOTER)[1]
     server.kind = "zkd"  # only zkd records which ensemble the data belong to

@@ -92,7 +92,7 @@ def znodes_after_start(server):
     return znodes(server)
 
 
-@on_both("own")
+@on_both("handover")
 def test_corrupt_record_in_the_middle_of_the_log(t):
     server = crashed_server(t)
     log, data, _, end = find_record(server, b"data of n5")
@@ -101,7 +101,7 @@ def test_corrupt_record_in_the_middle_of_the_log(t):
     t.expect("znodes", znodes_after_start(server), zkd="refuses to start", apache=NAMES[:5])
 
 
-@on_both("own")
+@on_both("handover")
 def test_log_that_lost_acknowledged_txns(t):
     server = crashed_server(t)
     log, data, start, _ = find_record(server, b"data of n5")
@@ -152,7 +152,7 @@ def test_log_across_a_snap_on_the_leader(t):
     t.expect("version of /old on the learner", version_of_old(learner), zkd=1, apache=0)
 
 
-@on_both("own")
+@on_both("handover")
 def test_digest_mismatch_at_startup(t):
     server = crashed_server(t)
     alter_txn(server, b"data of n5", b"DATA OF N5")
