@@ -153,7 +153,7 @@ class Scheduler:
             print(f"exit code {process.returncode}; the full output is in {log}\n", flush=True)
             whole = {step.name: step.command} if step.is_real_time else {}
             tests = repetition.read(log.with_name(f"{step.name}.failed")) or whole
-            # A hang is not repeated.
+            # A step that was killed has not run all its tests, so a repetition cannot pass it.
             if tests and process.returncode > 0:
                 self.repeatable[step.name] = tests
 
