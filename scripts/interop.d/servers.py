@@ -53,6 +53,9 @@ ZKD_KEYS: dict[str, int] = {}
 # Apache never answers an `srvr` that arrives while it loads its database, so ask again soon.
 STARTUP_PROBE_S = 1
 
+# Apache logs each `srvr`, so frequent ones take much of the CPU time of a JVM that is starting.
+MODE_POLL_S = {"zkd": 0.02, "apache": 0.2}
+
 _running = set()
 
 
@@ -263,7 +266,7 @@ class Server:
             mode = self.mode(STARTUP_PROBE_S)
             return mode if mode in modes else None
         try:
-            return eventually(f"{self} is {' or '.join(modes)}", serving, within_s)
+            return eventually(f"{self} is {' or '.join(modes)}", serving, within_s, MODE_POLL_S[self.kind])
         except AssertionError as e:
             raise AssertionError(f"{e}; {self.last_lines(2)}" if self.alive() else str(e)) from None
 

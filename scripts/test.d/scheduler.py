@@ -16,6 +16,9 @@ import repetition
 FAILURE_LINES = 150
 # A step that takes this long hangs. The steps with many tests also limit each one.
 STEP_LIMIT_S = 3600
+# More steps at a time would not finish sooner, and would leave each server too little CPU time for
+# its timeouts.
+CONCURRENT_STEPS = len(os.sched_getaffinity(0)) + 1
 IS_CI = os.environ.get("CI") == "true"
 
 # Nice values. Steps that mostly wait for servers have timeouts, so they get the CPU first. Steps
@@ -56,7 +59,7 @@ def with_descendants(pids: list[int]) -> list[int]:
 
 
 class Scheduler:
-    """Starts each step as soon as its conditions hold, and reports it when it ends."""
+    """Starts the steps whose conditions hold in the order given, and reports each when it ends."""
 
     def __init__(self, steps: list[Step], root: Path, logs: Path) -> None:
         self.root, self.logs = root, logs
@@ -107,6 +110,8 @@ class Scheduler:
 
     def is_ready(self, step: Step) -> bool:
         running = [other for other, _, _ in self.running.values()]
+        if len(running) >= CONCURRENT_STEPS:
+            return False
         if step.is_exclusive:
             return not running and all(other.is_exclusive for other in self.waiting)
         earlier = step.needs + step.after + (("packages",) if step.requires else ())

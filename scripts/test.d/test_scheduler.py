@@ -1,4 +1,4 @@
-"""Tests which failures the scheduler repeats, and its time limit."""
+"""Tests which failures the scheduler repeats, and its limits."""
 
 import contextlib
 import io
@@ -46,6 +46,19 @@ class SchedulerTest(unittest.TestCase):
     def test_step_fails_if_any_offered_test_fails_again(self):
         lab = Step("lab", offering(a="true", b="false"))
         self.assertEqual(self.outcome(lab), (["lab"], ["a"], []))
+
+    def test_number_of_running_steps_is_limited(self):
+        for limit in (1, 2, 4, 5):
+            counts, wait = [], Scheduler.wait_for_one
+
+            def counting(runner, counts=counts, wait=wait):
+                counts.append(len(runner.running))
+                wait(runner)
+
+            with mock.patch.object(scheduler, "CONCURRENT_STEPS", limit), \
+                    mock.patch.object(Scheduler, "wait_for_one", counting):
+                outcome = self.outcome(*(Step(name, "echo run >>runs") for name in "abcd"))
+            self.assertEqual((outcome, max(counts)), (([], [], ["run"] * 4), min(limit, 4)))
 
     def test_hanging_step_is_named_and_ended(self):
         with mock.patch.object(scheduler, "STEP_LIMIT_S", 0.5):
