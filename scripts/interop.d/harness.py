@@ -38,6 +38,7 @@ class Hang(BaseException):
 
 
 def on_time_limit(*_):
+    signal.alarm(60)  # a cleanup can replace this exception with one that the test catches
     raise Hang(f"the test has not ended within {TEST_LIMIT_S} s")
 
 
