@@ -444,15 +444,13 @@ mod tests {
         disk.sync("epoch.tmp");
         fs::rename(disk.path("epoch.tmp"), disk.path("epoch")).unwrap();
         let time = SystemTime::now();
-        // The kernel's file times advance only every few milliseconds.
+        // The kernel's file times advance only every few milliseconds. They can do so between the
+        // change of the directory and the write.
         while {
             drop(fs::remove_file(disk.path("log.1")));
             disk.write("log.1", 0, b"too recent");
-            fs::metadata(disk.path("log.1"))
-                .unwrap()
-                .modified()
-                .unwrap()
-                <= time
+            let modified = |name| fs::metadata(disk.path(name)).unwrap().modified().unwrap();
+            modified("").min(modified("log.1")) <= time
         } {}
         disk.state.write_back(time).unwrap();
         assert_eq!(disk.cut(false, 1).vanished, ["log.1"]);
