@@ -16,8 +16,7 @@ import repetition
 FAILURE_LINES = 150
 # A step that takes this long hangs. The steps with many tests also limit each one.
 STEP_LIMIT_S = 3600
-# More steps at a time would not finish sooner, and would leave each server too little CPU time for
-# its timeouts.
+# More steps at a time would leave each server too little CPU time for its timeouts.
 CONCURRENT_STEPS = len(os.sched_getaffinity(0)) + 1
 IS_CI = os.environ.get("CI") == "true"
 
