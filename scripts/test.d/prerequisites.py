@@ -19,6 +19,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools"
+# In CI, a missing prerequisite is a failure.
+IS_CI = os.environ.get("CI") == "true"
 # Where the tests look for programs. An ordinary user's PATH can lack /usr/sbin.
 SEARCH_PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin:{TOOLS}/usr/bin:{TOOLS}/usr/sbin"
 
@@ -65,6 +67,7 @@ PREREQUISITES = {
     "python-3.11": Prerequisite("Python 3.11 or later", lambda: sys.version_info >= (3, 11)),
     "git": program("git"),
     "curl": program("curl"),
+    "chromium": program("chromium"),
     "ip": program("ip", "iproute2"),
     "openssl": program("openssl"),
     "strace": program("strace"),

@@ -12,13 +12,20 @@ from pathlib import Path
 
 import prerequisites
 import repetition
+from counts import Counts, read_counts, summarize_skips
+from prerequisites import IS_CI
 
 FAILURE_LINES = 150
 # A step that takes this long hangs. The steps with many tests also limit each one.
 STEP_LIMIT_S = 3600
+# After this long without output, the running steps are listed.
+PROGRESS_INTERVAL_S = 60
+POLL_INTERVAL_S = 0.05
+# The CPUs to plan for. A container can see many more than its quota lets it use, and concurrent labs
+# also share the disk.
+CPUS = min(len(os.sched_getaffinity(0)), 4)
 # More steps at a time would leave each server too little CPU time for its timeouts.
-CONCURRENT_STEPS = len(os.sched_getaffinity(0)) + 1
-IS_CI = os.environ.get("CI") == "true"
+CONCURRENT_STEPS = CPUS + 1
 
 # Nice values. Steps that mostly wait for servers have timeouts, so they get the CPU first. Steps
 # that only compute get less, but must still finish beside busy programs: 6 gives them a fifth of a
@@ -38,6 +45,8 @@ class Step:
     after: tuple[str, ...] = ()
     # Names from prerequisites.py, separated by spaces.
     requires: str = ""
+    # Prerequisites of only some tests. The step itself skips those tests.
+    wants: str = ""
     nice: int = INTERACTIVE
     # True if the step waits until all steps without this flag have ended.
     is_exclusive: bool = False
@@ -71,11 +80,13 @@ class Scheduler:
         self.repeatable: dict[str, dict[str, str]] = {}
         # The first log of each test that passed only when it was repeated.
         self.flaky: dict[str, Path] = {}
+        # The tests of each step that counts them.
+        self.counts: dict[str, Counts] = {}
         self.started = time.monotonic()
 
     def run(self) -> list[str]:
         """Runs all steps, and returns the names of those that failed."""
-        print(f"{'step':<18}{'result':<8}{'took':>6}{'CPU':>7}{'ended at':>10}", flush=True)
+        print(f"{'step':<18}{'result':<8}{'took':>6}{'CPU':>7}{'ended at':>10}  tests", flush=True)
         while self.waiting or self.running:
             step = next(filter(self.is_ready, self.waiting), None)
             if step is None:
@@ -92,7 +103,7 @@ class Scheduler:
                 self.start(step)
         for name, tests in list(self.repeatable.items()):
             self.repeat(name, tests)
-        return [name for name, result in self.results.items() if result == "FAILED"]
+        return self.steps_with("FAILED")
 
     def repeat(self, name: str, tests: dict[str, str]) -> None:
         """Runs each failed test of a step once more. The step passes if all of them do."""
@@ -102,8 +113,11 @@ class Scheduler:
             self.start(again)
             while self.running:
                 self.wait_for_one()
+            self.counts.pop(again.name, None)
             if self.results.pop(again.name) != "ok":
                 return
+            if self.counts.get(name, Counts()).failed:
+                self.counts[name] += Counts(passed=1, failed=-1)
             self.flaky[test] = self.logs / f"{name}.log"
         self.results[name] = "flaky"
 
@@ -113,7 +127,7 @@ class Scheduler:
             return False
         if step.is_exclusive:
             return not running and all(other.is_exclusive for other in self.waiting)
-        earlier = step.needs + step.after + (("packages",) if step.requires else ())
+        earlier = step.needs + step.after
         return not any(other.name in earlier for other in running + self.waiting)
 
     def start(self, step: Step) -> None:
@@ -133,33 +147,49 @@ class Scheduler:
         self.running[process.pid] = (step, process, time.monotonic())
 
     def wait_for_one(self) -> None:
-        oldest = min(self.running, key=lambda pid: self.running[pid][2])
-        left = self.running[oldest][2] + STEP_LIMIT_S - time.monotonic()
-        signal.signal(signal.SIGALRM, lambda *_: self.end_hanging(oldest))
-        signal.setitimer(signal.ITIMER_REAL, max(left, 0.001))
-        pid, status, usage = os.wait4(-1, 0)
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        # As the first process of a container, this one also inherits orphaned processes.
-        if pid not in self.running:
-            return
+        silent_since = time.monotonic()
+        while True:
+            pid, status, usage = os.wait4(-1, os.WNOHANG)
+            if pid in self.running:
+                break
+            # As the first process of a container, this one also inherits orphaned processes.
+            if pid:
+                continue
+            now = time.monotonic()
+            for other, (_, _, started) in self.running.items():
+                if now - started > STEP_LIMIT_S:
+                    self.end_hanging(other)
+            if now - silent_since > PROGRESS_INTERVAL_S:
+                self.print_progress()
+                silent_since = now
+            time.sleep(POLL_INTERVAL_S)
         step, process, started = self.running.pop(pid)
         process.returncode = os.WEXITSTATUS(status) if os.WIFEXITED(status) else -os.WTERMSIG(status)
         result = "ok" if process.returncode == 0 else "FAILED"
-        self.report(step, result, time.monotonic() - started, usage.ru_utime + usage.ru_stime)
         log = self.logs / f"{step.name}.log"
-        lines = log.read_text(errors="replace").splitlines()
-        for line in lines:
-            if line.startswith("skipped: "):
-                print(f"  {line}", flush=True)
+        output = log.read_text(errors="replace")
+        if counts := read_counts(output):
+            self.counts[step.name] = counts
+        self.report(step, result, time.monotonic() - started, usage.ru_utime + usage.ru_stime)
+        for line in summarize_skips(output):
+            print(f"  {line}", flush=True)
         if process.returncode != 0:
             print(f"\n$ {step.command}")
-            print(*lines[-FAILURE_LINES:], sep="\n")
+            print(*output.splitlines()[-FAILURE_LINES:], sep="\n")
             print(f"exit code {process.returncode}; the full output is in {log}\n", flush=True)
             whole = {step.name: step.command} if step.is_real_time else {}
             tests = repetition.read(log.with_name(f"{step.name}.failed")) or whole
             # A step that was killed has not run all its tests, so a repetition cannot pass it.
             if tests and process.returncode > 0:
                 self.repeatable[step.name] = tests
+
+    def print_progress(self) -> None:
+        """Prints each running step, with the last line of its log."""
+        for step, _, started in self.running.values():
+            output = (self.logs / f"{step.name}.log").read_text(errors="replace")
+            last = " ".join(output.rstrip().rpartition("\n")[2].split())
+            took = minutes(time.monotonic() - started)
+            print(f"  {step.name:<16}{'running':<8}{took:>6}  {last}"[:100].rstrip(), flush=True)
 
     def end_hanging(self, pid: int) -> None:
         """Prints the processes of a step that has reached its time limit, and kills them."""
@@ -173,7 +203,29 @@ class Scheduler:
     def report(self, step: Step, result: str, took: float, cpu: float) -> None:
         self.results[step.name] = result
         times = f"{minutes(took):>6}{minutes(cpu):>7}{minutes(self.elapsed()):>10}"
-        print(f"{step.name:<18}{result:<8}{times}", flush=True)
+        counts = self.counts.get(step.name, "")
+        print(f"{step.name:<18}{result:<8}{times}  {counts}".rstrip(), flush=True)
+
+    def print_summary(self) -> None:
+        """Prints what is missing, the flaky tests, and the numbers of tests and steps."""
+        print()
+        if self.lacking:
+            print("Some steps did not run. They need:")
+            for what, users in self.lacking.items():
+                print(f"  {what}, for {' '.join(users)}")
+        for test, log in self.flaky.items():
+            print(f"flaky: {test} failed, and passed alone; its first log is {log}")
+        if self.counts:
+            print(f"tests: {sum(self.counts.values(), Counts())}")
+        failed, skipped = self.steps_with("FAILED"), self.steps_with("skipped")
+        steps = Counts(len(self.results) - len(failed) - len(skipped), len(failed), len(skipped))
+        print(f"steps: {steps}, in {minutes(self.elapsed())}; the logs are in {self.logs}")
+        for result, names in (("skipped", skipped), ("FAILED", failed)):
+            if names:
+                print(f"{result}: {' '.join(names)}")
+
+    def steps_with(self, result: str) -> list[str]:
+        return [name for name in self.results if self.results[name] == result]
 
     def elapsed(self) -> float:
         return time.monotonic() - self.started

@@ -1,4 +1,4 @@
-"""Tests which failures the scheduler repeats, and its limits."""
+"""Tests which failures the scheduler repeats, its limits and its output."""
 
 import contextlib
 import io
@@ -27,7 +27,9 @@ class SchedulerTest(unittest.TestCase):
             runs = Path(name, "runs")
             runs.touch()
             runner = Scheduler(list(steps), Path(name), Path(name))
-            return runner.run(), list(runner.flaky), runs.read_text().split()
+            failed = runner.run()
+            runner.print_summary()
+            return failed, list(runner.flaky), runs.read_text().split()
 
     def test_other_steps_are_never_repeated(self):
         self.assertEqual(self.outcome(Step("unit", FAILS_ONCE)), (["unit"], [], ["run"]))
@@ -64,6 +66,36 @@ class SchedulerTest(unittest.TestCase):
         with mock.patch.object(scheduler, "STEP_LIMIT_S", 0.5):
             self.assertEqual(self.outcome(Step("hang", "sleep 1000")), (["hang"], [], []))
         self.assertRegex(self.output.getvalue(), "hang has not ended.*\n.*sleep 1000")
+
+    def test_long_step_shows_its_last_line(self):
+        print_progress = Scheduler.print_progress
+
+        def releasing(runner):
+            print_progress(runner)
+            if "second" in self.output.getvalue():
+                (runner.root / "shown").touch()
+
+        step = Step("long", "echo first; echo second; until [ -e shown ]; do sleep 0.01; done")
+        with mock.patch.multiple(scheduler, PROGRESS_INTERVAL_S=0, STEP_LIMIT_S=60), \
+                mock.patch.object(Scheduler, "print_progress", releasing):
+            self.assertEqual(self.outcome(step), ([], [], []))
+        self.assertRegex(self.output.getvalue(), r"long +running +0:\d\d  second")
+
+    def test_summary_counts_a_repeated_test_once(self):
+        again = offering(a="echo 1 passed, 0 failed, 0 skipped", b="false")
+        self.outcome(
+            Step("lab", f"echo 3 passed, 2 failed, 1 skipped; {again}"),
+            Step("unit", "echo 1 passed, 0 failed, 0 skipped; echo 10 passed, 0 failed, 4 skipped"),
+            Step("later", "true", needs=("lab",)),
+        )
+        self.assertIn(
+            "tests: 14 passed, 1 failed, 5 skipped\nsteps: 1 passed, 1 failed, 1 skipped",
+            self.output.getvalue(),
+        )
+
+    def test_skips_with_one_reason_share_a_line(self):
+        self.outcome(Step("lab", "printf 'skipped: %s needs %s\\n' a root b git c root"))
+        self.assertIn("skipped: 2 tests need root\n  skipped: b needs git", self.output.getvalue())
 
 
 if __name__ == "__main__":
