@@ -48,6 +48,14 @@ unsafe extern "C" {
     fn close(fd: c_int) -> c_int;
 }
 
+// A program without a C library, such as a position-independent Go program, never calls this
+// library. With weak references, the dynamic linker still starts it.
+#[cfg(not(clippy))]
+core::arch::global_asm!(
+    ".weak getenv, atoi, syscall, socket, getsockopt, send, recv, poll, close",
+    ".weak abort, memcpy, memset, memcmp, bcmp",
+);
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn bind(fd: c_int, address: *const u8, length: u32) -> c_int {
     // SAFETY: the caller follows the contract of bind(2).
