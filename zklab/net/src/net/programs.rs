@@ -6,33 +6,66 @@
 //!
 //! A process belongs to the endpoint that its marker variable names, which a daemon keeps. Without
 //! that variable, it belongs to the endpoint of its nearest ancestor that has one.
+//!
+//! The known processes of the programs are searched first. Only then is `/proc` listed, to find new
+//! ones. A process that belongs to no program is read once, and skipped from then on.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::DirEntryExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::TcpStream;
+
+use super::sock_diag;
 
 /// Environment variable whose value is the supervisor's process id and the endpoint.
 const MARKER_VAR: &str = "ZKLAB_ENDPOINT_OF";
 /// Fields of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
 const PARENT_FIELD: usize = 4;
 const START_TIME_FIELD: usize = 22;
+const MEMORY_SIZE_FIELD: usize = 23;
 
 /// The user's programs that run as a part of an endpoint.
 #[derive(Debug, Default)]
 pub struct ProgramTable {
-    roots: Mutex<Vec<RootProcess>>,
+    /// The first process of each program.
+    roots: Mutex<Vec<ProgramProcess>>,
+    last_search: Mutex<ProcessSearch>,
 }
 
-/// First process of a program.
+/// Result of a search of `/proc`.
+#[derive(Debug, Default)]
+struct ProcessSearch {
+    members: Vec<ProgramProcess>,
+    /// The processes of no program, each with the inode number of its directory in `/proc`. A later
+    /// process with the same id gets another number.
+    unrelated: HashSet<(u32, u64)>,
+}
+
+/// Process of a program.
 #[derive(Clone, Copy, Debug)]
-struct RootProcess {
+struct ProgramProcess {
     pid: u32,
     /// Distinguishes the process from a later one with the same id.
     start_time: u64,
     endpoint: usize,
+}
+
+impl ProgramProcess {
+    fn find(pid: u32, endpoint: usize) -> Option<Self> {
+        let start_time = stat_field(pid, START_TIME_FIELD)?;
+        Some(Self {
+            pid,
+            start_time,
+            endpoint,
+        })
+    }
+
+    fn is_running(&self) -> bool {
+        stat_field(self.pid, START_TIME_FIELD) == Some(self.start_time)
+    }
 }
 
 /// TCP connection between the programs of two endpoints that does not cross their link.
@@ -53,12 +86,8 @@ impl ProgramTable {
 
     /// Makes a process and its descendants a part of `endpoint`.
     pub fn register(&self, pid: u32, endpoint: usize) {
-        let root = stat_field(pid, START_TIME_FIELD).map(|start_time| RootProcess {
-            pid,
-            start_time,
-            endpoint,
-        });
-        self.running_roots().extend(root);
+        self.running_roots()
+            .extend(ProgramProcess::find(pid, endpoint));
     }
 
     /// Returns the endpoint whose program has opened a connection that this process has accepted.
@@ -68,8 +97,22 @@ impl ProgramTable {
         }
         let ends = [accepted.peer_addr().ok()?, accepted.local_addr().ok()?];
         let table = Arc::clone(self);
-        let find = move || table.connections().get(&ends).copied();
+        let find = move || table.endpoint_of_socket(ends);
         tokio::task::spawn_blocking(find).await.ok()?
+    }
+
+    /// Returns the endpoint whose program has the socket with these local and remote addresses.
+    pub fn endpoint_of_socket(&self, ends: [SocketAddr; 2]) -> Option<usize> {
+        // Some sandboxes and kernels lack sock_diag.
+        let inode = sock_diag::inode_of(ends).map(|inode| inode.to_string());
+        let inode = inode.or_else(|| socket_inodes().remove(&ends))?;
+        let has_socket =
+            |one: &ProgramProcess| read_inodes(one.pid).contains(&inode) && one.is_running();
+        let mut known = self.running_roots().clone();
+        known.extend(&self.last_search().members);
+        let holder = known.into_iter().find(has_socket);
+        let holder = holder.or_else(|| self.processes().into_iter().find(has_socket));
+        holder.map(|process| process.endpoint)
     }
 
     /// Returns the open connections that lead directly from one endpoint to another, once for each
@@ -89,63 +132,104 @@ impl ProgramTable {
     /// Returns the endpoint of each of the programs' sockets, by local and remote address.
     fn connections(&self) -> HashMap<[SocketAddr; 2], usize> {
         let mut owners = HashMap::new();
-        for (pid, endpoint) in self.processes() {
-            let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
-            let targets = descriptors.flatten().flatten();
-            let targets = targets.filter_map(|entry| fs::read_link(entry.path()).ok());
-            owners.extend(targets.map(|target| (target.display().to_string(), endpoint)));
+        for process in self.processes() {
+            let inodes = read_inodes(process.pid).into_iter();
+            owners.extend(inodes.map(|inode| (inode, process.endpoint)));
         }
-        // Java connects to IPv4 addresses through IPv6 sockets.
-        let tables = ["tcp", "tcp6"]
-            .map(|name| fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default());
-        let rows = tables.iter().flat_map(|table| table.lines());
-        rows.filter_map(|row| {
-            let fields = Vec::from_iter(row.split_whitespace());
-            let endpoint = *owners.get(&format!("socket:[{}]", fields.get(9)?))?;
-            let ends = [parse_address(fields[1])?, parse_address(fields[2])?];
-            Some((ends, endpoint))
-        })
-        .collect()
+        let sockets = socket_inodes().into_iter();
+        sockets
+            .filter_map(|(ends, inode)| Some((ends, *owners.get(&inode)?)))
+            .collect()
     }
 
-    /// Returns the id and the endpoint of each process of the programs.
-    fn processes(&self) -> Vec<(u32, usize)> {
-        let roots = self.running_roots().clone();
-        let own_endpoint = |pid: u32| {
-            let root = roots.iter().find(|root| root.pid == pid);
-            (root.map(|root| root.endpoint)).or_else(|| marked_endpoint(pid))
-        };
+    /// Searches `/proc` for the processes of the programs.
+    fn processes(&self) -> Vec<ProgramProcess> {
+        let mut last = self.last_search();
+        let mut members = self.running_roots().clone();
+        let mut unrelated = HashSet::new();
+        let mut children: HashMap<u64, Vec<(u32, u64)>> = HashMap::new();
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let mut found = Vec::new();
-        let mut children: HashMap<u64, Vec<u32>> = HashMap::new();
-        for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
-            if let Some(endpoint) = own_endpoint(pid) {
-                found.push((pid, endpoint));
+        let entries =
+            entries.filter_map(|one| Some((one.file_name().to_str()?.parse().ok()?, one.ino())));
+        for entry @ (pid, _) in entries {
+            if members.iter().any(|member| member.pid == pid) {
+                continue;
+            }
+            if last.unrelated.contains(&entry) {
+                unrelated.insert(entry);
+                continue;
+            }
+            let environment = fs::read(format!("/proc/{pid}/environ")).ok();
+            if let Some(endpoint) = environment.as_deref().and_then(marked_endpoint) {
+                members.extend(ProgramProcess::find(pid, endpoint));
             } else if let Some(parent) = stat_field(pid, PARENT_FIELD) {
-                children.entry(parent).or_default().push(pid);
+                children.entry(parent).or_default().push(entry);
+                // The environment is empty during execve(2). A kernel thread has no memory.
+                let may_be_starting = environment.is_some_and(|bytes| bytes.is_empty())
+                    && stat_field(pid, MEMORY_SIZE_FIELD) != Some(0);
+                unrelated.extend((!may_be_starting).then_some(entry));
             }
         }
         let mut next = 0;
-        while let Some(&(pid, endpoint)) = found.get(next) {
-            let unmarked = children.remove(&pid.into()).unwrap_or_default();
-            found.extend(unmarked.into_iter().map(|child| (child, endpoint)));
+        while let Some(&parent) = members.get(next) {
+            for child in children.remove(&parent.pid.into()).unwrap_or_default() {
+                unrelated.remove(&child);
+                members.extend(ProgramProcess::find(child.0, parent.endpoint));
+            }
             next += 1;
         }
-        found
+        *last = ProcessSearch { members, unrelated };
+        last.members.clone()
     }
 
-    fn running_roots(&self) -> MutexGuard<'_, Vec<RootProcess>> {
+    fn last_search(&self) -> MutexGuard<'_, ProcessSearch> {
+        self.last_search
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn running_roots(&self) -> MutexGuard<'_, Vec<ProgramProcess>> {
         let mut roots = self.roots.lock().unwrap_or_else(PoisonError::into_inner);
-        roots.retain(|root| stat_field(root.pid, START_TIME_FIELD) == Some(root.start_time));
+        roots.retain(ProgramProcess::is_running);
         roots
     }
 }
 
-/// Returns the endpoint of this lab that the marker variable of a process names.
-fn marked_endpoint(pid: u32) -> Option<usize> {
-    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+/// Returns the inode numbers of a process's sockets.
+pub(crate) fn read_inodes(pid: u32) -> Vec<String> {
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
+    let inode = |entry: fs::DirEntry| {
+        let target = fs::read_link(entry.path()).ok()?;
+        let inode = target
+            .to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?;
+        Some(inode.to_owned())
+    };
+    descriptors.flatten().flatten().filter_map(inode).collect()
+}
+
+/// Returns the inode number of each TCP socket, by local and remote address.
+fn socket_inodes() -> HashMap<[SocketAddr; 2], String> {
+    // Java connects to IPv4 addresses through IPv6 sockets.
+    let tables = ["tcp", "tcp6"]
+        .map(|name| fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default());
+    let rows = tables.iter().flat_map(|table| table.lines());
+    rows.filter_map(|row| {
+        let fields = Vec::from_iter(row.split_whitespace());
+        let inode = (*fields.get(9)?).to_owned();
+        Some((
+            [parse_address(fields[1])?, parse_address(fields[2])?],
+            inode,
+        ))
+    })
+    .collect()
+}
+
+/// Returns the endpoint of this lab that the marker variable in an environment names.
+fn marked_endpoint(environment: &[u8]) -> Option<usize> {
     let prefix = format!("{MARKER_VAR}={}:", std::process::id());
-    let environment = String::from_utf8_lossy(&environment);
+    let environment = String::from_utf8_lossy(environment);
     let mut variables = environment.split('\0');
     variables.find_map(|variable| variable.strip_prefix(&prefix)?.parse().ok())
 }
@@ -171,4 +255,55 @@ fn parse_address(text: &str) -> Option<SocketAddr> {
         Err(_) => IpAddr::from(*bytes.first_chunk::<4>()?),
     };
     Some((ip, u16::from_str_radix(port, 16).ok()?).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::os::fd::OwnedFd;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn new_daemon_is_found_and_unrelated_processes_are_not_read_again() {
+        let (table, listener) = (
+            ProgramTable::default(),
+            TcpListener::bind("127.0.0.1:0").unwrap(),
+        );
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let ends = [client.local_addr().unwrap(), client.peer_addr().unwrap()];
+        let (mut server, _) = listener.accept().unwrap();
+        assert_eq!(table.endpoint_of_socket(ends), None);
+        let mut daemon = Command::new("cat")
+            .envs([ProgramTable::marker(7)])
+            .stdin(OwnedFd::from(client.try_clone().unwrap()))
+            .stdout(OwnedFd::from(client))
+            .spawn()
+            .unwrap();
+        server.write_all(b"x").unwrap();
+        server.read_exact(&mut [0]).unwrap();
+        assert_eq!(table.endpoint_of_socket(ends), Some(7));
+        assert_eq!(table.connections().get(&ends), Some(&7));
+
+        // To a table that has seen the daemon as unrelated, its marker makes no difference.
+        let other = ProgramTable::default();
+        let mut entries = fs::read_dir("/proc").unwrap().flatten();
+        let entry = entries.find(|one| one.file_name() == *daemon.id().to_string());
+        other
+            .last_search()
+            .unrelated
+            .insert((daemon.id(), entry.unwrap().ino()));
+        assert_eq!(other.endpoint_of_socket(ends), None);
+        assert!(
+            other
+                .last_search()
+                .unrelated
+                .iter()
+                .any(|(pid, _)| *pid == std::process::id())
+        );
+        drop(server);
+        daemon.wait().unwrap();
+    }
 }

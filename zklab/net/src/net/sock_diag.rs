@@ -23,6 +23,8 @@ const ID_BYTES: usize = 48;
 /// Offset of the socket id in the body of a request and of a reply.
 const REQUEST_SOCKET_ID_OFFSET: usize = 8;
 const REPLY_SOCKET_ID_OFFSET: usize = 4;
+/// Offset of the socket's inode number in the body of a reply.
+const REPLY_INODE_OFFSET: usize = 68;
 /// Mask of the TCP state `TCP_LISTEN` (10).
 const LISTEN_STATE_MASK: u32 = 1 << 10;
 const FAMILIES: [u8; 2] = [libc::AF_INET as u8, libc::AF_INET6 as u8];
@@ -52,6 +54,30 @@ pub(super) fn listening_addresses(diag: &OwnedFd) -> io::Result<Vec<SocketAddr>>
         }
     }
     Ok(found)
+}
+
+/// Returns the inode number of the TCP socket with these local and remote IPv4 addresses. The
+/// kernel also finds an IPv6 socket that has them as mapped addresses.
+pub(super) fn inode_of(ends: [SocketAddr; 2]) -> Option<u32> {
+    let [SocketAddr::V4(local), SocketAddr::V4(remote)] = ends else {
+        return None;
+    };
+    let mut id = [0; ID_BYTES];
+    id[..2].copy_from_slice(&local.port().to_be_bytes());
+    id[2..4].copy_from_slice(&remote.port().to_be_bytes());
+    id[4..8].copy_from_slice(&local.ip().octets());
+    id[20..24].copy_from_slice(&remote.ip().octets());
+    // INET_DIAG_NOCOOKIE
+    id[40..].fill(0xff);
+    let (diag, filter) = (open().ok()?, (FAMILIES[0], !LISTEN_STATE_MASK));
+    send_request(&diag, SOCK_DIAG_BY_FAMILY, libc::NLM_F_REQUEST, filter, &id).ok()?;
+    let mut reply = [0; 4096];
+    let count = recv(diag.as_raw_fd(), &mut reply, MsgFlags::empty()).ok()?;
+    let (kind, message, _) = split_message(&reply[..count])?;
+    let inode = message
+        .get(HEADER_BYTES + REPLY_INODE_OFFSET..)?
+        .first_chunk()?;
+    (kind == SOCK_DIAG_BY_FAMILY).then(|| u32::from_ne_bytes(*inode))
 }
 
 /// An address family, and a mask of TCP states.

@@ -3,10 +3,11 @@
 //! From inside its user namespace, a supervisor may not inspect the processes outside it, such as
 //! the test that started the lab. Its parent stays outside, and does that for it.
 
-use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, OnceLock, PoisonError};
+
+use crate::net::programs::read_inodes;
 
 /// Connection to the process that runs [`serve`].
 static PARENT: OnceLock<Mutex<BufReader<UnixStream>>> = OnceLock::new();
@@ -36,17 +37,4 @@ pub fn serve(mut stream: &UnixStream) -> io::Result<()> {
         writeln!(stream, "{}", read_inodes(pid).join(" "))?;
     }
     Ok(())
-}
-
-fn read_inodes(pid: u32) -> Vec<String> {
-    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
-    let inode = |entry: fs::DirEntry| {
-        let target = fs::read_link(entry.path()).ok()?;
-        let inode = target
-            .to_str()?
-            .strip_prefix("socket:[")?
-            .strip_suffix(']')?;
-        Some(inode.to_owned())
-    };
-    descriptors.flatten().flatten().filter_map(inode).collect()
 }
