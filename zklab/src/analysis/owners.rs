@@ -6,7 +6,9 @@ use std::ops::Range;
 
 use serde::Deserialize;
 
+use crate::event::LabEvent;
 use crate::event::owner::{OWNER_KIND, OwnerChange, ZnodeOwner};
+use crate::fault::takeover::{Takeover, TakeoverOutcome};
 use crate::observe::ownership::gaps;
 use crate::scenario::artifacts::read::RunData;
 use crate::scenario::spec::expect::NO_OWNER_MAX;
@@ -19,6 +21,8 @@ pub(crate) struct OwnerHistory {
     pub(crate) changes: Vec<(u64, OwnerChange)>,
     /// The periods without an owner that is running.
     pub(crate) gaps: Vec<Range<u64>>,
+    /// The faults of the owners, and what followed them.
+    pub(crate) takeovers: Vec<Takeover>,
     /// Whether the scenario names the path, or several applications have owned it.
     pub(crate) is_prominent: bool,
 }
@@ -33,16 +37,20 @@ impl OwnerHistory {
                 (by_path.entry(change.path.clone()).or_default()).push((event.t_us, change));
             }
         }
+        let mut takeovers = takeovers_of(run_dir, end_us);
         let mut ranked = Vec::from_iter(by_path.into_iter().map(|(path, changes)| {
             let mut steps = run_dir.deeds.iter().flat_map(|step| step.what.split(' '));
             let expectation = format!("{NO_OWNER_MAX} {path}");
-            let is_named = steps.any(|word| word == path)
+            let takeovers = Vec::from_iter(takeovers.extract_if(.., |one| one.path == path));
+            let is_named = !takeovers.is_empty()
+                || steps.any(|word| word == path)
                 || (run_dir.run.expects.iter()).any(|one| one.what == expectation);
             let owners = changes.iter().filter_map(|(_, one)| one.owner.as_ref());
             let count = BTreeSet::from_iter(owners.map(ZnodeOwner::name)).len();
             let history = Self {
                 gaps: gaps(&changes, &(0..end_us)),
                 is_prominent: is_named || count > 1,
+                takeovers,
                 path,
                 changes,
             };
@@ -58,4 +66,16 @@ impl OwnerHistory {
         let changes = self.changes.iter().zip(ends.chain([end_us]));
         changes.map(|((from_us, change), to_us)| (*from_us..to_us.max(*from_us), change))
     }
+}
+
+/// Returns the takeover records of a run, or the completed takeovers of a running lab.
+pub(crate) fn takeovers_of(run_dir: &RunData, end_us: u64) -> Vec<Takeover> {
+    if !run_dir.run.is_live() {
+        return run_dir.run.applications.takeovers.clone();
+    }
+    let events = run_dir.events.iter();
+    let events = Vec::from_iter(events.filter_map(|event| LabEvent::deserialize(&event.rest).ok()));
+    let mut records = Takeover::all_in(&events, &(0..end_us));
+    records.retain(|one| one.outcome == TakeoverOutcome::TakenOver);
+    records
 }

@@ -4,6 +4,7 @@ use super::time_text::reformat_durations;
 use crate::scenario::ExpectationResult;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 use crate::scenario::runner::host_monitor::StallMessage;
+use crate::scenario::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
 
 /// Capitalizes the first letter, unless the text starts with a name such as `n3`.
 pub(crate) fn capitalize(text: &str) -> String {
@@ -244,9 +245,12 @@ pub(crate) fn describe_expectation_key(name: &str) -> String {
         "all serve" => "time until all servers were serving",
         "digest equal" => "time until all data trees were equal",
         other => {
-            return match other.strip_prefix(crate::scenario::spec::expect::NO_OWNER_MAX) {
-                Some(path) => format!("longest time without an owner of{path}"),
-                None => other.replace('_', " "),
+            return match other.split_once(' ') {
+                Some((NO_OWNER_MAX, path)) => format!("longest time without an owner of {path}"),
+                Some((TAKEOVER_MAX, path)) => {
+                    format!("time from a fault to the takeover of {path}")
+                }
+                _ => other.replace('_', " "),
             };
         }
     };

@@ -72,6 +72,10 @@ pub struct UpArgs {
     /// ZKLAB_ADDR, and its own links to the servers and the other applications (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
     pub app: Vec<AppRequest>,
+    /// Restart an application this long after it exits on its own, as systemd or Kubernetes would
+    #[arg(long, value_parser = duration, value_name = "DELAY")]
+    #[arg(hide_short_help = true)]
+    pub(crate) restart_apps: Option<Duration>,
     /// Start with the relay for request faults and `trace`, at addresses of its own that `env`,
     /// `exec` and --app use. Otherwise the first such command adds it for clients outside the lab
     #[arg(long)]

@@ -227,6 +227,10 @@ pub(crate) struct TestLabArgs {
     /// Also run this application in the lab (repeatable)
     #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
     pub(crate) app: Vec<AppRequest>,
+    /// Restart an application this long after it exits on its own, as systemd or Kubernetes would
+    #[arg(long, value_parser = duration, value_name = "DELAY")]
+    #[arg(hide_short_help = true)]
+    pub(crate) restart_apps: Option<Duration>,
     /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
     #[arg(long, value_name = "DIR")]
     pub(crate) from: Option<PathBuf>,
@@ -267,7 +271,7 @@ pub(crate) struct TestLabArgs {
 
 impl TestArgs {
     /// Returns the options that apply only to a new lab, and whether each was given.
-    pub(crate) fn new_lab_options(&self) -> [(&'static str, bool); 20] {
+    pub(crate) fn new_lab_options(&self) -> [(&'static str, bool); 21] {
         let lab = &self.lab;
         [
             ("--sweep", self.sweep.sweep),
@@ -282,6 +286,7 @@ impl TestArgs {
             ("--env", !lab.env.is_empty()),
             ("--jvm", !lab.jvm.is_empty()),
             ("--app", !lab.app.is_empty()),
+            ("--restart-apps", lab.restart_apps.is_some()),
             ("--from", lab.from.is_some()),
             ("--data", lab.data.is_some()),
             ("--profile", lab.profile.is_some()),

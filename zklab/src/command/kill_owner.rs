@@ -2,6 +2,7 @@
 //!
 //! All times come from the lab's events, so the polling here does not affect them.
 
+use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -12,41 +13,29 @@ use serde_json::json;
 use super::up::millis;
 use super::{Context, events};
 use crate::cli::KillLeaderArgs;
-use crate::clock::{ms, now_us};
+use crate::clock::now_us;
 use crate::error::{Exit, LabError};
-use crate::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+use crate::event::owner::ZnodeOwner;
 use crate::event::{LabEvent, LabEventKind};
 use crate::fault::owner::OwnerReport;
-use crate::observe::ownership::changes_of;
+use crate::fault::takeover::Takeover;
 use crate::observe::stall::LostTime;
 use crate::report::format_ms;
+use crate::report::takeover::{describe_outcome, timeline_lines};
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::kill_leader::{BudgetVerdict, budget_verdict};
 use crate::supervisor::protocol::{ActionReport, Fault, LabInfo, Request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Measurements of one kill. Times are in milliseconds since the victim exited.
+/// The takeover after one kill, and its verdict.
 #[derive(Debug, Serialize)]
-struct Takeover {
-    victim: ZnodeOwner,
-    session_timeout_ms: u64,
-    /// When the victim's session ended, unless a client deleted its znode before.
-    session_ended_ms: Option<f64>,
-    new_owner: Option<ZnodeOwner>,
-    takeover_ms: Option<f64>,
-    /// The changes from the victim's exit to the takeover.
-    changes: Vec<TimedChange>,
+struct KillResult {
+    #[serde(flatten)]
+    takeover: Takeover,
     verdict: String,
     #[serde(skip)]
     exit: Exit,
-}
-
-#[derive(Debug, Serialize)]
-struct TimedChange {
-    ms: f64,
-    #[serde(flatten)]
-    change: OwnerChange,
 }
 
 pub(super) fn run(context: &Context, args: &KillLeaderArgs, path: &str) -> Result<Exit, LabError> {
@@ -60,7 +49,7 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs, path: &str) -> Resul
         if exit != Exit::Missed && kill.exit != Exit::Ok {
             exit = kill.exit;
         }
-        let has_owner = kill.new_owner.is_some();
+        let has_owner = kill.takeover.new_owner.is_some();
         kills.push(kill);
         if !has_owner {
             break;
@@ -73,18 +62,18 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs, path: &str) -> Resul
     Ok(exit)
 }
 
-/// Polls the owner until `is_done` accepts it or the time is up, and returns the last report.
-fn poll_owner(
+/// Calls `read` until `is_done` accepts its result or the time is up, and returns the last result.
+fn poll<T>(
     context: &Context,
-    path: &str,
     (activity, limit): (&str, Duration),
-    is_done: impl Fn(&OwnerReport) -> bool,
-) -> Result<OwnerReport, LabError> {
+    read: impl Fn() -> Result<T, LabError>,
+    is_done: impl Fn(&T) -> bool,
+) -> Result<T, LabError> {
     let (_progress, begin) = (Progress::start(&context.out, activity), Instant::now());
     loop {
-        let report = context.find_owner(path)?;
-        if is_done(&report) || begin.elapsed() >= limit {
-            return Ok(report);
+        let result = read()?;
+        if is_done(&result) || begin.elapsed() >= limit {
+            return Ok(result);
         }
         sleep(POLL_INTERVAL);
     }
@@ -98,7 +87,7 @@ fn kill_once(
     context: &Context,
     args: &KillLeaderArgs,
     pattern: &str,
-) -> Result<Takeover, LabError> {
+) -> Result<KillResult, LabError> {
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
     if info.apps.is_empty() {
         let cause = format!(
@@ -108,7 +97,12 @@ fn kill_once(
         return Err(LabError::usage(cause).hint("start each with `zklab up --app NAME=COMMAND`"));
     }
     let waiting = format!("waiting for an owner of {pattern}");
-    let before = poll_owner(context, pattern, (&waiting, args.timeout), has_live_owner)?;
+    let before = poll(
+        context,
+        (&waiting, args.timeout),
+        || context.find_owner(pattern),
+        has_live_owner,
+    )?;
     let (app, path) = (before.application(false)?, &before.path);
     let Some(victim) =
         (context.find_owner(path)?.owner).filter(|it| before.owner.as_ref() == Some(it))
@@ -134,12 +128,23 @@ fn kill_once(
     context.request_supervisor::<ActionReport>(&Request::Fault(request))?;
     let limit = (args.timeout).saturating_add(Duration::from_millis(before.timeout_ms));
     let waiting = format!("killed {app}; waiting for its session to expire, and for a new owner");
-    poll_owner(context, path, (&waiting, limit), |report| {
-        has_live_owner(report) && report.owner.as_ref() != Some(&victim)
-    })?;
-    let events = events::fetch_all(context)?;
-    let kill = measure(&events, &before, victim, begin_us, args.budget)?;
-    print_takeover(context, args, &kill, limit);
+    let measure = || {
+        let period = begin_us..now_us().saturating_sub(info.start_us);
+        measure(
+            &events::fetch_all(context)?,
+            (path, &victim),
+            &period,
+            args.budget,
+        )
+    };
+    // Only a new owner is worth fetching all events. It may still be paused or isolated.
+    let has_successor = || {
+        let report = context.find_owner(path)?;
+        Ok(has_live_owner(&report) && measure()?.takeover.new_owner.is_some())
+    };
+    poll(context, (&waiting, limit), has_successor, |has| *has)?;
+    let kill = measure()?;
+    print_takeover(context, args, &kill);
     restart(context, args, app)?;
     Ok(kill)
 }
@@ -162,51 +167,33 @@ fn restart(context: &Context, args: &KillLeaderArgs, app: &str) -> Result<(), La
     Ok(())
 }
 
-/// Extracts the takeover that followed the kill, which was requested at `begin_us`.
+/// Extracts the takeover that followed the kill, which was requested at the start of `period`.
 fn measure(
     events: &[LabEvent],
-    before: &OwnerReport,
-    victim: ZnodeOwner,
-    begin_us: u64,
+    (path, victim): (&str, &ZnodeOwner),
+    period: &Range<u64>,
     budget: Option<Duration>,
-) -> Result<Takeover, LabError> {
-    let new = events.partition_point(|event| event.seq <= before.last_seq);
-    let mut changes = changes_of(&before.path, &events[new..]);
-    let exit = changes
-        .first()
-        .filter(|(t_us, change)| change.cause == OwnerChangeCause::Exited && *t_us >= begin_us);
-    let Some(&(killed_us, _)) = exit else {
-        let cause = format!(
-            "{victim} was killed, but not seen to own {} then",
-            before.path
-        );
+) -> Result<KillResult, LabError> {
+    let mut records = Takeover::all_in(events, period).into_iter();
+    let Some(takeover) =
+        records.find(|one| one.path == path && one.victim.session == victim.session)
+    else {
+        let cause = format!("{victim} was killed, but not seen to own {path} then");
         return Err(
             LabError::new(Exit::Missed, cause).hint("see `zklab events` and `zklab status`")
         );
     };
-    let takeover = changes.iter().position(|one| one.1.live_owner().is_some());
-    changes.truncate(takeover.map_or(usize::MAX, |index| index + 1));
-    let takeover = takeover.map(|index| &changes[index]);
     let stalls = LostTime::new(events.iter().filter_map(|event| match event.kind {
         LabEventKind::HostStall { ms } => Some((event.t_us, ms * 1000)),
         _ => None,
     }));
-    let verdict = takeover.map(|(t_us, _)| {
-        let stall_us = stalls.total_us(&(killed_us..*t_us));
-        budget_verdict(budget.map(millis), t_us.saturating_sub(killed_us), stall_us)
+    let (killed_us, took_us) = (takeover.fault.t_us, takeover.observed_us);
+    let verdict = takeover.new_owner.is_some().then(|| {
+        let stall_us = stalls.total_us(&(killed_us..killed_us + took_us));
+        budget_verdict(budget.map(millis), took_us, stall_us)
     });
-    let since_kill = |(t_us, _): &(u64, OwnerChange)| ms(t_us.saturating_sub(killed_us));
-    let session_end = (changes.get(1)).filter(|one| one.1.cause == OwnerChangeCause::SessionEnded);
-    Ok(Takeover {
-        victim,
-        session_timeout_ms: before.timeout_ms,
-        session_ended_ms: session_end.map(since_kill),
-        new_owner: takeover.and_then(|(_, change)| change.owner.clone()),
-        takeover_ms: takeover.map(since_kill),
-        changes: Vec::from_iter(changes.iter().map(|one| TimedChange {
-            ms: since_kill(one),
-            change: one.1.clone(),
-        })),
+    Ok(KillResult {
+        takeover,
         verdict: verdict.map_or_else(|| "no takeover".to_owned(), |it| it.to_string()),
         exit: match verdict {
             Some(BudgetVerdict::Pass) => Exit::Ok,
@@ -216,34 +203,17 @@ fn measure(
     })
 }
 
-fn print_takeover(context: &Context, args: &KillLeaderArgs, kill: &Takeover, waited: Duration) {
-    let (out, victim) = (&context.out, kill.victim.name());
-    for (index, TimedChange { ms, change }) in kill.changes.iter().enumerate() {
-        let text = match index {
-            0 => format!("{victim} was killed"),
-            _ => change.describe(),
-        };
-        out.line(&format!("  {} UTC {:>8.3} s  {text}", change.at, ms / 1e3));
+fn print_takeover(context: &Context, args: &KillLeaderArgs, kill: &KillResult) {
+    let (out, outcome) = (&context.out, describe_outcome(&kill.takeover));
+    for line in timeline_lines(&kill.takeover) {
+        out.line(&line);
     }
-    let (Some(owner), Some(takeover_ms)) = (&kill.new_owner, kill.takeover_ms) else {
+    if kill.takeover.new_owner.is_none() {
         return out.line(&format!(
-            "no application took over within {} (the session timeout plus --timeout); see `zklab \
-             status` and `zklab logs NAME`",
-            format_ms(waited.as_secs_f64() * 1e3)
+            "{outcome} (the session timeout plus --timeout); see `zklab status` and `zklab logs NAME`"
         ));
-    };
-    let ended_ms = (kill.session_ended_ms).filter(|ended_ms| *ended_ms < takeover_ms);
-    let expiry = ended_ms.map_or_else(String::new, |ended_ms| {
-        format!(
-            ", {} after the session ended",
-            format_ms(takeover_ms - ended_ms)
-        )
-    });
-    out.line(&format!(
-        "{} took over {} after the kill{expiry}",
-        owner.name(),
-        format_ms(takeover_ms)
-    ));
+    }
+    out.line(&outcome);
     if let Some(budget) = args.budget.filter(|_| kill.exit != Exit::Ok) {
         let why = match kill.exit {
             Exit::Inconclusive => "; host stalls explain the excess, so the result is inconclusive",

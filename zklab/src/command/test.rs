@@ -115,6 +115,7 @@ fn run_once(
     let mut record = record?;
     let mut summary = ApplicationSummary::read(&case.folder, !args.calm);
     summary.is_service = args.service.has_checks();
+    summary.add_takeovers(&record);
     if args.strict {
         apply_strict(&mut record, &summary);
         RunDir::create(&case.folder)?.write_json("run.json", &record)?;

@@ -117,6 +117,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
         profile: profile.map(Box::new),
         settings,
         apps: args.app,
+        restart_apps_ms: args.restart_apps.map(millis),
         from: args.from.map(|dir| ImportSource {
             dir: absolute(dir),
             logs: args.from_logs.map(absolute),

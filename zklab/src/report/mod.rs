@@ -5,6 +5,7 @@ pub mod bench;
 mod markup;
 pub(crate) mod page;
 pub mod run;
+pub(crate) mod takeover;
 pub mod terminal;
 
 use std::io::{self, IsTerminal, Write};

@@ -20,6 +20,7 @@ mod owners;
 mod power;
 mod relay;
 mod scripts;
+mod takeovers;
 mod targets;
 mod testing_api;
 mod user_programs;

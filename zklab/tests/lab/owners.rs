@@ -134,8 +134,8 @@ fn scenario_limits_the_time_without_an_owner() {
                 );
                 let report = fs::read_to_string(lab.dir.path().join("runs/last/report.html"));
                 let report = report.unwrap();
-                assert!(report.contains("/latch: 1 gap") && report.contains(" has exited"));
-                assert_eq!(report.contains(" ended; "), code == 0);
+                assert!(report.contains("; 1 gap") && report.contains(" has exited"));
+                assert!(report.contains(" ended; ") && !text.contains("still no owner"));
                 assert_eq!(text.contains("without an owner of /latch: "), code == 0);
                 // The kill has reached one application, although its traffic does not show that.
                 assert!(

@@ -21,6 +21,9 @@ pub struct ZnodeOwner {
     pub znode: String,
     /// Whether the application has exited since, so that only its session is left.
     pub has_exited: bool,
+    /// The session's timeout, or 0 if it is unknown.
+    #[serde(default)]
+    pub timeout_ms: u64,
 }
 
 impl ZnodeOwner {

@@ -4,11 +4,12 @@
 //! Applications have no vote, no role and no data managed by the lab, and their exit is not a
 //! server failure. In a lab without links, applications use the host's network.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -146,6 +147,8 @@ pub struct App {
     pub place: usize,
     /// Path of the file that receives the application's output.
     pub log: PathBuf,
+    /// Time after which the lab restarts the application when it exits on its own.
+    pub(crate) restart_delay: OnceLock<Duration>,
     state: Mutex<AppState>,
 }
 
@@ -186,6 +189,7 @@ impl App {
             request,
             place: network_slot(index),
             log,
+            restart_delay: OnceLock::new(),
             state: Mutex::default(),
         }
     }
@@ -194,6 +198,13 @@ impl App {
     #[must_use]
     pub fn state_snapshot(&self) -> AppState {
         *self.state()
+    }
+
+    /// Appends an error of the lab to the application's output.
+    fn log_error(&self, error: impl Display) {
+        let log = File::options().append(true).create(true).open(&self.log);
+        // Ignore the error: the lab's directory may have just been removed.
+        let _ = log.and_then(|mut log| writeln!(log, "zklab: {error}"));
     }
 
     fn state(&self) -> MutexGuard<'_, AppState> {
@@ -248,9 +259,7 @@ impl Ensemble {
     fn forward_app_ports(&self) {
         for app in &self.apps {
             for error in self.net.forward_app_ports(app.place) {
-                let log = File::options().append(true).create(true).open(&app.log);
-                // Ignore the error: the lab's directory may have just been removed.
-                let _ = log.and_then(|mut log| writeln!(log, "zklab: {error}"));
+                app.log_error(error);
             }
         }
     }
@@ -305,6 +314,7 @@ impl Ensemble {
     }
 
     /// Waits for an application to exit, kills its remaining descendants and records the exit.
+    /// Then restarts it if the user has asked for that, unless the lab caused the exit.
     async fn monitor_app(self: Arc<Self>, index: usize, handle: ProcessHandle, mut child: Child) {
         let status = child.wait().await;
         if handle.is_group_alive() {
@@ -340,6 +350,18 @@ impl Ensemble {
         self.journal.push(at_us, None, EventSource::Proc, kind);
         self.end_faults_of(Target::App(index), at_us, |what| what == FaultKind::Pause);
         self.end_client_pauses(Target::App(index));
+        if let Some(delay) = app.restart_delay.get().filter(|_| !expected) {
+            tokio::time::sleep(*delay).await;
+            // A command may have started and then killed the application meanwhile.
+            if app
+                .state_snapshot()
+                .end
+                .is_some_and(|end| end.at_us == at_us)
+                && let Err(failure) = self.start_app(&app.request.name)
+            {
+                app.log_error(failure.cause);
+            }
+        }
     }
 
     /// Sends a signal to an application and all its descendants.

@@ -19,6 +19,7 @@ pub mod partition;
 pub mod process;
 pub mod registry;
 pub(crate) mod signal;
+pub mod takeover;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -24,7 +24,7 @@ pub struct OwnerReport {
     pub owner: Option<ZnodeOwner>,
     /// The timeout of the owner's session, or 0 if it is unknown.
     pub timeout_ms: u64,
-    /// Sequence number of the lab's last `owner.changed` event, or 0.
+    /// Sequence number of the lab's last event.
     pub last_seq: u64,
 }
 

@@ -1,20 +1,29 @@
 //! The owners of one znode or lock over time, and the gaps between them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::event::owner::OwnerChange;
+use crate::event::owner::{OwnerChange, ZnodeOwner};
 use crate::event::{LabEvent, LabEventKind};
+use crate::relay::spec::is_glob_match;
 
-/// Returns the changes of a path's owner in time order, each with its time on the event timeline.
+/// Returns the changes of each path's owner in time order, with their times on the event timeline.
 #[must_use]
-pub fn changes_of(path: &str, events: &[LabEvent]) -> Vec<(u64, OwnerChange)> {
-    let changes = events.iter().filter_map(|event| match &event.kind {
-        LabEventKind::OwnerChanged(change) if change.path == path => {
-            Some((event.t_us, (**change).clone()))
+pub fn changes_by_path(events: &[LabEvent]) -> BTreeMap<&str, Vec<(u64, OwnerChange)>> {
+    let mut changes: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for event in events {
+        if let LabEventKind::OwnerChanged(change) = &event.kind {
+            (changes.entry(&change.path).or_default()).push((event.t_us, (**change).clone()));
         }
-        _ => None,
-    });
-    changes.collect()
+    }
+    changes
+}
+
+/// Returns true if a pattern matches a path, or the znode through which `owner` owns that path.
+#[must_use]
+pub fn is_selected(pattern: &str, path: &str, owner: &ZnodeOwner) -> bool {
+    let pattern = pattern.trim_end_matches('/');
+    is_glob_match(pattern, path.trim_end_matches('/')) || is_glob_match(pattern, &owner.znode)
 }
 
 /// Returns the parts of `period` in which a path that has had an owner has none. An owner whose
@@ -39,7 +48,7 @@ pub fn gaps(changes: &[(u64, OwnerChange)], period: &Range<u64>) -> Vec<Range<u6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::owner::{OwnerChangeCause, ZnodeOwner};
+    use crate::event::owner::OwnerChangeCause;
 
     #[test]
     fn gaps_are_the_longest_runs_without_a_live_owner() {
@@ -53,6 +62,7 @@ mod tests {
                     app: None,
                     znode: String::new(),
                     has_exited: state(t) == 1,
+                    timeout_ms: 0,
                 }),
                 previous: None,
                 cause: OwnerChangeCause::Found,

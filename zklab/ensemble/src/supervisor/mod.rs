@@ -49,7 +49,7 @@ use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
 use self::owner::OwnerProcess;
 use self::packet_events::PacketObserverState;
 use self::protocol::{
-    AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpRequest,
+    AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
 use crate::clock::{ms, now_us};
 use crate::ensemble::{Ensemble, status};
@@ -188,19 +188,16 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
     let started = {
         let progress = connection.progress();
         tokio::select! {
-            made = up::run(&lab, &request, progress) => Some(made),
+            made = lab.start_up(&request, progress) => Some(made),
             () = connection.wait_for_disconnect() => None,
             () = owner::wait_for_exit(owner) => None,
         }
     };
     let (listener, mut lease) = match started {
-        Some(Ok(report)) => match lab.listen() {
-            Ok(listener) => {
-                let reader = connection.respond_and_keep_reader(Ok(report)).await;
-                (listener, request.lease.then_some(reader))
-            }
-            Err(failure) => return abort_startup(&lab, connection, failure).await,
-        },
+        Some(Ok((listener, report))) => {
+            let reader = connection.respond_and_keep_reader(Ok(report)).await;
+            (listener, request.lease.then_some(reader))
+        }
         Some(Err(failure)) => return abort_startup(&lab, connection, failure).await,
         None => {
             let failure = LabError::new(Exit::Interrupted, "interrupted");
@@ -393,6 +390,19 @@ impl Lab {
         self.faults.start(id)
     }
 
+    /// Starts the servers, and last the applications, which may run a `zklab` command at once.
+    async fn start_up(
+        &self,
+        request: &UpRequest,
+        progress: ProgressSink,
+    ) -> Result<(UnixListener, UpReport), LabError> {
+        let mut report = up::run(self, request, progress).await?;
+        let listener = self.listen()?;
+        up::start_apps(&self.ensemble, request).await?;
+        report.apps = self.ensemble.app_statuses();
+        Ok((listener, report))
+    }
+
     fn listen(&self) -> Result<UnixListener, LabError> {
         for node in self.ensemble.ids() {
             local_sockets::forward(self, node);
@@ -459,6 +469,7 @@ impl Lab {
                         .guest(app.place)
                         .map(|address| address.to_string()),
                     running: app.state_snapshot().process.is_some(),
+                    restarts: app.restart_delay.get().is_some(),
                     log: app.log.clone(),
                 })
                 .collect(),

@@ -192,6 +192,12 @@ pub struct UpRequest {
     /// Applications to run in the lab.
     #[serde(default)]
     pub apps: Vec<AppRequest>,
+    /// Leave the applications' start to a later request.
+    #[serde(default)]
+    pub defers_apps: bool,
+    /// Restart an application this many milliseconds after it exits on its own.
+    #[serde(default)]
+    pub restart_apps_ms: Option<u64>,
 }
 
 impl UpRequest {
@@ -225,6 +231,8 @@ impl UpRequest {
             settings: Settings::default(),
             from: None,
             apps: Vec::new(),
+            defers_apps: false,
+            restart_apps_ms: None,
         }
     }
 
@@ -558,6 +566,9 @@ pub struct AppInfo {
     pub addr: Option<String>,
     /// Whether the application is running.
     pub running: bool,
+    /// Whether the lab restarts the application when it exits on its own.
+    #[serde(default)]
+    pub restarts: bool,
     /// Path of the application's log.
     pub log: PathBuf,
 }

@@ -23,7 +23,6 @@ use super::protocol::{
 use super::{Lab, ProgressSink, import, network_setup};
 use crate::clock::{ms, now_us};
 use crate::disk::{InterceptMode, free_space as memory};
-use crate::ensemble::apps::AppRequest;
 use crate::ensemble::{Ensemble, LabSpec, apps};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
@@ -134,6 +133,12 @@ fn check_request(request: &UpRequest) -> Result<(), LabError> {
     }
     check_settings(request)?;
     apps::check(&request.apps)?;
+    if request.restart_apps_ms.is_some() && request.apps.is_empty() {
+        return Err(
+            LabError::usage("cannot restart applications: the lab has none")
+                .hint("add them with --app NAME=COMMAND, or in lab.apps"),
+        );
+    }
     if let DataLocation::Dir(dir) = &request.data {
         import::reject_server_data_dir(dir)?;
     }
@@ -226,7 +231,6 @@ pub async fn run(
             LabError::new(Exit::Missed, format!("the first write failed: {error}"))
                 .hint("check the server logs; run again with --data disk to keep them on disk")
         })?;
-    start_apps(ensemble, &request.apps).await?;
     let server = server_name(ensemble).await;
     let mut report = report(lab, request, server, steps, zxid, acked_us)?;
     if let (Some(from), Some((_, first))) = (&from, report.phases.first_mut()) {
@@ -240,12 +244,21 @@ pub async fn run(
 }
 
 /// Starts the applications, and waits briefly to detect one that exits at once.
-async fn start_apps(ensemble: &Arc<Ensemble>, apps: &[AppRequest]) -> Result<(), LabError> {
-    if apps.is_empty() {
+pub(super) async fn start_apps(
+    ensemble: &Arc<Ensemble>,
+    request: &UpRequest,
+) -> Result<(), LabError> {
+    if ensemble.apps.is_empty() {
         return Ok(());
     }
-    for app in apps {
-        ensemble.start_app(&app.name)?;
+    for app in &ensemble.apps {
+        if let Some(delay_ms) = request.restart_apps_ms {
+            app.restart_delay
+                .get_or_init(|| Duration::from_millis(delay_ms));
+        }
+        if !request.defers_apps {
+            ensemble.start_app(&app.request.name)?;
+        }
     }
     tokio::spawn(apps::forward_ports_periodically(Arc::downgrade(ensemble)));
     let any_exited = |lab: &Ensemble| {

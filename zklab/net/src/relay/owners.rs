@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::spec::is_glob_match;
-use super::{HexSessionId, Relay, process};
+use super::{HexSessionId, Relay};
 
 /// Number of digits in the suffix of a sequential znode.
 const SEQUENCE_DIGITS: usize = 10;
@@ -24,12 +24,6 @@ impl Relay {
     /// Returns the application and the timeout of a session that uses the relay.
     pub fn app_and_timeout_ms(&self, id: HexSessionId) -> Option<(String, u64)> {
         (self.session(id)).map(|session| (session.app, session.timeout_ms))
-    }
-
-    /// Returns true if a process of the application has a socket with these local and remote ports.
-    pub fn has_app_socket(&self, app: &str, ports: (u16, u16)) -> bool {
-        let pids = process::process_trees(Vec::from_iter(self.host.app_pid(app)));
-        pids.into_iter().any(|pid| process::has_socket(pid, ports))
     }
 }
 

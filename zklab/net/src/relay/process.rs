@@ -136,7 +136,7 @@ fn is_in_group(pid: u32, group: u32) -> bool {
 }
 
 /// Returns the roots with their descendants and the members of their process groups.
-pub(super) fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
+fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let all: Vec<(u32, [Option<u64>; 2])> = entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
@@ -155,7 +155,7 @@ pub(super) fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
 }
 
 /// Returns true if the process has a TCP socket with these local and remote ports.
-pub(super) fn has_socket(pid: u32, (local, remote): (u16, u16)) -> bool {
+fn has_socket(pid: u32, (local, remote): (u16, u16)) -> bool {
     let (local, remote) = (format!(":{local:04X}"), format!(":{remote:04X}"));
     // Java connects to IPv4 addresses through IPv6 sockets.
     let tables = ["tcp", "tcp6"]

@@ -447,7 +447,7 @@ pub fn has_path(pattern: &str, record: &TraceRecord) -> bool {
 
 /// Matches a glob pattern: `?` is one character, `*` any text within a path segment, and `**` any
 /// text.
-pub(super) fn is_glob_match(pattern: &str, path: &str) -> bool {
+pub fn is_glob_match(pattern: &str, path: &str) -> bool {
     let path: Vec<char> = path.chars().collect();
     // `reached[i]` is true if the pattern so far matches the first `i` characters.
     let mut reached = vec![false; path.len() + 1];

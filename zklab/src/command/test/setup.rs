@@ -184,6 +184,9 @@ fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), 
     settings.env.extend_from_slice(&args.env);
     settings.jvm.extend_from_slice(&args.jvm);
     lab.own.apps.extend_from_slice(&args.app);
+    if let Some(delay) = args.restart_apps {
+        lab.own.restart_apps_us = Some(millis(delay).saturating_mul(1000));
+    }
     Ok(())
 }
 

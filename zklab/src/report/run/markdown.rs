@@ -4,10 +4,12 @@
 use super::html::{ComparisonRow, rows, titles};
 use super::{describe_networks, format_accepted, format_totals};
 use crate::analysis::elections::ElectionOutcome;
+use crate::analysis::owners::takeovers_of;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::analysis::{rule_text, time_text};
+use crate::report::takeover::describe_outcome;
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
 use crate::scenario::artifacts::recovery::Recovery;
 
@@ -68,6 +70,7 @@ pub fn markdown(runs: &[RunData]) -> String {
         ));
     }
     for folder in runs {
+        text.push_str(&applications(folder));
         if folder.run.outcome != RunOutcome::Pass && !folder.run.is_unsupported {
             text.push_str(&failure_details(folder));
         }
@@ -116,6 +119,10 @@ fn running_lab(lab: &RunData) -> String {
             rows.push((*at_us, format!("{leader} became leader of epoch {epoch}")));
         }
     }
+    for record in takeovers_of(lab, timeline.end_us) {
+        let text = format!("{}: {}", record.path, describe_outcome(&record));
+        rows.push((record.fault.t_us + record.observed_us, text));
+    }
     rows.sort();
     let mut text = format!(
         "**{}**, {}, network {}: {}\n\n| time | event |\n|---|---|\n",
@@ -126,6 +133,30 @@ fn running_lab(lab: &RunData) -> String {
         text.push_str(&format!("| {time} | {} |\n", cell(&event)));
     }
     text
+}
+
+/// Renders the takeovers of a run and the notes on its applications, if it has any.
+fn applications(run_dir: &RunData) -> String {
+    let run = &run_dir.run;
+    let takeovers = run.applications.takeovers.iter().map(|one| {
+        format!(
+            "{}, {}: {}",
+            one.path,
+            one.fault.text,
+            describe_outcome(one)
+        )
+    });
+    let items = takeovers.chain(run.applications.notes.iter().cloned());
+    let items = Vec::from_iter(items.map(|item| format!("- {}\n", cell(&item))));
+    if items.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\n### Applications: {} ({})\n\n{}",
+        cell(&run.name),
+        run.seed,
+        items.concat()
+    )
 }
 
 /// Renders the details of a run that did not pass.

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::analysis::root_cause::RootCause;
 use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
-use crate::report::{Printer, format_ms};
+use crate::report::{Printer, format_ms, takeover};
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
 use crate::scenario::spec::expect::NO_OWNER_MAX;
 use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
@@ -57,6 +57,7 @@ pub(crate) fn analyzed_case(
         "unsupported": record.is_unsupported(),
         "net": (!record.is_unsupported()).then_some(&record.net),
         "recovery": record.recovery,
+        "applications": record.applications,
         "faults": record.faults,
         "ops": record.load.ops,
         "worst_gap_ms": record.load.longest_gap_ms,
@@ -120,6 +121,9 @@ pub(super) fn met_owner_limits(record: &RunRecord) -> impl Iterator<Item = Strin
 fn print_recovery(out: &Printer, record: &RunRecord) {
     if let Some(recovery) = &record.recovery {
         out.line(&format!("       {recovery}"));
+    }
+    for line in takeover::terminal_lines(&record.applications) {
+        out.line(&format!("       {line}"));
     }
 }
 

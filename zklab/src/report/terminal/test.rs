@@ -7,13 +7,14 @@ use std::path::Path;
 use serde_json::json;
 
 use super::test_failure::FailureContext;
+use crate::fault::takeover::{FaultImpact, TakeoverOutcome};
 use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
-use crate::report::{Printer, format_ms};
+use crate::report::{Printer, format_ms, takeover};
 use crate::scenario::runner::application_faults::count_lost_responses;
 use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
 use crate::scenario::runner::test_options::TestOptions;
-use crate::scenario::spec::expect::NO_OWNER_MAX;
+use crate::scenario::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
 use crate::scenario::{Case, RunRecord, Verdict};
 use crate::traffic::count_noun;
 use crate::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
@@ -34,8 +35,8 @@ pub(crate) struct ApplicationSummary {
     experience: Option<ExperiencedFaultCounts>,
     /// The same counts for the command, and for each application that connected.
     by_app: BTreeMap<String, ExperiencedFaultCounts>,
-    /// The applications that were killed, stopped or paused.
-    signalled_apps: BTreeSet<String>,
+    /// The applications that were killed, stopped or paused, or that a takeover has tested.
+    tested_apps: BTreeSet<String>,
     pub(crate) warnings: Vec<TrafficWarning>,
     notices: Vec<String>,
     /// Description of the last fault that hit the application, with its time.
@@ -55,7 +56,7 @@ impl ApplicationSummary {
         let traffic = traffic.unwrap_or_default();
         Self {
             experience,
-            signalled_apps: apps_with_process_faults(dir, traffic.by_app.keys()),
+            tested_apps: apps_with_process_faults(dir, traffic.by_app.keys()),
             by_app: traffic.by_app,
             warnings: traffic.warnings,
             notices: traffic.notices,
@@ -63,6 +64,28 @@ impl ApplicationSummary {
             unreached: UnreachedFaults::read(dir),
             is_service: false,
             expects_faults,
+        }
+    }
+
+    /// Counts both applications of each takeover as tested. If the run had only faults of owners,
+    /// the other standbys count too, because such a fault needs just one successor.
+    pub(crate) fn add_takeovers(&mut self, record: &RunRecord) {
+        let all = &record.applications.takeovers;
+        let of_owners = all
+            .iter()
+            .filter(|one| one.fault.impact != FaultImpact::Indirect);
+        let has_other_faults =
+            BTreeSet::from_iter(of_owners.map(|one| &one.fault.id)).len() < record.faults;
+        for one in all
+            .iter()
+            .filter(|one| one.outcome == TakeoverOutcome::TakenOver)
+        {
+            let owners = one.new_owner.iter().chain([&one.victim]);
+            self.tested_apps
+                .extend(owners.filter_map(|owner| owner.app.clone()));
+            if !has_other_faults {
+                self.tested_apps.extend(self.by_app.keys().cloned());
+            }
         }
     }
 
@@ -85,10 +108,10 @@ impl ApplicationSummary {
         let missed = self.by_app.iter().find(|(app, own)| {
             let is_workload =
                 *app == OTHER_CLIENTS_APP_NAME && (self.is_service || own.sessions == 0);
-            !own.has_fault() && !is_workload && !self.signalled_apps.contains(*app)
+            !own.has_fault() && !is_workload && !self.tested_apps.contains(*app)
         });
         let (subject, sessions) = match missed.map(|(app, own)| (app.as_str(), own.sessions)) {
-            _ if !total.has_fault() && self.signalled_apps.is_empty() => {
+            _ if !total.has_fault() && self.tested_apps.is_empty() => {
                 ("the application".to_owned(), total.sessions)
             }
             Some((OTHER_CLIENTS_APP_NAME, sessions)) => ("the command".to_owned(), sessions),
@@ -174,6 +197,7 @@ pub(crate) fn print_result_with(
         "app_output": context.app_output,
         "elections": won.iter().map(|won| json!({"leader": won.leader, "epoch": won.epoch, "ms": won.ms})).collect::<Vec<_>>(),
         "experience": summary.experience,
+        "applications": record.applications,
         "warnings": summary.warnings,
         "notices": Vec::from_iter(summary.notices.iter().cloned().chain(summary.untested_reason())),
         "seed": record.seed,
@@ -188,7 +212,8 @@ pub(crate) fn print_result_with(
     if let Some(experience) = &summary.experience {
         out.stderr_line(&experience_line(experience));
     }
-    for line in super::cases::met_owner_limits(record) {
+    let takeovers = takeover::terminal_lines(&record.applications).into_iter();
+    for line in takeovers.chain(super::cases::met_owner_limits(record)) {
         out.stderr_line(&line);
     }
     for notice in &summary.notices {
@@ -270,7 +295,9 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
 fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummary) {
     let problems = record.ensemble_problems();
     let is_only_untested = summary.untested_reason().as_ref() == Some(&record.message);
-    let is_about_owners = problems.iter().all(|one| one.starts_with(NO_OWNER_MAX));
+    let is_about_owners = problems
+        .iter()
+        .all(|one| one.starts_with(NO_OWNER_MAX) || one.starts_with(TAKEOVER_MAX));
     let subject = match record.verdict {
         Verdict::Bug | Verdict::Died => "the ensemble",
         _ if is_about_owners && !problems.is_empty() => "the application",

@@ -116,19 +116,32 @@ fn leader_faults_reach_a_client_that_has_settled_on_a_follower() {
           {{ do = "route n1 app web" }},
           {{ do = "disconnect app web" }},
           {{ exec = "{wait}" }},
-          {{ do = "pause leader", for = "1ms" }},
+          {{ do = "kill leader", restart_after = "2s" }},
         ]"#
     );
     std::fs::write(lab.dir.path().join("s.toml"), scenario).unwrap();
     let [app, ready] = service_options();
-    let verify = format!("--verify=[ -e stopped ] && {ZKLAB} sessions | grep 'n3 .*/web'");
-    let options = [&app, &ready, &verify, "--scenario=s.toml", "--once"];
-    test_script(
-        &lab,
-        0,
-        &options,
-        "trap 'touch stopped; exit 143' TERM; sleep 1000",
-    );
+    let options = [
+        &app,
+        &ready,
+        "--verify=rm stopped ready",
+        "--scenario=s.toml",
+        "--once",
+    ];
+    // The scenario's own `disconnect` is the first disconnection.
+    for (setting, is_default) in [
+        ("--set=maxClientCnxns=0", true),
+        ("--set=leaderGapMaxMs=6000", false),
+    ] {
+        let script = "trap 'touch stopped; exit 143' TERM; sleep 1000";
+        let text = test_script(&lab, 0, &[&options[..], &[setting]].concat(), script);
+        assert_eq!(
+            text.contains("experienced 1 disconnection,"),
+            !is_default,
+            "{text}"
+        );
+        assert_eq!(text.contains("leaderGapMaxMs=0"), is_default, "{text}");
+    }
 }
 
 #[test]

@@ -146,6 +146,7 @@ fn updates_of(session: HexSessionId, txn: Txn) -> Vec<Update> {
             }]
         }
         Txn::Delete(delete) => vec![Update::Delete(delete.path)],
+        Txn::CreateSession(_) => vec![Update::OpenSession(session)],
         Txn::CloseSession(_) => vec![Update::EndSession(session)],
         // All parts of a failed multi are errors.
         Txn::Multi(multi) => (multi.ops.iter())

@@ -10,6 +10,7 @@
 mod log_tail;
 mod table;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -83,8 +84,6 @@ struct LogFollower {
     /// The exits of applications that the table lacks, with their times.
     exits: VecDeque<(u64, String)>,
     next_identification: Option<Instant>,
-    /// The last lab event that this task has published.
-    published_seq: u64,
 }
 
 impl LogFollower {
@@ -110,7 +109,6 @@ impl LogFollower {
         for (at_us, change) in self.table.changes.drain(..) {
             let kind = LabEventKind::OwnerChanged(Box::new(change));
             lab.journal.push(at_us, None, EventSource::Lab, kind);
-            self.published_seq = lab.journal.last_seq();
         }
     }
 
@@ -145,7 +143,7 @@ impl LogFollower {
         };
         self.table.follow(&report.path);
         self.publish(lab);
-        report.last_seq = self.published_seq;
+        report.last_seq = lab.journal.last_seq();
         Ok(report)
     }
 
@@ -202,8 +200,9 @@ impl LogFollower {
         self.identify(lab, creators.collect()).await;
         for (time_ms, updates) in batch.txns {
             // A transaction has the time of its proposal on the leader's clock. That clock may be
-            // skewed, and the commit may be much later.
-            let age_us = u64::try_from(wall_us - i128::from(time_ms) * 1000).unwrap_or(0);
+            // skewed, and the commit may be much later. The time is rounded up, so that a change
+            // never precedes the fault that it followed.
+            let age_us = u64::try_from(wall_us - (i128::from(time_ms) + 1) * 1000).unwrap_or(0);
             let at_us = read_us.saturating_sub(age_us).max(self.complete_until_us);
             self.apply_exits(lab, at_us);
             self.table.apply(at_us, updates);
@@ -245,7 +244,7 @@ impl LogFollower {
             let cons = send_word(lab, node, "cons").await.unwrap_or_default();
             for connection in parse_clients(&cons).filter(|one| ids.remove(&one.session)) {
                 let client = SessionClient {
-                    app: app_of(lab, &connection),
+                    app: app_of(lab, node, &connection),
                     timeout_ms: connection.timeout_ms.unwrap_or(0),
                 };
                 self.table.identify(at_us, connection.session, client);
@@ -255,12 +254,13 @@ impl LogFollower {
 }
 
 /// Returns the application that has the address of a connection, or else its socket.
-fn app_of(lab: &Arc<Ensemble>, connection: &ClientConnection) -> Option<String> {
+fn app_of(lab: &Ensemble, node: NodeId, connection: &ClientConnection) -> Option<String> {
     let source = connection.address?;
-    let ports = (source.port(), lab.net.client_port());
+    let server = (lab.net.address(node), lab.net.client_port()).into();
+    let holder = LazyCell::new(|| lab.net.programs()?.endpoint_of_socket([source, server]));
     let app = lab.apps.iter().find(|app| match lab.net.guest(app.place) {
         Some(address) => source.ip() == address,
-        None => lab.relay().has_app_socket(&app.request.name, ports),
+        None => *holder == Some(app.place),
     });
     app.map(|app| app.request.name.clone())
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+use crate::observe::ownership::is_selected;
 use crate::relay::HexSessionId;
 use crate::relay::owners::{first_owned, sequence_number};
 use crate::supervisor::kill_leader::format_utc_time_of_day;
@@ -24,6 +25,8 @@ pub(super) enum Update {
     },
     /// A znode of any kind was deleted.
     Delete(String),
+    /// A session was created.
+    OpenSession(HexSessionId),
     /// A session expired or was closed.
     EndSession(HexSessionId),
     /// The application with this name exited.
@@ -60,6 +63,8 @@ pub(super) struct OwnerTable {
     sessions: HashMap<HexSessionId, Session>,
     paths: HashMap<String, PathState>,
     followed: BTreeSet<String>,
+    /// The paths and patterns that commands have named.
+    patterns: BTreeSet<String>,
     /// The paths that the current update has touched, each with the first reason.
     touched: BTreeMap<String, OwnerChangeCause>,
     /// The changes to publish, with their times on the system clock.
@@ -77,6 +82,12 @@ impl OwnerTable {
                     is_sequential,
                 } => self.insert(znode, session, is_sequential, OwnerChangeCause::Created),
                 Update::Delete(znode) => self.remove(&znode, OwnerChangeCause::Deleted),
+                // A restarted application's session may be identified before the exit is applied.
+                Update::OpenSession(id) => {
+                    self.sessions
+                        .entry(id)
+                        .and_modify(|session| session.has_exited = false);
+                }
                 Update::EndSession(id) => {
                     for znode in self.sessions.remove(&id).unwrap_or_default().znodes {
                         self.remove(&znode, OwnerChangeCause::SessionEnded);
@@ -118,11 +129,18 @@ impl OwnerTable {
         self.update_owners(at_us);
     }
 
-    /// Publishes the path's last change and all later ones.
-    pub(super) fn follow(&mut self, path: &str) {
-        if self.followed.insert(path.to_owned()) {
-            let last = self.paths.get(path).and_then(|state| state.last.clone());
-            self.changes.extend(last);
+    /// Publishes the last change and all later ones of each path that the pattern selects.
+    pub(super) fn follow(&mut self, pattern: &str) {
+        if !self.patterns.insert(pattern.to_owned()) {
+            return;
+        }
+        for last @ (_, change) in self.paths.values().filter_map(|state| state.last.as_ref()) {
+            let is_named = |owner| is_selected(pattern, &change.path, owner);
+            if change.owner.as_ref().is_some_and(is_named)
+                && self.followed.insert(change.path.clone())
+            {
+                self.changes.push(last.clone());
+            }
         }
     }
 
@@ -162,6 +180,7 @@ impl OwnerTable {
             app: self.app(id).cloned(),
             znode: znode.to_owned(),
             has_exited: self.sessions[&id].has_exited,
+            timeout_ms: self.client(id).map_or(0, |client| client.timeout_ms),
         }
     }
 
@@ -214,7 +233,14 @@ impl OwnerTable {
             let previous = state.last.as_ref().and_then(|last| last.1.owner.as_ref());
             if owner.as_ref() != previous {
                 let has_app = owner.as_ref().is_some_and(|owner| owner.app.is_some());
-                if has_app && self.followed.len() < FOLLOWED_MAX {
+                let is_named = |owner| {
+                    self.patterns
+                        .iter()
+                        .any(|one| is_selected(one, &path, owner))
+                };
+                if has_app && self.followed.len() < FOLLOWED_MAX
+                    || owner.as_ref().is_some_and(is_named)
+                {
                     self.followed.insert(path.clone());
                 }
                 let change = OwnerChange {
@@ -289,6 +315,28 @@ mod tests {
             ]
         );
         assert!(table.paths.is_empty());
+    }
+
+    #[test]
+    fn exit_does_not_affect_the_session_of_the_next_process() {
+        let mut table = OwnerTable::default();
+        identify(&mut table, 2, "a");
+        table.apply(1, vec![Update::Exit("a".to_owned())]);
+        table.apply(
+            2,
+            vec![Update::OpenSession(HexSessionId(2)), create("/l", 2)],
+        );
+        assert_eq!(published(&mut table), ["2 /l a (session 0x2) is the owner"]);
+    }
+
+    #[test]
+    fn pattern_follows_present_and_later_paths() {
+        let mut table = OwnerTable::default();
+        table.apply(1, vec![create("/a/leader", 1), create("/a/member", 1)]);
+        table.follow("/*/leader");
+        table.apply(2, vec![create("/b/leader", 1), create("/b/member", 1)]);
+        let paths = table.changes.iter().map(|(_, change)| &change.path);
+        assert_eq!(Vec::from_iter(paths), ["/a/leader", "/b/leader"]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
 
+use super::applications::ApplicationRecord;
 use super::load_series::{LoadSeries, WriteGap};
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use super::recovery::Recovery;
@@ -153,6 +154,8 @@ pub struct RunJson {
     pub server_word: String,
     /// The elections and the convergence.
     pub recovery: Option<Recovery>,
+    /// The takeovers between the user's applications, and notes on them.
+    pub applications: ApplicationRecord,
     /// Whether the case did not run because the host lacks a feature.
     pub is_unsupported: bool,
     /// The signatures of the causes of a find.
@@ -271,6 +274,7 @@ impl RunJson {
             machine: text(value, "machine"),
             server_word: text(value, "server_word"),
             recovery: serde_json::from_value(value["recovery"].clone()).ok(),
+            applications: serde_json::from_value(value["applications"].clone()).unwrap_or_default(),
             is_unsupported,
             signatures: list(value, "signatures").iter().map(display_text).collect(),
             accepted: text(value, "accepted"),

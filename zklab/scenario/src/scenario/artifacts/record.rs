@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::applications::ApplicationRecord;
 use super::recovery::Recovery;
 use crate::check::Rule;
 use crate::error::Exit;
@@ -280,6 +281,9 @@ pub struct RunRecord {
     /// The elections and the convergence, if the run got as far as its checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// The takeovers between the user's applications, and notes on them.
+    #[serde(default)]
+    pub applications: ApplicationRecord,
     /// Number of injected faults.
     pub faults: usize,
     /// Short descriptions of the executed steps.

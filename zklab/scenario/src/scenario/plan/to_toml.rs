@@ -180,13 +180,18 @@ fn render_expectations(expect: &Expectations) -> String {
         expect.quorum_regained_within.map(time),
     );
     add("ops_min", expect.ops_min.map(|n| n.to_string()));
-    let limits = expect.no_owner_max.iter();
-    let limits =
-        Vec::from_iter(limits.map(|(path, us)| format!("{} = {}", quoted(path), time(*us))));
-    add(
-        "no_owner_max",
-        (!limits.is_empty()).then(|| render_inline_table(&limits)),
-    );
+    for (key, limits) in [
+        ("no_owner_max", &expect.no_owner_max),
+        ("takeover_max", &expect.takeover_max),
+    ] {
+        let limits = limits.iter();
+        let limits =
+            Vec::from_iter(limits.map(|(path, us)| format!("{} = {}", quoted(path), time(*us))));
+        add(
+            key,
+            (!limits.is_empty()).then(|| render_inline_table(&limits)),
+        );
+    }
     add("apache", expect.apache.as_deref().map(render_expectations));
     render_inline_table(&parts)
 }

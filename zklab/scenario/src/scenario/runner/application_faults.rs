@@ -19,15 +19,15 @@ use zkd_proto::prng::Prng;
 
 use super::executor::Executor;
 use super::lab::Lab;
-use super::placement;
 use super::service::UnreachedFaults;
 use crate::error::LabError;
 use crate::event::{LabEvent, LabEventKind};
-use crate::fault::client::ClientRequest;
+use crate::fault::client::{ClientRequest, SessionsReport};
 use crate::fault::registry::{self, StepOptions};
 use crate::relay::trace::TraceFollower;
 use crate::relay::{
-    ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord,
+    ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, SessionStatus, TraceKind,
+    TraceRecord, WORKLOAD_APP_NAME,
 };
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::supervisor::protocol::{Fault, Request};
@@ -86,7 +86,7 @@ pub enum ApplicationFault {
     NoQuorum,
     /// All servers are down for longer than the session timeout.
     Outage,
-    /// The leader is killed. With zkd, the clients of the other servers stay connected.
+    /// The leader is killed. `leaderGapMaxMs` determines which clients are disconnected.
     KillLeader,
 }
 
@@ -154,6 +154,14 @@ pub(crate) async fn call_step(
     lab.call::<Value>(Request::Fault(step.request))
         .await
         .map(drop)
+}
+
+/// Returns the sessions that applications have opened through the relay, if the servers list them.
+async fn application_sessions(lab: &Lab) -> Option<Vec<SessionStatus>> {
+    let request = Request::Fault(Fault::Client(ClientRequest::Sessions));
+    let mut sessions = lab.call::<SessionsReport>(request).await.ok()?.sessions;
+    sessions.retain(|one| one.app.as_ref().is_some_and(|app| app != WORKLOAD_APP_NAME));
+    Some(sessions)
 }
 
 /// Expires a session whose client `rule` keeps away, and then lets the client reconnect.
@@ -312,7 +320,7 @@ impl FaultInjector {
     /// their handshakes.
     async fn find_existing_sessions(&mut self) {
         self.read_trace();
-        if let Some(listed) = placement::application_sessions(&self.executor.lab).await {
+        if let Some(listed) = application_sessions(&self.executor.lab).await {
             self.sessions
                 .retain(|id, _| listed.iter().any(|one| one.id == *id));
             for session in listed.iter().filter(|one| one.server.is_some()) {
@@ -489,7 +497,9 @@ impl FaultInjector {
         self.read_trace();
         if !matches!(
             fault,
-            ApplicationFault::DropResponse | ApplicationFault::Expire
+            ApplicationFault::DropResponse
+                | ApplicationFault::Expire
+                | ApplicationFault::KillLeader
         ) {
             let connected = self
                 .sessions
@@ -514,11 +524,7 @@ impl FaultInjector {
                 self.kill_and_await_recovery(fault, "kill majority", NO_QUORUM_MS)
                     .await
             }
-            ApplicationFault::KillLeader => {
-                placement::move_clients_to_leader(&self.executor).await;
-                self.kill_and_await_recovery(fault, "kill leader", LEADER_RESTART_MS)
-                    .await
-            }
+            ApplicationFault::KillLeader => self.kill_leader().await,
             ApplicationFault::Election => {
                 for app in self.apps.clone() {
                     let disconnect = ClientFault {
@@ -530,6 +536,23 @@ impl FaultInjector {
                 }
                 self.kill_and_await_recovery(fault, "kill leader", LEADER_RESTART_MS)
                     .await;
+            }
+        }
+    }
+
+    /// Kills the leader. The fault has reached the applications that lost a connection.
+    async fn kill_leader(&mut self) {
+        let fault = ApplicationFault::KillLeader;
+        let sessions = self.sessions.iter();
+        let before = Vec::from_iter(
+            sessions.filter_map(|(id, one)| Some((*id, one.app.clone(), one.connection?))),
+        );
+        self.kill_and_await_recovery(fault, "kill leader", LEADER_RESTART_MS)
+            .await;
+        self.read_trace();
+        for (id, app, connection) in before {
+            if self.sessions.get(&id).and_then(|one| one.connection) != Some(connection) {
+                self.reached.insert((app, fault));
             }
         }
     }

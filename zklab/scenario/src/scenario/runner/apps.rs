@@ -5,20 +5,26 @@ use std::ops::Range;
 
 use super::effect::StepAttempt;
 use super::executor::Executor;
-use super::program;
+use super::lab::Lab;
+use super::test_options::TestOptions;
+use super::{Case, program, reconnects};
 use crate::clock::ms;
 use crate::error::{ErrorContext, LabError};
 use crate::event::{LabEvent, LabEventKind};
 use crate::node::process::ExitReason;
 use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::applications::ApplicationRecord;
 use crate::scenario::artifacts::record::ProgramResult;
+use crate::scenario::plan::Plan;
 use crate::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
+use crate::traffic::count_noun;
 
 /// Prefix of an application's name in [`ProgramResult::step`].
 pub(super) const STEP_PREFIX: &str = "application ";
 
 /// Saves each application's output as `apps/NAME.log`, and records its first crash as a failed
-/// program. An exit with status 0, or one that the lab caused, is not a crash.
+/// program. An exit with status 0, one that the lab caused, or one after which the lab restarts
+/// the application, is not a crash.
 ///
 /// # Errors
 /// Fails if the run directory cannot be written.
@@ -33,7 +39,7 @@ pub(super) fn save_logs_and_record_crashes(
         fs::create_dir_all(&dir).doing(|| format!("cannot create {}", dir.display()))?;
         // Ignore the error: an application that was never started has no log.
         let _ = fs::copy(&app.log, dir.join(format!("{}.log", app.name)));
-        let Some((end, period)) = first_crash(&app.name, events) else {
+        let Some((end, period)) = first_crash(&app.name, events).filter(|_| !app.restarts) else {
             continue;
         };
         let mut requests = executor.plan.own.apps.iter();
@@ -52,6 +58,66 @@ pub(super) fn save_logs_and_record_crashes(
         executor.records().programs.push((result, true));
     }
     Ok(())
+}
+
+/// Starts the applications of a new lab that has first elected the node in `lab.leader`.
+pub(super) async fn start_deferred(lab: &Lab, plan: &Plan) -> Result<(), LabError> {
+    if plan.own.leader.is_none() || plan.own.apps.is_empty() || lab.existing.is_some() {
+        return Ok(());
+    }
+    let start = Request::Fault(Fault::Start {
+        nodes: plan.own.app_names(),
+    });
+    lab.call::<serde_json::Value>(start).await.map(drop)
+}
+
+/// Returns the takeovers of a finished run, and the notes on its applications.
+pub(super) fn record(
+    executor: &Executor,
+    case: &Case,
+    options: &TestOptions,
+    info: &LabInfo,
+    events: &[LabEvent],
+) -> ApplicationRecord {
+    let mut notes = restart_notes(&case.plan, info, events);
+    notes.extend(reconnects::note(case, options, info));
+    let takeovers = executor.records().takeovers.clone();
+    ApplicationRecord { takeovers, notes }
+}
+
+/// Describes the exits of each application that the lab restarts.
+fn restart_notes(plan: &Plan, info: &LabInfo, events: &[LabEvent]) -> Vec<String> {
+    if plan.own.restart_apps_us.is_some() && !info.apps.iter().any(|app| app.restarts) {
+        return vec![
+            "lab.restart_apps was not applied; start the lab with --restart-apps".to_owned(),
+        ];
+    }
+    let restarted = info.apps.iter().filter(|app| app.restarts);
+    let notes = restarted.filter_map(|app| {
+        let (mut exits, mut restarts) = (Vec::new(), 0);
+        for event in events {
+            match event.kind {
+                LabEventKind::AppEnded {
+                    app: ref name,
+                    code,
+                    signal,
+                    expected: false,
+                } if *name == app.name => exits.push(ExitReason { code, signal }),
+                LabEventKind::AppStarted { app: ref name, .. } if *name == app.name => {
+                    restarts = exits.len()
+                }
+                _ => {}
+            }
+        }
+        Some(format!(
+            "{} exited on its own {} (last: {}), and was restarted {}",
+            app.name,
+            count_noun(exits.len(), "time"),
+            exits.last()?,
+            count_noun(restarts, "time")
+        ))
+    });
+    notes.collect()
 }
 
 /// Marks the faults between applications as ineffective whose links no connection has used.

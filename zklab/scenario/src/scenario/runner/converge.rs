@@ -73,6 +73,7 @@ impl Executor {
     /// Heals the faults and evaluates the final conditions. The workload runs until the trees are
     /// compared.
     pub(crate) async fn converge(self: &Arc<Self>) -> Convergence {
+        self.await_limited_takeovers().await;
         let mut result = Convergence {
             begin_us: Some(self.lab.timeline_now_us()),
             ..Convergence::default()

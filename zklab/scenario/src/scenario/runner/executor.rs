@@ -1,7 +1,7 @@
 //! Executes a plan: runs each step when its triggers fire, and samples the nodes' states while the
 //! workload runs.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use super::existing_lab::{ScopedRequest, heal_request};
 use super::host_monitor::{HostMonitor, RunQueueTimes};
 use super::lab::Lab;
 use super::message;
-use super::placement::{is_aimed_at_leader, move_clients_to_leader};
 use super::program::{self, ProgramRunner};
 use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
 use crate::fault::registry::ParsedStep;
+use crate::fault::takeover::Takeover;
 use crate::id::NodeId;
 use crate::load::LoadHandle;
 use crate::observe::stall::LostTime;
@@ -28,6 +28,7 @@ use crate::scenario::plan::to_toml::render_condition;
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::action;
 use crate::scenario::spec::condition::{ObservedLab, WhenCondition};
+use crate::scenario::spec::expect::Expectations;
 use crate::scenario::verdict::exits;
 use crate::supervisor::protocol::Request;
 
@@ -52,10 +53,8 @@ pub(crate) struct Executor {
     pub(crate) programs: ProgramRunner,
     /// When the steps started, in microseconds on the event timeline.
     pub(crate) begin_us: u64,
-    /// Whether clients are moved to the leader before its faults.
-    pub(super) moves_clients: bool,
-    /// The expectation `no_owner_max` for the case's servers.
-    pub(super) owner_limits: BTreeMap<String, u64>,
+    /// The expectations for the case's servers.
+    pub(super) limits: Expectations,
     /// Set to true to stop execution. No step starts after that.
     stop: watch::Sender<bool>,
     /// The highest node id that a step may name.
@@ -90,6 +89,8 @@ pub(crate) struct ExecutionRecords {
     pub(crate) effects: Vec<StepAttempt>,
     /// Result of each user program, and whether it is required to succeed.
     pub(crate) programs: Vec<(ProgramResult, bool)>,
+    /// The takeover records that the run reports.
+    pub(super) takeovers: Vec<Takeover>,
     /// The id of the network fault that each step has injected, by step id.
     fault_ids: HashMap<String, String>,
     /// When the last timed fault heals, in microseconds on the event timeline.
@@ -106,8 +107,7 @@ impl Executor {
             plan,
             load,
             programs,
-            moves_clients: false,
-            owner_limits: BTreeMap::new(),
+            limits: Expectations::default(),
             stop: watch::Sender::default(),
             records: Mutex::default(),
         }
@@ -117,8 +117,8 @@ impl Executor {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs all steps once, and waits until the plan's duration has passed and all timed faults
-    /// have healed.
+    /// Runs all steps once, and waits until the plan's duration has passed, all timed faults have
+    /// healed, and the takeovers are complete.
     pub(crate) async fn run_plan(self: &Arc<Self>) {
         self.run_round(self.plan.steps.clone()).await;
     }
@@ -154,9 +154,6 @@ impl Executor {
     }
 
     async fn run_round(self: &Arc<Self>, steps: Vec<PlannedStep>) {
-        if self.moves_clients && steps.iter().any(is_aimed_at_leader) {
-            move_clients_to_leader(self).await;
-        }
         let last_start = steps.iter().filter_map(|step| step.at_us).max();
         let channel = |step: &PlannedStep| (step.id.clone(), watch::Sender::default());
         let round = Arc::new(Round {
@@ -172,8 +169,12 @@ impl Executor {
         let _ = tasks.join_all().await;
         let end_us = round.begin_us + self.plan.duration_us;
         let end_us = end_us.max(self.records().last_heal_us);
+        let end = async {
+            self.sleep_until(end_us).await;
+            self.await_takeovers().await;
+        };
         tokio::select! {
-            () = self.sleep_until(end_us) => {}
+            () = end => {}
             () = self.stopped() => {}
         }
     }
@@ -287,10 +288,6 @@ impl Executor {
                 let at = done.wait_for(Option::is_some).await.ok().and_then(|at| *at);
                 let at = at.ok_or_else(unknown)?;
                 self.sleep_until(at + later).await;
-                let may_be_delayed = step.at_us.is_none() && step.when.is_none();
-                if self.moves_clients && may_be_delayed && is_aimed_at_leader(step) {
-                    move_clients_to_leader(self).await;
-                }
             }
             Some(StepTrigger::Event(kind, later)) => {
                 let (what, first) = (format!("the event {kind}"), self.first_event(round, kind));

@@ -30,6 +30,8 @@ const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) struct ReceivedEvents {
     events: Mutex<Vec<LabEvent>>,
     count: watch::Sender<usize>,
+    /// The last event of an existing lab before the run.
+    skipped_seq: u64,
 }
 
 impl ReceivedEvents {
@@ -44,6 +46,11 @@ impl ReceivedEvents {
     /// Returns a receiver that is notified of every new event.
     pub(crate) fn subscribe(&self) -> watch::Receiver<usize> {
         self.count.subscribe()
+    }
+
+    /// Returns the sequence number up to which the lab's events have arrived.
+    pub(super) fn last_seq(&self) -> u64 {
+        (self.lock().last().map_or(0, |event| event.seq)).max(self.skipped_seq)
     }
 
     /// Calls `read` with all events so far.
@@ -267,8 +274,11 @@ fn follow_events(
     past: Vec<LabEvent>,
     offset_us: u64,
 ) -> Result<Arc<ReceivedEvents>, LabError> {
-    let events = Arc::new(ReceivedEvents::default());
     let last_seq = past.last().map_or(0, |event| event.seq);
+    let events = Arc::new(ReceivedEvents {
+        skipped_seq: last_seq,
+        ..ReceivedEvents::default()
+    });
     current_state_events(past)
         .into_iter()
         .for_each(|event| events.push(event));

@@ -15,11 +15,12 @@ pub mod kubernetes;
 pub(crate) mod lab;
 pub(crate) mod message;
 mod owners;
-mod placement;
 pub mod program;
+mod reconnects;
 mod relay;
 mod round;
 pub mod service;
+mod takeovers;
 pub mod test_options;
 pub(crate) mod user_command;
 mod violation_trace;
@@ -43,6 +44,7 @@ use self::program::ProgramRunner;
 use self::round::RoundOptions;
 use self::test_options::TestOptions;
 use self::user_command::{ScratchDir, UserCommand, shell_join};
+use super::artifacts::applications::ApplicationRecord;
 use super::artifacts::record::{
     CheckResult, EXISTING_LAB_SKIP_REASON, LoadRecord, RunRecord, Verdict,
 };
@@ -242,6 +244,9 @@ fn run_within(
     let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
     let mut request = up_request(case, start_us);
     scratch.pass_to_apps(&mut request);
+    reconnects::configure(case, options, &mut request);
+    // The elections for `lab.leader` must not disturb the applications.
+    request.defers_apps = case.plan.own.leader.is_some();
     round.apply(&mut record, &mut request);
     let lab = match (&case.on, options) {
         (Some(guest), _) => Lab::attach(guest),
@@ -323,6 +328,7 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
         relay: relay::is_needed(plan),
         settings: plan.own.settings.clone(),
         apps: plan.own.apps.clone(),
+        restart_apps_ms: plan.own.restart_apps_us.map(|us| us.div_ceil(1000)),
         // The profile was validated when the scenario was parsed.
         profile: plan
             .profile
@@ -378,6 +384,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         load: LoadRecord::default(),
         programs: Vec::new(),
         recovery: None,
+        applications: ApplicationRecord::default(),
         faults: 0,
         story: Vec::new(),
         repro,
@@ -444,6 +451,7 @@ async fn run_on_lab(
     };
     let machine = (reading, oom_kills);
     apps::save_logs_and_record_crashes(stage, &info, run_dir, &events)?;
+    record.applications = apps::record(stage, case, options, &info, &events);
     evaluate::evaluate(
         case, run_dir, record, &execution, log_check, &events, machine,
     );
@@ -578,6 +586,7 @@ async fn execute(
     run_dir: &RunDir,
 ) -> Result<Execution, (Arc<Executor>, LabError)> {
     let elected = initial_leader::elect(&lab, case.plan.own.leader).await;
+    let started = apps::start_deferred(&lab, &case.plan).await;
     // Like servers in production, those of a new lab have long since written their first files.
     let has_new_disks = lab.existing.is_none() && case.plan.intercept_mode() != InterceptMode::No;
     let mut written_back = Ok(());
@@ -592,12 +601,11 @@ async fn execute(
     let mut programs = ProgramRunner::new(info, run_dir.path());
     scratch.pass_to_programs(&mut programs);
     let mut stage = Executor::new(lab, case.plan.clone(), handle, programs);
-    stage.moves_clients = case.subject.is_some() && info.relay.is_some();
-    let expect = case.plan.expect.for_server(case.servers.has_apache());
-    stage.owner_limits = expect.no_owner_max;
+    stage.limits = case.plan.expect.for_server(case.servers.has_apache());
     stage.follow_owners().await;
     let stage = Arc::new(stage);
     stage.record_failed_key("lab.leader", elected);
+    stage.record_failed_key("lab.apps", started);
     stage.record_failed_key("lab.data", written_back);
     let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
     let outcome = match &case.subject {

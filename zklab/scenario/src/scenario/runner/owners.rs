@@ -7,16 +7,24 @@ use tokio::time::{sleep, timeout};
 use super::executor::Executor;
 use crate::error::{Exit, LabError};
 use crate::event::LabEvent;
+use crate::event::owner::OwnerChange;
 use crate::fault::owner::{self, OwnerReport};
-use crate::observe::ownership::{changes_of, gaps};
+use crate::observe::ownership::{changes_by_path, gaps, is_selected};
 use crate::scenario::plan::PlannedStep;
-use crate::scenario::spec::expect::{self, ExpectationResult};
+use crate::scenario::spec::expect::{self, ExpectationResult, NO_OWNER_MAX, render_measured};
 use crate::supervisor::protocol::Request;
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
 /// to expire.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for which the run waits for a late owner, so that a missed limit has its real time.
+const LATE_OWNER_WAIT: Duration = Duration::from_secs(30);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Returns the time after which the run stops waiting for the next owner.
+pub(super) fn successor_timeout(limit_us: u64, session_timeout_ms: u64) -> Duration {
+    Duration::from_micros(limit_us).max(Duration::from_millis(session_timeout_ms)) + LATE_OWNER_WAIT
+}
 
 impl Executor {
     async fn find_owner(&self, path: &str) -> Result<OwnerReport, LabError> {
@@ -58,55 +66,78 @@ impl Executor {
         }
     }
 
-    /// Makes the lab report the owners of the paths in `no_owner_max`, whichever clients they are.
+    /// Makes the lab report the owners of the paths that the scenario names, whichever clients they
+    /// are, and waits for its events so far.
     pub(super) async fn follow_owners(&self) {
-        for path in self.owner_limits.keys() {
+        for (pattern, _) in self.named_owners() {
             // The path is followed even if the lab has no leader yet.
-            let _ = self.find_owner(path).await;
+            if let Ok(report) = self.find_owner(pattern).await {
+                self.await_events(report.last_seq).await;
+            }
         }
     }
 
-    /// Evaluates `no_owner_max` after the final heal, which began at `heal_us`.
+    /// Returns true if the lab may have clients that outlive the run's own programs.
+    pub(super) fn has_contenders(&self) -> bool {
+        !self.plan.own.apps.is_empty() || self.lab.existing.is_some()
+    }
+
+    /// Evaluates `takeover_max` and `no_owner_max` after the final heal, which began at `heal_us`.
     pub(super) async fn evaluate_owner_limits(&self, heal_us: u64) -> Vec<ExpectationResult> {
-        let mut results = Vec::new();
-        for (path, limit_us) in &self.owner_limits {
-            results.push(self.evaluate_owner_limit(path, *limit_us, heal_us).await);
+        let mut results = self.evaluate_takeovers(heal_us).await;
+        for (pattern, limit_us) in &self.limits.no_owner_max {
+            let got = self.longest_gap_us(pattern, *limit_us, heal_us).await;
+            results.push(expect::evaluate_owner_limit(
+                NO_OWNER_MAX,
+                pattern,
+                *limit_us,
+                &got,
+            ));
         }
         results
     }
 
-    /// Waits until the path has an owner or has exceeded its limit, so that an open gap never
+    /// Waits until each selected path has an owner or has timed out, so that an open gap never
     /// passes. If the run's own programs were the only clients, their end is that of the period.
-    async fn evaluate_owner_limit(
+    async fn longest_gap_us(
         &self,
-        path: &str,
+        pattern: &str,
         limit_us: u64,
         heal_us: u64,
-    ) -> ExpectationResult {
-        let has_contenders = !self.plan.own.apps.is_empty() || self.lab.existing.is_some();
+    ) -> Result<u64, String> {
+        let has_contenders = self.has_contenders();
         loop {
-            let now_us = self.lab.timeline_now_us();
             // The response makes the lab publish all changes so far.
-            let Ok(report) = self.find_owner(path).await else {
-                return expect::evaluate_owner_gap(path, limit_us, Err("unknown"));
-            };
+            let report = self.find_owner(pattern).await;
+            let report = report.map_err(|failure| format!("unknown ({})", failure.cause))?;
             self.await_events(report.last_seq).await;
-            let changes = self.lab.events.with(|events| changes_of(path, events));
-            let end_us = if has_contenders { now_us } else { heal_us };
-            let gaps = gaps(&changes, &(self.begin_us..end_us));
-            let (got, since_us) = match changes.last() {
-                None => (Err("never an owner"), heal_us),
-                Some((_, last)) if has_contenders && last.live_owner().is_none() => (
-                    Err("still no owner at the limit"),
-                    gaps.last().map_or(now_us, |gap| gap.start),
-                ),
-                Some(_) => {
-                    let lengths = gaps.iter().map(|gap| gap.end - gap.start);
-                    (Ok(lengths.max().unwrap_or(0)), now_us)
+            let now_us = self.lab.timeline_now_us();
+            let period = self.begin_us..if has_contenders { now_us } else { heal_us };
+            let paths = self
+                .lab
+                .events
+                .with(|events| selected_changes(pattern, events));
+            let gaps = Vec::from_iter(paths.iter().flat_map(|changes| gaps(changes, &period)));
+            if paths.is_empty() {
+                if !has_contenders || now_us.saturating_sub(heal_us) > limit_us {
+                    return Err("never an owner".to_owned());
                 }
-            };
-            if got.is_ok() || !has_contenders || now_us.saturating_sub(since_us) > limit_us {
-                return expect::evaluate_owner_gap(path, limit_us, got);
+            } else if let Some(open) = gaps.iter().find(|gap| gap.end == now_us) {
+                let owners = paths
+                    .iter()
+                    .flatten()
+                    .filter_map(|one| one.1.owner.as_ref());
+                let timeout_ms = owners.map(|owner| owner.timeout_ms).max().unwrap_or(0);
+                if self.has_timed_out(open.start, successor_timeout(limit_us, timeout_ms)) {
+                    let time = render_measured(open.end - open.start);
+                    return Err(format!("still no owner after {time}"));
+                }
+            } else {
+                return Ok(gaps
+                    .iter()
+                    .map(|gap| gap.end - gap.start)
+                    .max()
+                    .unwrap_or(0));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -115,10 +146,21 @@ impl Executor {
     /// Waits until the event `seq` has arrived, which it does on another connection than responses.
     async fn await_events(&self, seq: u64) {
         let mut count = self.lab.events.subscribe();
-        let has_arrived = |events: &[LabEvent]| events.iter().rev().any(|event| event.seq >= seq);
         let arrival =
-            async { while !self.lab.events.with(has_arrived) && count.changed().await.is_ok() {} };
+            async { while self.lab.events.last_seq() < seq && count.changed().await.is_ok() {} };
         // The stream ends only if the lab has stopped, which the verdict reports.
         let _ = timeout(OWNER_TIMEOUT, arrival).await;
     }
+}
+
+/// Returns the changes of each path that a pattern selects.
+fn selected_changes(pattern: &str, events: &[LabEvent]) -> Vec<Vec<(u64, OwnerChange)>> {
+    let is_match = |(_, change): &(u64, OwnerChange)| match &change.owner {
+        Some(owner) => is_selected(pattern, &change.path, owner),
+        None => change.path == pattern,
+    };
+    let paths = changes_by_path(events).into_values();
+    paths
+        .filter(|changes| changes.iter().any(is_match))
+        .collect()
 }

@@ -16,6 +16,7 @@ use crate::fault::registry::StepOptions;
 use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::record::ProgramResult;
+use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Name of the verification in [`ProgramResult::step`].
 pub const VERIFICATION: &str = "verification";
@@ -138,11 +139,13 @@ impl ServiceChecks {
     }
 }
 
-/// Returns an application that has crashed, or the first one if none of them runs.
+/// Returns an application that has crashed, or the first one if none of them runs, unless the lab
+/// restarts them.
 async fn exited_app(executor: &Executor) -> Option<String> {
     let lab = &executor.lab;
-    let apps = lab.status().await.ok()?.apps;
-    let is_none_left = lab.existing.is_none() && apps.iter().all(|app| app.pid.is_none());
+    let mut apps = lab.call::<LabInfo>(Request::Info).await.ok()?.apps;
+    apps.retain(|app| !app.restarts);
+    let is_none_left = lab.existing.is_none() && apps.iter().all(|app| !app.running);
     let mut names = apps.into_iter().map(|app| app.name);
     names.find(|name| is_none_left || lab.events.with(|all| first_crash(name, all).is_some()))
 }

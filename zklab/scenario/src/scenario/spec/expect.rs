@@ -31,14 +31,19 @@ pub struct Expectations {
     pub ops_min: Option<u64>,
     /// Maximum time without an owner, by the path of an ephemeral znode or a lock.
     pub(crate) no_owner_max: BTreeMap<String, u64>,
+    /// Maximum time from a fault until another application is the owner, by path.
+    pub(crate) takeover_max: BTreeMap<String, u64>,
     /// Overrides for ensembles that include Apache ZooKeeper.
     pub apache: Option<Box<Self>>,
 }
 
 /// Key of the limits on the time without an owner. It also starts the names of their results.
 pub const NO_OWNER_MAX: &str = "no_owner_max";
+/// Key of the limits on the time from a fault to the takeover, and the start of their results' names.
+pub const TAKEOVER_MAX: &str = "takeover_max";
 
-const KEYS: [&str; 8] = [
+const KEYS: [&str; 9] = [
+    TAKEOVER_MAX,
     NO_OWNER_MAX,
     "no_writes_max",
     "p99_max",
@@ -80,23 +85,27 @@ fn parse_limits(section: &Section<'_>) -> Result<Expectations, LabError> {
         converge_within: amount("converge_within", Unit::Time)?,
         quorum_regained_within: amount("quorum_regained_within", Unit::Time)?,
         ops_min: amount("ops_min", Unit::Count)?,
-        no_owner_max: parse_owner_limits(section)?,
+        no_owner_max: parse_owner_limits(section, NO_OWNER_MAX)?,
+        takeover_max: parse_owner_limits(section, TAKEOVER_MAX)?,
         apache: None,
     })
 }
 
-fn parse_owner_limits(section: &Section<'_>) -> Result<BTreeMap<String, u64>, LabError> {
-    let Some(table) = section.get(NO_OWNER_MAX) else {
+fn parse_owner_limits(
+    section: &Section<'_>,
+    key: &'static str,
+) -> Result<BTreeMap<String, u64>, LabError> {
+    let Some(table) = section.get(key) else {
         return Ok(BTreeMap::new());
     };
-    let example = r#"for example: no_owner_max = { "/service/leader" = "10s" }"#;
+    let example = &format!(r#"for example: {key} = {{ "/service/leader" = "10s" }}"#);
     let entries = (table.key_value_entries()).map_err(|failure| failure.hint(example))?;
     let limits = entries.iter().map(|(entry, _)| {
         let path = entry.key();
-        let is_name = |name: &str| !name.is_empty() && !name.contains(['*', '?']);
+        let is_name = |name: &str| !name.is_empty();
         if path != "/" && !(path.strip_prefix('/')).is_some_and(|rest| rest.split('/').all(is_name))
         {
-            let cause = format!("{path:?} is not the path of one znode");
+            let cause = format!("{path:?} is not the path of a znode");
             return Err(entry.error(cause).hint(example));
         }
         Ok((path.to_owned(), entry.amount(Unit::Time)?))
@@ -125,6 +134,9 @@ impl Expectations {
                 .quorum_regained_within
                 .or(self.quorum_regained_within),
             ops_min: apache.ops_min.or(self.ops_min),
+            takeover_max: (self.takeover_max.clone().into_iter())
+                .chain(apache.takeover_max.clone())
+                .collect(),
             no_owner_max: (self.no_owner_max.clone().into_iter())
                 .chain(apache.no_owner_max.clone())
                 .collect(),
@@ -338,18 +350,23 @@ pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<Ex
     results
 }
 
-/// Evaluates `no_owner_max` for one path, given its longest gap or the reason why that is unknown.
-pub(crate) fn evaluate_owner_gap(
+/// Evaluates the limit `key` for one path, given its longest time or the reason why there is none.
+pub(crate) fn evaluate_owner_limit(
+    key: &str,
     path: &str,
     limit_us: u64,
-    got: Result<u64, &str>,
+    got: &Result<u64, String>,
 ) -> ExpectationResult {
-    evaluate_duration(
-        &format!("{NO_OWNER_MAX} {path}"),
-        limit_us,
-        got,
-        Period::Workload,
-    )
+    let got = got.as_ref().copied().map_err(String::as_str);
+    evaluate_duration(&format!("{key} {path}"), limit_us, got, Period::Workload)
+}
+
+/// Formats a measured time for a result.
+pub(crate) fn render_measured(us: u64) -> String {
+    match us {
+        ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
+        _ => Unit::Time.render(us / 1000 * 1000),
+    }
 }
 
 fn evaluate_duration(
@@ -358,14 +375,10 @@ fn evaluate_duration(
     got: Result<u64, &str>,
     during: Period,
 ) -> ExpectationResult {
-    let time = |us: u64| match us {
-        ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
-        _ => Unit::Time.render(us / 1000 * 1000),
-    };
     ExpectationResult {
         what: what.to_owned(),
         wanted: format!("at most {}", Unit::Time.render(limit_us)),
-        got: got.map_or_else(str::to_owned, time),
+        got: got.map_or_else(str::to_owned, render_measured),
         ok: got.is_ok_and(|got_us| got_us <= limit_us),
         timing: Timing::Duration {
             during,

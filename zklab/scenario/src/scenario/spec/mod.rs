@@ -207,7 +207,7 @@ pub(super) const KEYS: [&str; 15] = [
     "$schema", "name", "about", "seeds", "duration", "pace", "lab", "load", "step", "fault",
     "final", "expect", "check", "matrix", "v",
 ];
-const LAB_KEYS: [&str; 12] = [
+const LAB_KEYS: [&str; 13] = [
     "nodes",
     "observers",
     "tick",
@@ -220,6 +220,7 @@ const LAB_KEYS: [&str; 12] = [
     setup::KEYS[3],
     setup::KEYS[4],
     setup::KEYS[5],
+    setup::KEYS[6],
 ];
 /// Keys of the `load` table.
 pub(super) const LOAD_KEYS: [&str; 7] = [

@@ -51,6 +51,7 @@ pub fn schema() -> Value {
     let expect = json!({
         "no_writes_max": time, "p99_max": time, "sessions_lost": { "type": "integer" }, "epoch_bumps": count,
         "converge_within": time, "quorum_regained_within": time, "ops_min": { "type": "integer" },
+        "takeover_max": { "type": "object", "additionalProperties": time },
         "no_owner_max": { "type": "object", "additionalProperties": time },
     });
     let mut with_apache = expect.clone();
@@ -69,7 +70,7 @@ pub fn schema() -> Value {
         "about": { "type": "string", "description": "One-line description" },
         "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
-        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "jvm": words, "relay": { "type": "boolean" }, "leader": { "type": "string" } })),
+        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "restart_apps": time, "jvm": words, "relay": { "type": "boolean" }, "leader": { "type": "string" } })),
         "load": table(json!({ "clients": count, "via": client_kind_schema(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time, "canaries": words, "burst": burst_schema() })),
         "step": { "type": "array", "items": step },
         "fault": { "type": "array", "items": fault },

@@ -4,12 +4,21 @@
 use super::reader::Section;
 use crate::ensemble::apps::AppRequest;
 use crate::error::LabError;
+use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::node::Settings;
 use crate::node::settings::{parse_setting, parse_variable};
 
 /// The keys of the `lab` table that this module parses.
-pub(crate) const KEYS: [&str; 6] = ["set", "env", "jvm", "apps", "relay", "leader"];
+pub(crate) const KEYS: [&str; 7] = [
+    "set",
+    "env",
+    "jvm",
+    "apps",
+    "restart_apps",
+    "relay",
+    "leader",
+];
 
 /// Additional server settings and applications of a scenario's lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +27,8 @@ pub struct LabSetup {
     pub settings: Settings,
     /// Applications to run in the lab.
     pub apps: Vec<AppRequest>,
+    /// Time after which an application that exits on its own is restarted.
+    pub restart_apps_us: Option<u64>,
     /// Whether the lab has the client relay even if no step needs it.
     pub forces_relay: bool,
     /// The node that must be the leader when the workload starts.
@@ -33,7 +44,11 @@ impl LabSetup {
         let jvm = lab.get("jvm").map(|options| options.texts());
         let relay = lab.get("relay").map(|value| value.boolean());
         let leader = lab.get("leader").map(|value| value.node(voters));
+        let restart = lab
+            .get("restart_apps")
+            .map(|value| value.amount(Unit::Time));
         Ok(Self {
+            restart_apps_us: restart.transpose()?,
             leader: leader.transpose()?,
             forces_relay: relay.transpose()?.unwrap_or(false),
             settings: Settings {
@@ -70,6 +85,9 @@ impl LabSetup {
             if !all.is_empty() {
                 text.push_str(&format!(", {key} = {{ {} }}", all.join(", ")));
             }
+        }
+        if let Some(us) = self.restart_apps_us {
+            text.push_str(&format!(", restart_apps = \"{}\"", Unit::Time.render(us)));
         }
         if let Some(leader) = self.leader {
             text.push_str(&format!(", leader = \"{leader}\""));
@@ -115,7 +133,7 @@ mod tests {
 
     #[test]
     fn lab_setup_round_trips_through_plan() {
-        let lab = r#"set = { "jute.maxbuffer" = 4194304 }, env = { TZ = "UTC" }, apps = { web = "cat" }, jvm = "-Xmx1g", relay = true, leader = "n4""#;
+        let lab = r#"set = { "jute.maxbuffer" = 4194304 }, env = { TZ = "UTC" }, apps = { web = "cat" }, jvm = "-Xmx1g", restart_apps = "1s", relay = true, leader = "n4""#;
         let text =
             format!("name = \"x\"\nlab = {{ {lab} }}\n[[step]]\ndo = \"link web:n1 delay 5ms\"\n");
         let plan = |text: &str| {

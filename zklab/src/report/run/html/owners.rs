@@ -5,8 +5,10 @@ use super::canvas::{Canvas, bar};
 use super::{format_duration, format_time_since_start};
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::timeline::RunTimeline;
+use crate::report::format_ms;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
+use crate::report::takeover::describe_outcome;
 use crate::traffic::count_noun;
 
 /// Maximum number of paths in the timeline, and in the tables.
@@ -69,7 +71,7 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
     let meaning = "The lab sees who owns a znode, not who acts as the leader: only your own check \
                    finds a split brain. A gap is a time without an owner, or with one whose \
                    application has exited. A paused or isolated owner stays the owner until its \
-                   session ends.";
+                   session ends, so a takeover counts from the fault instead.";
     page.element("p", &[("class", &"meaning")], meaning);
     for history in histories.iter().take(TABLES_MAX) {
         if history.is_prominent {
@@ -78,6 +80,7 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
             page.open("details", &[]);
         }
         page.element("summary", &[], summarize(history));
+        write_takeovers(page, history);
         write_changes(page, history, timeline);
         page.close("details");
     }
@@ -90,10 +93,36 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
 
 fn summarize(history: &OwnerHistory) -> String {
     let (path, gaps) = (&history.path, count_noun(history.gaps.len(), "gap"));
-    match history.gaps.iter().map(|gap| gap.end - gap.start).max() {
-        Some(us) => format!("{path}: {gaps}, the longest {}", format_duration(us)),
-        None => format!("{path}: no gap"),
+    let gaps = match history.gaps.iter().map(|gap| gap.end - gap.start).max() {
+        Some(us) => format!("{gaps}, the longest {}", format_duration(us)),
+        None => "no gap".to_owned(),
+    };
+    match history.takeovers.iter().max_by_key(|one| one.observed_us) {
+        Some(longest) => format!("{path}: {}; {gaps}", describe_outcome(longest)),
+        None => format!("{path}: {gaps}"),
     }
+}
+
+fn write_takeovers(page: &mut Markup, history: &OwnerHistory) {
+    if history.takeovers.is_empty() {
+        return;
+    }
+    let columns = ["time", "fault", "owner", "session ended after", "takeover"];
+    let mut table = Table::begin(page, "cards", columns);
+    for record in &history.takeovers {
+        table
+            .row("")
+            .cell("number", format_time_since_start(record.fault.t_us));
+        table
+            .cell("", &record.fault.text)
+            .cell("", record.victim.name());
+        table.cell(
+            "number",
+            record.session_ended_ms.map(format_ms).unwrap_or_default(),
+        );
+        table.cell("", describe_outcome(record));
+    }
+    table.end();
 }
 
 fn write_changes(page: &mut Markup, history: &OwnerHistory, timeline: &RunTimeline) {

@@ -130,6 +130,9 @@ impl ClusterTarget {
         if (expect.iter().flatten()).any(|expect| !expect.no_owner_max.is_empty()) {
             return Err(unsupported("no_owner_max works only in a lab"));
         }
+        if (expect.iter().flatten()).any(|expect| !expect.takeover_max.is_empty()) {
+            return Err(unsupported("takeover_max works only in a lab"));
+        }
         if plan.canaries.is_some() || plan.own.leader.is_some() {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }

@@ -93,8 +93,11 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     }
     page.open("section", &[("id", &"applications")]);
     page.element("h2", &[], "What the application experienced");
+    for note in &run_dir.run.applications.notes {
+        page.element("p", &[("class", &"note")], format!("Note: {note}."));
+    }
     match TrafficSummary::read(&run_dir.dir) {
-        Some(traffic) => summary(page, traffic, &run_dir.dir),
+        Some(traffic) => summary(page, traffic, run_dir),
         None => {
             let text = "The lab had no client relay, so the requests were not recorded.";
             page.element("p", &[("class", &"note")], text);
@@ -111,12 +114,18 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
 }
 
 /// Writes the counts of the faults that reached the applications, and the warnings.
-fn summary(page: &mut Markup, traffic: TrafficSummary, dir: &Path) {
+fn summary(page: &mut Markup, traffic: TrafficSummary, run_dir: &RunData) {
     let experience = traffic.total();
     page.element("p", &[("class", &"meaning")], format!("{experience}."));
-    let signalled = apps_with_process_faults(dir, traffic.by_app.keys());
+    let signalled = apps_with_process_faults(&run_dir.dir, traffic.by_app.keys());
     let mut alerts = traffic.notices;
-    if !experience.has_fault() && signalled.is_empty() {
+    let has_lost_path = run_dir
+        .run
+        .applications
+        .takeovers
+        .iter()
+        .any(|one| !one.changes.is_empty());
+    if !experience.has_fault() && signalled.is_empty() && !has_lost_path {
         alerts.insert(0, "no fault reached the application".to_owned());
     }
     let warnings = traffic.warnings.into_iter();

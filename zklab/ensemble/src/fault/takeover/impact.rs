@@ -1,0 +1,146 @@
+//! Determines from a lab's events how each fault affects the owner of a znode.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Hit, OwnerTerm};
+use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use crate::fault::client::parse_text;
+use crate::observe::ownership::is_selected;
+use crate::relay::{ClientAction, ClientFault};
+
+/// Effect of a fault on the owner of a znode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FaultImpact {
+    /// The owner is killed, stopped, paused, expired, or cut off from all servers.
+    Disabling,
+    /// The fault affects the owner's links or connection, and the owner may keep working.
+    Partial,
+    /// The fault has another target, such as a server.
+    Indirect,
+}
+
+/// One fault from its injection to its heal.
+pub(super) struct FaultPeriod<'a> {
+    pub(super) details: &'a FaultDetails,
+    pub(super) start_us: u64,
+    /// `u64::MAX` while the fault is active.
+    pub(super) end_us: u64,
+    /// The rule of a client fault that acts when it is injected, and not at a later request.
+    immediate_rule: Option<ClientFault>,
+    /// The names of the lab's servers at the injection.
+    servers: BTreeSet<String>,
+}
+
+/// The faults of a lab in the order of their injection.
+pub(super) struct FaultHistory<'a>(Vec<FaultPeriod<'a>>);
+
+impl<'a> FaultHistory<'a> {
+    pub(super) fn of(events: &'a [LabEvent]) -> Self {
+        let (mut faults, mut servers) = (Vec::<FaultPeriod<'_>>::new(), BTreeSet::new());
+        for event in events {
+            let position = |id: &str| faults.iter().rposition(|one| one.details.id == id);
+            match &event.kind {
+                LabEventKind::NodeSpawned { .. } => servers.extend(event.node),
+                LabEventKind::NodeRemoved { .. } => servers.retain(|id| Some(*id) != event.node),
+                // The event is repeated whenever its fault changes.
+                LabEventKind::FaultOn(details) if position(&details.id).is_none() => {
+                    let rule =
+                        (details.what == FaultKind::Client).then(|| parse_text(&details.fault));
+                    faults.push(FaultPeriod {
+                        details,
+                        start_us: event.t_us,
+                        end_us: u64::MAX,
+                        immediate_rule: rule.and_then(Result::ok).filter(ClientFault::is_immediate),
+                        servers: servers.iter().map(ToString::to_string).collect(),
+                    });
+                }
+                LabEventKind::FaultOff(details) => {
+                    if let Some(index) = position(&details.id) {
+                        faults[index].end_us = event.t_us;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Self(faults)
+    }
+
+    /// Returns the faults that overlap a term, each with its impact on the owner.
+    pub(super) fn impacts_on(&self, term: &OwnerTerm<'_>) -> impl Iterator<Item = Hit<'_>> {
+        (self.0.iter())
+            .filter(|fault| fault.start_us < term.end_us && fault.end_us >= term.start_us)
+            .map(|fault| (fault, fault.impact_on(term)))
+    }
+
+    /// Returns the first time of a term at which no fault disabled its owner. A lock passes to the
+    /// next session even if the application of that session is paused.
+    pub(super) fn first_enabled_us(&self, term: &OwnerTerm<'_>) -> Option<u64> {
+        let mut t_us = term.start_us;
+        for (fault, impact) in self.impacts_on(term) {
+            if impact == FaultImpact::Disabling && fault.start_us < t_us {
+                t_us = t_us.max(fault.end_us);
+            }
+        }
+        (t_us < term.end_us).then_some(t_us)
+    }
+}
+
+impl FaultPeriod<'_> {
+    fn impact_on(&self, term: &OwnerTerm<'_>) -> FaultImpact {
+        let FaultDetails {
+            what, fault, nodes, ..
+        } = self.details;
+        match (&self.immediate_rule, &term.owner.app) {
+            (Some(rule), _) if self.is_target_of(rule, term) => match rule.action {
+                ClientAction::Expire | ClientAction::Pause { .. } => FaultImpact::Disabling,
+                _ => FaultImpact::Partial,
+            },
+            (_, Some(app)) if what.is_of_network() => self.impact_of_links(app),
+            (_, Some(app))
+                if what.is_of_process()
+                    && nodes.is_empty()
+                    && fault.split(' ').any(|word| word == app) =>
+            {
+                FaultImpact::Disabling
+            }
+            _ => FaultImpact::Indirect,
+        }
+    }
+
+    fn is_target_of(&self, rule: &ClientFault, term: &OwnerTerm<'_>) -> bool {
+        let owner = term.owner;
+        let was_owner = |pattern: &String| {
+            self.start_us >= term.start_us && is_selected(pattern, term.path, owner)
+        };
+        (rule.app.is_none() || rule.app == owner.app || owner.app.is_none())
+            && rule
+                .session
+                .is_none_or(|id| id.to_string() == owner.session)
+            && rule.owner.as_ref().is_none_or(was_owner)
+    }
+
+    fn impact_of_links(&self, app: &str) -> FaultImpact {
+        let links = || {
+            self.details
+                .links
+                .iter()
+                .filter_map(|link| link.split_once('>'))
+        };
+        let is_cut =
+            |server: &String| links().any(|link| link == (app, server) || link == (server, app));
+        let is_between_servers =
+            |(from, to)| self.servers.contains(from) && self.servers.contains(to);
+        if self.details.what == FaultKind::Partition && self.servers.iter().all(is_cut) {
+            FaultImpact::Disabling
+        } else if links().any(|(from, to)| from == app || to == app)
+            && !links().any(is_between_servers)
+        {
+            FaultImpact::Partial
+        } else {
+            FaultImpact::Indirect
+        }
+    }
+}
