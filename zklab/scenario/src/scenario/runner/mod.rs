@@ -444,13 +444,14 @@ async fn run_on_lab(
     if options.rotation.is_some() {
         application_faults::remove_rule_events(&mut events);
     }
+    // The next check kills the servers, which would fill the applications' output with errors.
+    apps::save_logs_and_record_crashes(stage, &info, run_dir, &events)?;
     let log_check = if case.plan.check.logs && !execution.is_interrupted {
         Some(kill_servers_and_compare_logs(&stage.lab, &nodes, run_dir, &events).await)
     } else {
         None
     };
     let machine = (reading, oom_kills);
-    apps::save_logs_and_record_crashes(stage, &info, run_dir, &events)?;
     record.applications = apps::record(stage, case, options, &info, &events);
     evaluate::evaluate(
         case, run_dir, record, &execution, log_check, &events, machine,

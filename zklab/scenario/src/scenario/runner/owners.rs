@@ -128,8 +128,9 @@ impl Executor {
                     .flatten()
                     .filter_map(|one| one.1.owner.as_ref());
                 let timeout_ms = owners.map(|owner| owner.timeout_ms).max().unwrap_or(0);
-                if self.has_timed_out(open.start, successor_timeout(limit_us, timeout_ms)) {
-                    let time = render_measured(open.end - open.start);
+                let open_us = open.end - open.start;
+                if Duration::from_micros(open_us) >= successor_timeout(limit_us, timeout_ms) {
+                    let time = render_measured(open_us);
                     return Err(format!("still no owner after {time}"));
                 }
             } else {

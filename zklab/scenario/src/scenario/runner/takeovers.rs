@@ -54,7 +54,7 @@ impl Executor {
     fn is_awaited(&self, record: &Takeover) -> bool {
         let has_time = |limit_us| {
             let timeout = successor_timeout(limit_us, record.session_timeout_ms);
-            !self.has_timed_out(record.fault.t_us, timeout)
+            Duration::from_micros(record.observed_us) < timeout
         };
         record.is_pending() && self.limit_us_of(record).is_some_and(has_time)
     }
@@ -86,7 +86,7 @@ impl Executor {
             // An application may react to a fault of the servers only after the heal.
             let may_start = |(pattern, limit_us): (&String, &u64)| {
                 !records.iter().any(|one| is_about(pattern, one))
-                    && !self.has_timed_out(heal_us, Duration::from_micros(*limit_us))
+                    && self.lab.timeline_now_us().saturating_sub(heal_us) < *limit_us
             };
             let is_open =
                 records.iter().any(|one| self.is_awaited(one)) || limits.iter().any(may_start);
