@@ -15,7 +15,7 @@ import time
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path += [HERE, os.path.join(os.path.dirname(HERE), "interop.d")]
 
-from servers import CLASSPATH, JAVA_DIR, JVM  # noqa: E402
+from servers import JVM, SERVER_CLASSPATH  # noqa: E402
 from site_files import PROMETHEUS, STEP, Site  # noqa: E402
 from wire import Closed, Raw, digest_id  # noqa: E402
 
@@ -47,7 +47,7 @@ def start(kind, zkd, site):
     """One process for each server that is needed."""
     flags, skip = site.jaas(), ()
     if kind == "apache":
-        # Debian's package has no Prometheus; since 3.10 the admin server is off unless it is asked for.
+        # The jars have no Prometheus; since 3.10 the admin server is off unless it is asked for.
         skip = ("metricsProvider.",) if site.keys.get("metricsProvider.className") == PROMETHEUS else ()
         flags += ["-Dzookeeper.admin.enableServer=false"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ZOO", "JVM", "SERVER_JVM"))}
@@ -55,8 +55,7 @@ def start(kind, zkd, site):
     for index, sid in enumerate(site.started()):
         cfg = site.write(index, sid, skip)
         if kind == "apache":
-            classes = f"{CLASSPATH}:{JAVA_DIR}/servlet-api.jar"
-            args = JVM + ["-Xmx192m", *flags, "-cp", classes, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg]
+            args = JVM + ["-Xmx192m", *flags, "-cp", SERVER_CLASSPATH, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg]
         else:
             args = [zkd, "serve", cfg]
             environment["JVMFLAGS"] = " ".join(flags)

@@ -107,7 +107,7 @@ def evaluate_recipe(runs: str, name: str) -> bool:
     if not is_conclusive:
         print(result["log"])
     for finding in sweep["findings"]:
-        options = ["--server", "apache", *(f"--inject={one}" for one in injections(finding))]
+        options = ["--server", "apache:3.8.0", *(f"--inject={one}" for one in injections(finding))]
         apache = zklab_test(runs, options, RECIPES[name])
         output = "\n".join(line for one in apache["sweep"]["findings"] for line in one["tail"])
         violation = re.search(r"invariant violated: (.*)", output)

@@ -11,10 +11,13 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "test.d"))
 import repetition
+from counts import Counts, read_counts
 
 # These groups start first, so that the run does not end with one long group running alone.
 SLOWEST = (
     "differences-own-apache",
+    "mixed-apache",
+    "mixed-zkd",
     "tls",
     "differences-ensemble-apache",
     "quorum-auth",
@@ -31,12 +34,15 @@ def offer_repetition(title: str) -> None:
     repetition.offer(f"interop {title}", shlex.join(["scripts/interop", "--group", group, *only]))
 
 
-def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
-    """Calls run.py with `arguments` for each group, and returns the exit code of the whole run."""
+def run_groups(groups: list[str], jobs: int, arguments: list[str], omitted: int) -> int:
+    """Calls run.py with `arguments` for each group, and returns the exit code of the whole run.
+
+    `omitted` is the number of tests that the caller has already skipped.
+    """
     processes: list[subprocess.Popen[bytes]] = []
 
-    def run_group(group: str) -> tuple[int, list[str]]:
-        """Prints the output of the group, and returns the number of passes and the failures."""
+    def run_group(group: str) -> tuple[Counts, list[str]]:
+        """Prints the output of the group, and returns its counts and failures."""
         started = time.monotonic()
         command = [sys.executable, sys.argv[0], "--group", group, *arguments]
         # A file, because a pipe would stay open as long as any process that a failed test has left.
@@ -50,7 +56,8 @@ def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
         failures = re.findall(r"^FAIL .*", output, re.MULTILINE)
         if process.returncode != 0 and not failures:
             failures = [f"FAIL {group}: exit code {process.returncode}"]
-        return len(re.findall(r"^ok ", output, re.MULTILINE)), failures
+        passed = len(re.findall(r"^ok ", output, re.MULTILINE))
+        return Counts(passed, len(failures), (read_counts(output) or Counts()).skipped), failures
 
     pool = ThreadPoolExecutor(jobs)
     try:
@@ -62,6 +69,6 @@ def run_groups(groups: list[str], jobs: int, arguments: list[str]) -> int:
     failures = [line for _, lines in results for line in lines]
     for failure in failures:
         offer_repetition(failure.removeprefix("FAIL ").split(": ")[0])
-    passed = sum(count for count, _ in results)
-    print("== all groups", *failures, f"{passed} passed, {len(failures)} failed", sep="\n")
-    return 1 if failures or not passed else 0
+    total = sum((counts for counts, _ in results), Counts(skipped=omitted))
+    print("== all groups", *failures, total, sep="\n")
+    return 1 if failures or not groups else 0

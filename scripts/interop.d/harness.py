@@ -13,6 +13,8 @@ import traceback
 import zlib
 
 from servers import ZKD_KEYS, end_all, is_apache_38
+from counts import Counts
+from prerequisites import IS_CI, MissingError
 from wire import Raw
 
 # Where Apache 3.8.0 (Debian's) and 3.9.5 (which zkd follows) answer differently. A test names the
@@ -112,7 +114,7 @@ class Case:
 class Run:
     def __init__(self, mode, net, directory, zkd, only, ensembles):
         self.mode, self.net, self.dir, self.zkd, self.only = mode, net, directory, zkd, only
-        self.makers, self.passed, self.failed = ensembles, 0, 0
+        self.makers, self.passed, self.failed, self.skipped = ensembles, 0, 0, 0
 
     def selected(self):
         return [t for t in _tests if t[0] in self.makers and (not self.only or any(o in f"{t[0]}/{t[2]}:" for o in self.only))]
@@ -131,7 +133,7 @@ class Run:
             print(kept, flush=True)
         else:
             shutil.rmtree(self.dir, ignore_errors=True)
-        print(f"{self.passed} passed, {self.failed} failed", flush=True)
+        print(Counts(self.passed, self.failed, self.skipped), flush=True)
         return 1 if self.failed or not tests else 0
 
     def run_group(self, group, tests):
@@ -140,6 +142,8 @@ class Run:
             ensemble = self.makers[group](self)
             if ensemble is not None:
                 ensemble.start()
+        except MissingError as e:
+            problem = e
         except Exception as e:  # every test of the group reports it
             problem = f"{group} did not start: {e}"
         try:
@@ -164,6 +168,10 @@ class Run:
                     function(case)
                 finally:
                     signal.alarm(0)
+            except MissingError as e:
+                problem = e
+                if ensemble is None:
+                    end_all()
             except (Exception, Hang) as e:
                 last = traceback.extract_tb(sys.exc_info()[2])
                 at = next((f for f in reversed(last) if "test_" in os.path.basename(f.filename)), last[-1])
@@ -181,6 +189,9 @@ class Run:
             notes = "".join(f" [by version: {d}]" for d in drifts)
             slow = f" ({seconds:.1f} s)" if seconds >= 2 else ""
             print(f"ok {title}{slow}{notes}", flush=True)
+        elif isinstance(problem, MissingError) and not IS_CI:
+            self.skipped += 1
+            print(f"skipped: {title} {problem}", flush=True)
         else:
             self.failed += 1
             line = " ".join(str(problem).split())

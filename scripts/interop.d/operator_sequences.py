@@ -3,7 +3,7 @@
 
 zkd must serve all data after each procedure, or stop in a state that `zkd data` resolves. It may
 lose data only in a sequence in which Apache ZooKeeper fails too, so Apache runs only then. Set
-APACHE to an unpacked release to use that instead of Debian's package.
+APACHE to an unpacked release to use that instead of the one that scripts/interop downloads.
 """
 
 import argparse

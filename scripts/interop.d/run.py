@@ -1,6 +1,7 @@
 """Entry: picks the ensembles for the chosen kind of server, runs every test on them."""
 
 import argparse
+import contextlib
 import logging
 import os
 import shutil
@@ -14,7 +15,7 @@ import apache_cases  # noqa: E402
 import class_archive  # noqa: E402
 import servers  # noqa: E402
 from concurrent_groups import run_groups  # noqa: E402
-from harness import Run  # noqa: E402
+from harness import MissingError, Run, registered  # noqa: E402
 from servers import Ensemble  # noqa: E402
 
 import test_nodes  # noqa: E402,F401
@@ -56,7 +57,7 @@ import test_differences_membership  # noqa: E402,F401
 
 
 # Small enough that logs roll, snapshots are taken and a learner left behind needs one.
-SMALL = {"snapshotSizeFactor": -1, "snapCount": 400}
+SMALL = {"snapshotSizeFactor": -1, "snapCount": 400, "maxSessionTimeout": 120000}
 LONG_SESSIONS = {"maxSessionTimeout": 30000}
 
 
@@ -68,7 +69,7 @@ def of_one_kind(kind):
         "kerberos": lambda run: test_kerberos.with_tickets(Ensemble(run, "kerberos", [kind], keys=test_kerberos.KEYS, standalone=True)),
         "quorum": lambda run: Ensemble(run, "quorum", [kind] * 4, observers=(4,)),
         "five": lambda run: Ensemble(run, "five", [kind] * 5, keys={"snapCount": 200, "syncLimit": 6}),
-        "three": lambda run: Ensemble(run, "three", [kind] * 3, keys=SMALL | {"maxSessionTimeout": 120000}),
+        "three": lambda run: Ensemble(run, "three", [kind] * 3, keys=SMALL),
         "scripts": lambda run: None,
         "twins": lambda run: None,
         "members": lambda run: None,
@@ -83,7 +84,7 @@ MIXED = {
     "mixed-keeper": lambda run: None,
     "mixed-leadership": lambda run: Ensemble(run, "mixed-leadership", ["zkd", "zkd", "zkd", "zkd", "apache"], keys=LONG_SESSIONS),
     "mixed-apache": lambda run: Ensemble(run, "mixed-apache", ["apache", "apache", "zkd"], keys=SMALL),
-    "mixed-zkd": lambda run: Ensemble(run, "mixed-zkd", ["zkd", "zkd", "apache"], keys=SMALL),
+    "mixed-zkd": lambda run: Ensemble(run, "mixed-zkd", ["zkd", "zkd", "apache"], keys=SMALL, release="apache-3.10"),
 }
 
 
@@ -123,14 +124,15 @@ def main():
             makers["quorum-auth"] = lambda run: None
             makers["kerberos-faults"] = lambda run: None
             makers["monitors"] = lambda run: None
-            makers |= {name: MIXED[name] for name in ("mixed-members", "mixed-modes", "mixed-keeper", "mixed-leadership")}
-        if args.server == "all" or os.environ.get("ZKD_INTEROP_NAMED_APACHE"):
+            makers |= MIXED
+            if unselected := {group for group, _ in registered()} - makers.keys():
+                sys.exit(f"no ensemble runs the tests of the group {min(unselected)}; add it to {__file__}")
+        if args.server == "all" or os.environ.get("APACHE"):
             if not servers.is_apache_38():
                 test_tls_matrix.KINDS.append("apache")
             elif not args.group:
                 print("skipped: the TLS matrix against Apache ZooKeeper needs 3.9.6 or newer", file=sys.stderr)
-        if args.server == "all":
-            makers |= MIXED
+    omitted = []
     if args.group:
         if args.group not in makers:
             parser.error(f"unknown group {args.group!r}; --list shows the groups")
@@ -140,10 +142,13 @@ def main():
     elif args.skip_unchanged:
         for group in [g for g in makers if apache_cases.is_apache_only(g) and apache_cases.record_of(g).exists()]:
             print(f"skipped: {group} runs only Apache ZooKeeper, and has passed here with the same files and jars", flush=True)
-            del makers[group]
+            omitted.append(group)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     directory = tempfile.mkdtemp(prefix="zkd-interop-")
     run = Run(args.server.replace("all", "zkd"), servers.Net(), directory, args.zkd, args.only, makers)
+    run.skipped = sum(test[0] in omitted for test in run.selected())
+    for group in omitted:
+        del makers[group]
     run.record = args.record
     if args.list:
         for group, _, name, _ in run.selected():
@@ -151,16 +156,19 @@ def main():
         os.rmdir(directory)
         return 0
     if not args.group:
-        print(f"Apache ZooKeeper {servers.apache_version()}; the TLS matrix runs against {' and '.join(test_tls_matrix.KINDS)}", flush=True)
+        newer = "" if os.environ.get("APACHE") else f" ({servers.downloads.ZOOKEEPER_VERSIONS['apache-3.10']} in mixed-zkd)"
+        print(f"Apache ZooKeeper {servers.apache_version()}{newer}; the TLS matrix runs against {' and '.join(test_tls_matrix.KINDS)}", flush=True)
     if args.jobs > 1 and not args.group:
         try:
-            class_archive.create(run)
-            return run_groups(list(dict.fromkeys(test[0] for test in run.selected())), args.jobs, sys.argv[1:])
+            with contextlib.suppress(MissingError):
+                class_archive.create(run)
+            return run_groups(list(dict.fromkeys(test[0] for test in run.selected())), args.jobs, sys.argv[1:], run.skipped)
         finally:
             shutil.rmtree(directory)
     try:
+        skipped = run.skipped
         code = run.run()
-        if code == 0 and not args.only:
+        if code == 0 and not args.only and run.skipped == skipped:
             for group in filter(apache_cases.is_apache_only, makers):
                 apache_cases.record_pass(group)
         return code

@@ -14,16 +14,18 @@ import signal
 import socket
 import struct
 import subprocess
+import sys
 import tempfile
 
 from wire import CLIENT_PORT, ELECTION_PORT, QUORUM_PORT, OVERSLEEPING, eventually, four_letter
 
-JAVA_DIR = "/usr/share/java"
-APACHE_JARS = ["zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-resolver.jar",
-               "netty-transport-native-unix-common.jar"]
-CLASSPATH = ":".join(f"{JAVA_DIR}/{jar}" for jar in APACHE_JARS)
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../test.d"))
+import downloads
+from prerequisites import require
+
+CLASSPATH = downloads.class_path("clients")
 # The servers are those of the unpacked release that $APACHE names, if it names one.
-SERVER_CLASSPATH = f"{os.environ['APACHE']}/lib/*" if os.environ.get("APACHE") else CLASSPATH
+SERVER_CLASSPATH = f"{os.environ['APACHE']}/lib/*" if os.environ.get("APACHE") else downloads.class_path("apache")
 JVM = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=10", "-XX:-UsePerfData", "-Xshare:auto"]
 CLASS_ARCHIVE_VARIABLE = "ZKD_INTEROP_CLASS_ARCHIVE"
 
@@ -61,6 +63,8 @@ _running = set()
 
 def apache_version() -> str:
     """Returns the release of the Apache ZooKeeper servers, such as `3.9.6`."""
+    if not os.environ.get("APACHE"):
+        return downloads.ZOOKEEPER_VERSIONS["apache"]
     directory = os.path.dirname(SERVER_CLASSPATH.split(":")[0])
     (jar,) = glob.glob(f"{directory}/zookeeper-[0-9]*.jar")
     return os.path.basename(jar).removeprefix("zookeeper-").removesuffix(".jar")
@@ -68,6 +72,19 @@ def apache_version() -> str:
 
 def is_apache_38() -> bool:
     return apache_version().startswith("3.8.")
+
+
+def client_classpath():
+    require("jdk", "clients")
+    return CLASSPATH
+
+
+def server_classpath(release="apache"):
+    require("java")
+    if os.environ.get("APACHE"):
+        return SERVER_CLASSPATH
+    require(release, "java-17" if release == "apache-3.10" else "java")
+    return downloads.class_path(release)
 
 
 def end_all():
@@ -186,10 +203,11 @@ class Server:
         else:
             args = JVM + ["-Xmx192m", "-Dlog4j2.level=INFO", "-Dorg.slf4j.simpleLogger.showDateTime=true",
                           "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", "-Dzookeeper.jmx.log4j.disable=true"]
-            if archive := os.environ.get(CLASS_ARCHIVE_VARIABLE):
+            classpath = server_classpath(self.ensemble.release)
+            if classpath == SERVER_CLASSPATH and (archive := os.environ.get(CLASS_ARCHIVE_VARIABLE)):
                 args.append(f"-XX:SharedArchiveFile={archive}")
             args += self.properties + self.flags
-            args += ["-cp", SERVER_CLASSPATH, "org.apache.zookeeper.server.quorum.QuorumPeerMain", self.cfg]
+            args += ["-cp", classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", self.cfg]
         env = os.environ | {"SERVER_JVMFLAGS": " ".join(self.flags)} if self.flags else None
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, cwd=self.dir, env=env)
@@ -274,9 +292,9 @@ class Server:
 class Ensemble:
     """Servers of one configuration. `kinds` gives one server kind per sid, from 1 up."""
 
-    def __init__(self, run, name, kinds, observers=(), keys=None, standalone=False):
+    def __init__(self, run, name, kinds, observers=(), keys=None, standalone=False, release="apache"):
         self.run, self.name, self.observers, self.keys = run, name, set(observers), dict(keys or {})
-        self.standalone, self.loads = standalone, []
+        self.standalone, self.loads, self.release = standalone, [], release
         self.dir = os.path.join(run.dir, name)
         os.makedirs(self.dir)
         first = 9 if standalone else 1
@@ -321,9 +339,9 @@ class Ensemble:
 
     @contextlib.contextmanager
     def sparing(self, followers):
-        """Nothing is under way meanwhile if one of these is Debian's Apache 3.8.0, which would damage its own log."""
+        """Nothing is under way meanwhile if one of these is Apache 3.8.0, which would damage its own log."""
         with contextlib.ExitStack() as held:
-            if SERVER_CLASSPATH == CLASSPATH and any(s.kind == "apache" for s in followers):
+            if any(s.kind == "apache" for s in followers) and apache_version() == "3.8.0":
                 for load in self.loads:
                     held.enter_context(load.held())
                 self.await_logs()

@@ -6,12 +6,10 @@ import subprocess
 import servers
 from harness import same, test
 
-JARS = ["curator-client", "curator-framework", "curator-recipes", "guava"]
-
 
 def java(source, *arguments):
     """The command line that runs a program of this folder."""
-    classpath = ":".join(f"{servers.JAVA_DIR}/{jar}.jar" for jar in JARS) + ":" + servers.CLASSPATH
+    classpath = servers.client_classpath()
     return servers.JVM + ["-Xmx128m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", classpath,
                           os.path.join(os.path.dirname(os.path.abspath(__file__)), source), *arguments]
 

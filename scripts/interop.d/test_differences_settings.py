@@ -128,7 +128,7 @@ def test_soft_memory_limit(t):
 def test_admin_server_default(t):
     server = t.standalone({"admin.enableServer": None, "admin.serverAddress": "@host", "admin.serverPort": ADMIN_PORT})
     assert starts(server)
-    # Debian builds Apache without the admin server; it then logs its attempt to load it.
+    # Without Jetty's jars, Apache logs its attempt to load the admin server.
     is_on = accepts(server.host, ADMIN_PORT) or "JettyAdminServer" in log_of(server)
     t.expect("the admin server is on", is_on, zkd=False, apache=True)
 

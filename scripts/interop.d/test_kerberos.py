@@ -38,6 +38,7 @@ class Realm:
     """A KDC on a loopback address, with its database, keys and configuration in a folder."""
 
     def __init__(self, run):
+        servers.require("kerberos", "kdc", "python-kerberos")
         self.dir, self.host = os.path.join(run.dir, "kdc"), f"{run.net.prefix}.8"
         os.makedirs(self.dir)
         # Names are taken as they are: nobody is asked for them.

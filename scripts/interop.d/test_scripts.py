@@ -30,12 +30,14 @@ class Installation:
         self.pid_file = self.data / "zookeeper_server.pid"
         self.found = f"Client port found: {CLIENT_PORT}. Client address: {self.host}. Client SSL: false.\n"
         self.is_apache = case.run.mode == "apache"
+        if self.is_apache:
+            servers.require("zookeeper-scripts")
         shutil.copytree(DEBIANS if self.is_apache else OURS, self.root / "bin")
         if self.is_apache:
             # Debian's zkEnv.sh has the system's directories.
             (self.root / "bin/zkEnv.sh").write_text(
                 f"ZOOCFGDIR={self.root}/conf ZOOCFG={self.root}/conf/zoo.cfg ZOO_LOG_DIR={self.root}/logs\n"
-                f"JAVA=java JVMFLAGS='{' '.join(servers.JVM[1:])}' CLASSPATH='{servers.SERVER_CLASSPATH}'\n"
+                f"JAVA=java JVMFLAGS='{' '.join(servers.JVM[1:])}' CLASSPATH='{servers.server_classpath()}'\n"
             )
         else:
             (self.root / "bin/zkd").symlink_to(case.run.zkd)

@@ -25,9 +25,10 @@ def connection_is_open(c):
 @everywhere
 def test_handshake(t):
     tick = 500
-    for asked, got in ((10000, 10000), (1, 2 * tick), (0, 2 * tick), (-5, 2 * tick), (10**9, 20 * tick), (3000, 3000)):
+    longest = t.ensemble.keys.get("maxSessionTimeout", 20 * tick)
+    for asked, got in ((10000, 10000), (1, 2 * tick), (0, 2 * tick), (-5, 2 * tick), (10**9, longest), (3000, 3000)):
         with until_uninterrupted("a handshake", lambda: Raw(t.host, timeout_ms=asked)) as c:
-            same(f"timeout for {asked}", c.timeout_ms, min(got, 20 * tick))
+            same(f"timeout for {asked}", c.timeout_ms, got)
             same("answer", (len(c.answer), c.protocol, c.answer[-1]), (37, 0, 0))
             sid = 1 if t.ensemble.standalone else t.server.sid
             same("the session id starts with the server id", (c.session >> 56) & 0xFF, sid)
@@ -323,7 +324,8 @@ def test_four_letter_words(t):
         if key not in ("zk_peer_state", "zk_observer_master_id"):
             float(int(value, 16) if value.startswith("0x") else value)
     conf = dict(line.split("=", 1) for line in four_letter(t.host, "conf").splitlines() if "=" in line)
-    wanted = {"clientPort": str(CLIENT_PORT), "tickTime": "500", "maxClientCnxns": "0", "minSessionTimeout": "1000", "maxSessionTimeout": "10000",
+    wanted = {"clientPort": str(CLIENT_PORT), "tickTime": "500", "maxClientCnxns": "0", "minSessionTimeout": "1000",
+              "maxSessionTimeout": str(t.ensemble.keys.get("maxSessionTimeout", 10000)),
               "serverId": "0" if mode == "standalone" else str(t.server.sid)}
     if mode != "standalone":
         wanted |= {"initLimit": "40", "syncLimit": "20", "electionAlg": "3", "electionPort": str(ELECTION_PORT), "quorumPort": str(QUORUM_PORT),

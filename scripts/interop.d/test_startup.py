@@ -5,7 +5,7 @@ import os
 import subprocess
 
 from harness import same, test
-from servers import Ensemble
+from servers import Ensemble, require
 from tree import compare, dump
 from wire import CLIENT_PORT, Raw
 
@@ -34,6 +34,7 @@ def test_bad_configuration(t):
 
 @test("startup")
 def test_failed_fsync_of_a_directory(t):
+    require("strace")
     server = alone(t, "directory-fsync")[1]
     server.configure()
     # With -D, the server stays the child process, so that the timeout would end it.

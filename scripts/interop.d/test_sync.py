@@ -131,6 +131,13 @@ def test_snap(t):
         learner.start()
         t.ensemble.ready()
         converged(t.ensemble)
+        # Each later comparison of the trees would read these znodes again.
+        with Raw(leader.host) as c:
+            for start in range(0, 1100, 100):
+                paths = [f"{t.path}-{leader.kind}/{n}" for n in range(start, start + 100)]
+                for xid in [c.send(wire.DELETE, wire.ustring(path) + wire.i32(-1)) for path in paths]:
+                    same("delete", c.reply(xid).err, 0)
+        converged(t.ensemble)
 
 
 def has_logged(server, text):
@@ -147,7 +154,6 @@ def leave_a_tail(t, old, path):
     write(old, path, 10)
     others = [s for s in t.ensemble.servers if s is not old]
     # If this session expired before `old` returns, that transaction would turn the TRUNC into a SNAP.
-    # The mixed-* groups limit the timeout to 10 s.
     c = Raw(old.host, timeout_ms=120000)
     for server in others:
         server.pause()

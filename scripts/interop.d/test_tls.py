@@ -32,6 +32,7 @@ class Authority:
     """Signs certificates and packs them into stores, in a folder of its own."""
 
     def __init__(self, directory):
+        servers.require("openssl", "java")
         self.dir = directory
         os.makedirs(directory)
         run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", self.at("ca.key"), "-out", self.at("ca.pem"),
@@ -81,7 +82,7 @@ def zkcli(authority, store, address, *command):
     flags = {"zookeeper.client.secure": "true", "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty"}
     flags |= {f"zookeeper.{key}": value for key, value in authority.keys("ssl", store).items()}
     args = servers.JVM + ["-Xmx96m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off"] + [f"-D{k}={v}" for k, v in flags.items()]
-    return run(*args, "-cp", servers.CLASSPATH, "org.apache.zookeeper.ZooKeeperMain", "-server", address, *command)
+    return run(*args, "-cp", servers.client_classpath(), "org.apache.zookeeper.ZooKeeperMain", "-server", address, *command)
 
 
 @test("tls")

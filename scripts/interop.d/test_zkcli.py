@@ -22,7 +22,7 @@ class Shell:
     """One zkCli process; every command's output ends where an unknown command is complained about."""
 
     def __init__(self, host, flags=()):
-        args = servers.JVM + [*flags, "-Xmx96m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", servers.CLASSPATH,
+        args = servers.JVM + [*flags, "-Xmx96m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", servers.client_classpath(),
                               "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"{host}:{CLIENT_PORT}"]
         self.process = subprocess.Popen(args, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         servers._running.add(self.process)

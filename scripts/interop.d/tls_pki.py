@@ -5,6 +5,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
+import servers
+
 PASSWORD = "mellon"
 CA = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cRLSign\n"
 KEYTOOL = ["keytool", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-noprompt"]
@@ -27,6 +29,7 @@ class Pki:
     """A directory of generated files."""
 
     def __init__(self, directory: Path) -> None:
+        servers.require("openssl", "java")
         directory.mkdir()
         self.directory = directory
         self.numbers = itertools.count(1)

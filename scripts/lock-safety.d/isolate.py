@@ -27,10 +27,6 @@ from typing import Any
 
 from kazoo.client import KazooClient, KazooState
 
-JARS = (
-    "curator-client curator-framework curator-recipes guava zookeeper slf4j-simple netty-codec "
-    "netty-resolver netty-transport-native-unix-common"
-)
 FAULTS = ("follower", "to leader", "deposed leader", "from leader", "leader")
 
 
@@ -88,9 +84,8 @@ class Curator:
     """One JVM that runs all LeaderLatch contenders."""
 
     def __init__(self) -> None:
-        class_path = ":".join(f"/usr/share/java/{jar}.jar" for jar in JARS.split())
         command = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off"]
-        command += ["-cp", class_path, str(Path(__file__).with_name("Latches.java"))]
+        command += ["-cp", os.environ["CLASSPATH"], str(Path(__file__).with_name("Latches.java"))]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.contenders: list[Contender] = []
         self.lock = threading.RLock()

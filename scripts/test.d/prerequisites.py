@@ -2,12 +2,14 @@
 """Installs the named prerequisites of the tests, if they are missing and this host allows it.
 
 Prints what it will install first. A Debian package that would start a service, or that conflicts
-with zkd's package, is only unpacked into target/tools. Exits with 1 if anything is still missing.
+with zkd's package, is only unpacked into target/tools. Jars and Python packages come from Maven
+Central and PyPI. Exits with 1 if anything is still missing.
 """
 
 from __future__ import annotations
 
 import argparse
+import functools
 import os
 import shutil
 import subprocess
@@ -17,10 +19,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+import downloads
+
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools"
 # In CI, a missing prerequisite is a failure.
 IS_CI = os.environ.get("CI") == "true"
+# scripts/test sets this variable after its own attempt, so that no step repeats a failed installation.
+CHECK_ONLY_VARIABLE = "ZKD_TESTS_INSTALL_NOTHING"
 # Where the tests look for programs. An ordinary user's PATH can lack /usr/sbin.
 SEARCH_PATH = f"{os.environ['PATH']}:/usr/sbin:/sbin:{TOOLS}/usr/bin:{TOOLS}/usr/sbin"
 
@@ -33,6 +39,8 @@ class Prerequisite:
     is_present: Callable[[], bool]
     installed: tuple[str, ...] = ()
     unpacked: tuple[str, ...] = ()
+    # For a name of downloads.py, the prerequisites of the download.
+    download_needs: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         packages = " ".join(self.installed + self.unpacked)
@@ -48,8 +56,8 @@ def succeeds(command: str) -> Callable[[], bool]:
     return lambda: not subprocess.call(command, shell=True, env=variables, stdout=quiet, stderr=quiet)
 
 
-def jars(names: str) -> Callable[[], bool]:
-    return lambda: all(Path(f"/usr/share/java/{name}.jar").exists() for name in names.split())
+def downloaded(name: str, description: str, *needs: str) -> Prerequisite:
+    return Prerequisite(description, downloads.completion_path(name).exists, download_needs=needs)
 
 
 def program(name: str, package: str | None = None) -> Prerequisite:
@@ -67,12 +75,16 @@ PREREQUISITES = {
     "python-3.11": Prerequisite("Python 3.11 or later", lambda: sys.version_info >= (3, 11)),
     "git": program("git"),
     "curl": program("curl"),
-    "chromium": program("chromium"),
+    "chromium": Prerequisite("Chromium", programs(os.environ.get("CHROMIUM", "chromium")), ("chromium",)),
     "ip": program("ip", "iproute2"),
     "openssl": program("openssl"),
     "strace": program("strace"),
     "valgrind": program("valgrind"),
     "maven": Prerequisite("Maven", programs("mvn"), ("maven",)),
+    "java": program("java", "default-jre-headless"),
+    "java-17": Prerequisite(
+        "Java 17 or later", succeeds("[ $(java --version | grep -o '[0-9]*' | head -n 1) -ge 17 ]")
+    ),
     "jdk": Prerequisite("a JDK", programs("java", "javac"), ("default-jdk-headless",)),
     "venv": Prerequisite("Python's venv", succeeds("python3 -c 'import ensurepip'"), ("python3-venv",)),
     "python-headers": Prerequisite(
@@ -80,21 +92,16 @@ PREREQUISITES = {
         succeeds("test -e $(python3 -c 'import sysconfig as s; print(s.get_path(\"include\"))')/Python.h"),
         ("python3-dev",),
     ),
-    "zookeeper": Prerequisite(
-        "Debian's jars of Apache ZooKeeper",
-        jars("zookeeper slf4j-simple netty-codec"),
-        ("libzookeeper-java",),
-    ),
     "zookeeper-scripts": Prerequisite(
         "Apache's zkServer.sh", (TOOLS / "usr/share/zookeeper/bin").exists, unpacked=("zookeeper",)
     ),
-    "curator": Prerequisite(
-        "Debian's jars of Curator",
-        jars("curator-recipes curator-test guava"),
-        ("libcurator-recipes-java", "libcurator-test-java"),
-    ),
-    "junit": Prerequisite(
-        "Debian's jars of JUnit 5", jars("junit-platform-console-standalone"), ("junit5",)
+    **{
+        name: downloaded(name, f"the jars of ZooKeeper {version} from Maven Central", "maven")
+        for name, version in downloads.ZOOKEEPER_VERSIONS.items()
+    },
+    "python-packages": downloaded("python-packages", "the packages from PyPI", "python-3.11", "venv"),
+    "python-kerberos": downloaded(
+        "python-kerberos", "kerberos from PyPI", "venv", "compiler", "python-headers", "kerberos"
     ),
     "kerberos": Prerequisite(
         "Kerberos's tools, libraries and headers",
@@ -112,39 +119,62 @@ PREREQUISITES = {
 
 # The prerequisites of scripts that also run on their own.
 GROUPS = {
-    "interop": "python-3.11 jdk zookeeper curator kerberos kdc strace openssl curl",
-    "examples": "python-3.11 venv jdk zookeeper curator junit",
-    "configs": "python-3.11 jdk zookeeper ip openssl",
+    "interop": "python-packages jdk apache apache-3.10 clients kerberos kdc python-kerberos strace openssl",
+    "examples": "python-packages jdk clients",
+    "configs": "python-3.11 jdk apache ip openssl",
 }
 
 
+def missing_names(names: Iterable[str]) -> list[str]:
+    """Returns the prerequisites that this host lacks, and what it lacks to download them."""
+    found = []
+    for name in dict.fromkeys(one for group in names for one in GROUPS.get(group, group).split()):
+        if not PREREQUISITES[name].is_present():
+            found += [*missing_names(PREREQUISITES[name].download_needs), name]
+    return list(dict.fromkeys(found))
+
+
 def missing(names: Iterable[str]) -> list[Prerequisite]:
-    """Returns those of the named prerequisites and groups that this host lacks."""
-    expanded = dict.fromkeys(one for name in names for one in GROUPS.get(name, name).split())
-    return [PREREQUISITES[name] for name in expanded if not PREREQUISITES[name].is_present()]
+    return [PREREQUISITES[name] for name in missing_names(names)]
+
+
+class MissingError(SystemExit):
+    """A missing prerequisite. Ends a script with its message, and passes a test's `except Exception`."""
+
+
+@functools.lru_cache
+def require(*names: str) -> None:
+    """Raises `MissingError` unless this host has the prerequisites."""
+    if lacking := missing(names):
+        raise MissingError(f"needs {'; '.join(map(str, lacking))}")
 
 
 @dataclass(frozen=True)
 class Plan:
-    """The Debian packages to install in the system, and those to unpack."""
+    """The Debian packages to install in the system, those to unpack, and the downloads."""
 
     installed: list[str]
     unpacked: list[str]
+    downloaded: list[str]
 
     def print(self) -> None:
         if self.installed:
             print(f"installing with apt-get: {' '.join(self.installed)}", flush=True)
         if self.unpacked:
             print(f"unpacking into {TOOLS}: {' '.join(self.unpacked)}", flush=True)
+        if self.downloaded:
+            print(f"downloading into {downloads.CACHE}: {' '.join(self.downloaded)}", flush=True)
 
 
 def plan(names: Iterable[str], is_privileged: bool) -> Plan:
     """Returns what this user can do about the missing prerequisites."""
-    wanted = missing(names) if shutil.which("apt-get") else []
+    lacking = missing_names(names)
+    wanted = [PREREQUISITES[name] for name in lacking] if shutil.which("apt-get") else []
     possible = [one for one in wanted if is_privileged or not one.installed]
     return Plan(
         [package for one in possible for package in one.installed],
         [package for one in possible for package in one.unpacked],
+        [name for name in lacking if PREREQUISITES[name].download_needs],
     )
 
 
@@ -182,19 +212,25 @@ def unpack(packages: list[str]) -> None:
             subprocess.call(["dpkg-deb", "--extract", str(archive), str(TOOLS)])
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="+", metavar="NAME", choices=[*PREREQUISITES, *GROUPS])
-    parser.add_argument("--without-root", action="store_true", help="only unpack packages")
-    args = parser.parse_args()
-    names = args.names
-    todo = plan(names, may_use_sudo() and not args.without_root)
+def install(todo: Plan) -> None:
     todo.print()
     if todo.installed and become_privileged():
         subprocess.call([str(ROOT / "scripts/build-deps"), *todo.installed])
     if todo.unpacked:
         unpack(todo.unpacked)
-    lacking = missing(names)
+    for name in todo.downloaded:
+        if not missing(PREREQUISITES[name].download_needs):
+            downloads.download(name)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="+", metavar="NAME", choices=[*PREREQUISITES, *GROUPS])
+    parser.add_argument("--without-root", action="store_true", help="only unpack packages")
+    args = parser.parse_args()
+    if CHECK_ONLY_VARIABLE not in os.environ:
+        install(plan(args.names, may_use_sudo() and not args.without_root))
+    lacking = missing(args.names)
     for one in lacking:
         print(f"missing: {one}", file=sys.stderr)
     return 1 if lacking else 0
