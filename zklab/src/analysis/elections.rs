@@ -98,6 +98,17 @@ impl Election {
     pub(crate) fn is_won(&self) -> bool {
         matches!(self.end, ElectionOutcome::Won { .. })
     }
+
+    /// Returns the election's record, if a new leader was established.
+    pub(crate) fn record_in<'r>(
+        &self,
+        records: &'r [ElectionRecord],
+    ) -> Option<&'r ElectionRecord> {
+        let ElectionOutcome::Won { epoch, .. } = self.end else {
+            return None;
+        };
+        records.iter().find(|record| record.epoch == epoch)
+    }
 }
 
 /// Returns the record of each election that produced a leader, and the periods without a leader.

@@ -5,6 +5,7 @@
 pub(crate) mod elections;
 mod history_entry;
 pub(crate) mod owners;
+pub(crate) mod playback;
 pub(crate) mod root_cause;
 pub(crate) mod rule_text;
 pub(crate) mod time_text;

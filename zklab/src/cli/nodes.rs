@@ -1,6 +1,7 @@
 //! Arguments of the commands that act on nodes: process, disk and clock faults, and membership
 //! changes.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -40,6 +41,9 @@ pub struct KillLeaderArgs {
     /// Give up if no write is acknowledged for this long
     #[arg(long, default_value = "30s", value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
+    /// Write the lab's HTML report, which plays the last of these elections in slow motion
+    #[arg(long, value_name = "FILE")]
+    pub(crate) html: Option<PathBuf>,
 }
 
 /// Arguments of `zklab add`.

@@ -1,5 +1,8 @@
 //! `zklab kill-leader`: kills the leader and times the failover.
 
+use std::path::Path;
+
+use super::report::write_lab_page;
 use super::up::millis;
 use super::{Context, call_supervisor};
 use crate::cli::KillLeaderArgs;
@@ -15,9 +18,56 @@ use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{KillLeaderRequest, KillReport, ProgressMessage, Request};
 
 pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabError> {
-    if let Some(path) = &args.owner {
-        return super::kill_owner::run(context, args, path);
+    if let Some(file) = &args.html {
+        check_writable(file)?;
     }
+    let (exit, epoch) = match &args.owner {
+        Some(path) => (super::kill_owner::run(context, args, path)?, None),
+        None => kill_servers(context, args)?,
+    };
+    match &args.html {
+        Some(file) if exit != Exit::Interrupted => {
+            write_lab_page(context, file, epoch)?;
+            context
+                .out
+                .line(&format!("open {} in a browser", file.display()));
+        }
+        None if epoch.is_some() => {
+            let lab = context
+                .is_lab_explicit
+                .then(|| format!(" -L {}", context.lab));
+            let lab = lab.unwrap_or_default();
+            context
+                .out
+                .line(&format!("watch it in slow motion: zklab{lab} report"));
+        }
+        _ => {}
+    }
+    Ok(exit)
+}
+
+/// Rejects a report file that cannot be written, before any process is killed.
+fn check_writable(file: &Path) -> Result<(), LabError> {
+    let is_new = file.symlink_metadata().is_err();
+    let opened = std::fs::File::options()
+        .append(true)
+        .create(true)
+        .open(file);
+    let checked = opened.and_then(|_| {
+        if is_new {
+            std::fs::remove_file(file)
+        } else {
+            Ok(())
+        }
+    });
+    checked.map_err(|error| {
+        LabError::usage(format!("cannot write --html {}: {error}", file.display()))
+            .hint("name a file in an existing, writable directory")
+    })
+}
+
+/// Kills the leaders. Returns the exit status, and the epoch that followed the last kill.
+fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Option<i64>), LabError> {
     let out = &context.out;
     let at_once = (args.restart || args.times > 1).then_some(0);
     let request = Request::KillLeader(KillLeaderRequest {
@@ -46,7 +96,7 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabE
         })?
     };
     let Some(report) = report else {
-        return Ok(Exit::Interrupted);
+        return Ok((Exit::Interrupted, None));
     };
     election::print_result(out, &report);
     if report.exit != Exit::Ok {
@@ -55,7 +105,7 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabE
     if let Some(budget) = args.budget {
         print_over_budget(context, &report, budget.as_secs_f64() * 1e3);
     }
-    Ok(report.exit)
+    Ok((report.exit, report.kills.last().map(|kill| kill.new_epoch)))
 }
 
 /// Prints the running nodes on which the acknowledged writes could not be verified.

@@ -83,6 +83,15 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
     Ok(Exit::Ok)
 }
 
+/// Writes the running lab's report, opened at the election of `epoch`.
+pub(super) fn write_lab_page(
+    context: &Context,
+    file: &Path,
+    epoch: Option<i64>,
+) -> Result<(), LabError> {
+    run::write(file, &run::page_at_epoch(&live::collect(context)?, epoch))
+}
+
 /// Builds the entry of a run for the HTML index or the JUnit report.
 fn case(run: RunJson, cause: Option<String>, report: Option<&Path>) -> CaseEntry {
     CaseEntry {

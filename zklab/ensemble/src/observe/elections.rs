@@ -226,6 +226,11 @@ impl ElectionEventInferrer {
             self.end_election(obs.at_us, obs.from, ballot.leader, ballot.round, events);
             return;
         }
+        // Apache responds to an observer with the result of its previous election, which is no vote
+        // (`FastLeaderElection.Messenger.WorkerReceiver`).
+        if !self.is_voter_by_index[obs.to] {
+            return;
+        }
         if server.vote == Some(ballot) || !server.cast.insert(ballot) {
             return;
         }

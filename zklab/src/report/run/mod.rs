@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::bug_report::bug_report;
+pub(crate) use self::html::page_at_epoch;
 pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
 pub use self::junit::{CaseEntry, InconclusiveMapping, junit};
 pub use self::markdown::{comparison, comparison_markdown, markdown};

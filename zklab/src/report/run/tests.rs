@@ -442,3 +442,54 @@ fn changed_fault_ends_with_its_heal() {
     let spans = timeline.faults.iter().map(|one| (one.from_us, one.to_us));
     assert_eq!(Vec::from_iter(spans), [(1, 2), (2, 3)]);
 }
+
+/// Returns a run in which each fault is followed by an election of the given length.
+fn run_with_failovers(failovers: &[(u64, u64)], is_live: bool) -> RunData {
+    let elected = |t_us, epoch| json!({"t_us": t_us, "node": "n1", "src": "zkd", "kind": "leader.elected", "epoch": epoch});
+    let mut events = vec![elected(0, 1)];
+    for (epoch, (t_us, length_us)) in (2..).zip(failovers) {
+        events.push(json!({"t_us": t_us, "src": "fault", "kind": "fault.on", "id": format!("p{epoch}"),
+            "fault": "</script><b>", "what": "pause", "nodes": ["n1"], "effective_us": t_us}));
+        events.push(elected(t_us + length_us, epoch));
+    }
+    let mut data = RunData {
+        events: events.into_iter().map(RecordedEvent::from_json).collect(),
+        ..RunData::default()
+    };
+    if is_live {
+        data.run.file = crate::scenario::artifacts::read::LIVE_FILE_PLACEHOLDER.to_owned();
+    }
+    data
+}
+
+#[test]
+fn report_opens_at_the_election_that_matters() {
+    let failovers = [(1_000, 10), (2_000, 500), (3_000, 10)];
+    for (count, is_live, epoch, expected) in [
+        (0, true, None, None),
+        (3, true, None, Some("4")),
+        (3, true, Some(2), Some("2")),
+        (3, false, None, Some("3")),
+    ] {
+        let text = page_at_epoch(&run_with_failovers(&failovers[..count], is_live), epoch);
+        assert_well_formed(&text);
+        let tags = text.split("<details id=\"election-").skip(1);
+        let open = tags.filter(|rest| rest.split('>').next().unwrap().contains(" open="));
+        assert_eq!(Vec::from_iter(open.map(|rest| &rest[..1])), expected.as_slice());
+        assert_eq!(text.contains(" data-jump="), is_live && count > 0);
+    }
+}
+
+#[test]
+fn only_a_running_lab_has_its_idle_time_shortened() {
+    for (t_us, is_live, expected) in [
+        (3_249_999, true, None),
+        (3_250_000, true, Some("3 s")),
+        (900_000_000, true, Some("15 min")),
+        (900_000_000, false, None),
+    ] {
+        let text = page(&run_with_failovers(&[(t_us, 10)], is_live));
+        let mark = text.split_once("no event for ");
+        assert_eq!(mark.and_then(|(_, rest)| rest.split(',').next()), expected);
+    }
+}

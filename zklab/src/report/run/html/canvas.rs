@@ -24,45 +24,78 @@ const WIDTH_MIN: f64 = 1.5;
 const CHAR_WIDTH: f64 = 6.3;
 /// Maximum number of characters in a label.
 const LABEL_CHARS_MAX: usize = 11;
+/// Length on the axis of each shortened interval.
+pub(super) const IDLE_DRAWN_US: u64 = 1_000_000;
+/// Minimum distance between two labels of the axis.
+const TICK_SPACING_MIN: f64 = 38.0;
 
 /// Mapping from the times of a run to pixels.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct TimeScale {
     /// Time at the start of the axis, in microseconds since the start of the lab.
     pub(super) from_us: u64,
-    /// Duration that the axis covers.
+    /// Length of the axis, after the idle intervals have been shortened.
     pub(super) length_us: u64,
     /// Offset on the axis that is labeled 0.
     pub(super) zero_label_offset_us: u64,
+    /// The intervals that are drawn as [`IDLE_DRAWN_US`], in time order.
+    pub(super) idle: Vec<(u64, u64)>,
 }
 
 impl TimeScale {
-    /// Returns the offset of a time from the start of the axis, clamped to the axis.
-    fn clamped_offset_us(self, us: u64) -> u64 {
-        us.saturating_sub(self.from_us).min(self.length_us)
+    /// Creates the scale from the start of the lab to `end_us`.
+    pub(super) fn shortened(end_us: u64, idle: Vec<(u64, u64)>) -> Self {
+        let saved_us: u64 = idle
+            .iter()
+            .map(|(from, to)| to - from - IDLE_DRAWN_US)
+            .sum();
+        Self {
+            length_us: end_us - saved_us,
+            idle,
+            ..Self::default()
+        }
     }
 
-    pub(super) fn x(self, us: u64) -> f64 {
+    /// Returns the offset of a time from the start of the axis, clamped to the axis.
+    fn clamped_offset_us(&self, us: u64) -> u64 {
+        let saved = self.idle.iter().map(|&(from, to)| {
+            let elapsed = us.clamp(from, to) - from;
+            elapsed - elapsed * IDLE_DRAWN_US / (to - from)
+        });
+        us.saturating_sub(self.from_us + saved.sum::<u64>())
+            .min(self.length_us)
+    }
+
+    pub(super) fn x(&self, us: u64) -> f64 {
         AXIS_START_X + self.clamped_offset_us(us) as f64 / self.length_us.max(1) as f64 * AXIS_WIDTH
     }
 
-    pub(super) fn width(self, (from_us, to_us): (u64, u64)) -> f64 {
+    pub(super) fn width(&self, (from_us, to_us): (u64, u64)) -> f64 {
         self.x(to_us) - self.x(from_us)
     }
 
-    /// Converts a width in pixels to a duration.
-    pub(super) fn duration_us(self, width: f64) -> u64 {
-        (width / AXIS_WIDTH * self.length_us as f64) as u64
+    /// Returns the time at an offset from the start of the axis.
+    fn time_at_us(&self, offset_us: u64) -> u64 {
+        (self.idle.iter()).fold(self.from_us + offset_us, |us, &(from, to)| {
+            let drawn = us.saturating_sub(from).min(IDLE_DRAWN_US);
+            us - drawn + drawn * (to - from) / IDLE_DRAWN_US
+        })
+    }
+
+    /// Returns the time that is `width` pixels to the right of `us`.
+    pub(super) fn time_right_of_us(&self, us: u64, width: f64) -> u64 {
+        let length_us = (width / AXIS_WIDTH * self.length_us as f64) as u64;
+        self.time_at_us(self.clamped_offset_us(us) + length_us)
     }
 
     /// Formats the offset of a time on the axis in milliseconds, for the script.
-    pub(super) fn format_offset_ms(self, us: u64) -> String {
+    pub(super) fn format_offset_ms(&self, us: u64) -> String {
         format_coordinate(self.clamped_offset_us(us) as f64 / 1e3)
     }
 
     /// Returns true if the interval overlaps the axis.
-    pub(super) fn is_visible(self, (from_us, to_us): (u64, u64)) -> bool {
-        to_us >= self.from_us && from_us <= self.from_us + self.length_us
+    pub(super) fn is_visible(&self, (from_us, to_us): (u64, u64)) -> bool {
+        to_us >= self.from_us && from_us <= self.time_at_us(self.length_us)
     }
 }
 
@@ -141,18 +174,34 @@ impl Canvas {
     }
 
     fn axis(&mut self) {
-        let (scale, height) = (self.scale, format_coordinate(self.height));
+        let (scale, height) = (&self.scale, format_coordinate(self.height));
         let chart = &mut self.chart;
         chart.open("g", &[("id", &"axis"), ("class", &"axis")]);
-        let end = scale.length_us as f64 / 1e6;
-        let zero = scale.zero_label_offset_us as f64 / 1e6;
-        let step = tick(end, 10.0);
+        let zero_us = scale.from_us + scale.zero_label_offset_us;
+        let step = tick(scale.length_us as f64 / 1e6, 10.0);
+        let step_us = ((step * 1e6).round() as u64).max(1);
         let decimals = (-step.log10().floor()).max(0.0) as usize;
-        let first = (-zero / step).ceil() as i64;
-        let last = ((end - zero) / step).floor() as i64;
-        for number in first..=last {
-            let at = number as f64 * step;
-            let x = format_coordinate(AXIS_START_X + (at + zero) / end * AXIS_WIDTH);
+        // The ticks start again after each shortened interval.
+        let first_us = scale.from_us + scale.zero_label_offset_us % step_us;
+        let starts = [first_us]
+            .into_iter()
+            .chain(scale.idle.iter().map(|one| one.1));
+        let ends = scale
+            .idle
+            .iter()
+            .map(|one| one.0)
+            .chain([scale.time_at_us(scale.length_us)]);
+        let mut free_x = 0.0;
+        for us in starts
+            .zip(ends)
+            .flat_map(|(from, to)| (from..=to).step_by(step_us as usize))
+        {
+            if scale.x(us) < free_x {
+                continue;
+            }
+            free_x = scale.x(us) + TICK_SPACING_MIN;
+            let at = (us as f64 - zero_us as f64) / 1e6;
+            let x = format_coordinate(scale.x(us));
             chart.self_closing(
                 "line",
                 &[("x1", &x), ("x2", &x), ("y1", &20), ("y2", &height)],
@@ -237,7 +286,7 @@ impl Canvas {
         span: (u64, u64),
         y: f64,
     ) {
-        let scale = self.scale;
+        let scale = &self.scale;
         if !scale.is_visible(span) {
             return;
         }
@@ -263,16 +312,16 @@ impl Canvas {
     }
 
     /// Calls `draw` inside a group that is stretched along the time axis when zooming.
-    pub(super) fn in_zoomable_group(&mut self, draw: impl FnOnce(&mut Markup, TimeScale)) {
+    pub(super) fn in_zoomable_group(&mut self, draw: impl FnOnce(&mut Markup, &TimeScale)) {
         self.chart
             .raw("<g clip-path=\"url(#plot)\"><g class=\"zoom\">\n");
-        draw(&mut self.chart, self.scale);
+        draw(&mut self.chart, &self.scale);
         self.chart.raw("</g></g>\n");
     }
 
     /// Writes both SVG elements to the page.
     pub(super) fn finish(self, page: &mut Markup, label: &str) {
-        let (scale, height) = (self.scale, format_coordinate(self.height));
+        let (scale, height) = (&self.scale, format_coordinate(self.height));
         page.open("div", &[("class", &"wide timeline")]);
         page.open("div", &[("class", &"drawing")]);
         page.open(
@@ -317,7 +366,7 @@ impl Canvas {
 /// Draws a bar for a time interval, with `title` as its tooltip. For use inside a zoomed group.
 pub(super) fn bar(
     chart: &mut Markup,
-    scale: TimeScale,
+    scale: &TimeScale,
     class: &str,
     span: (u64, u64),
     (y, height): (f64, f64),
@@ -352,6 +401,7 @@ mod tests {
             from_us: 2_000_000,
             length_us: 4_000_000,
             zero_label_offset_us: 1_000_000,
+            idle: Vec::new(),
         };
         assert!((scale.x(0) - AXIS_START_X).abs() < 1e-9);
         assert!((scale.x(4_000_000) - AXIS_START_X - AXIS_WIDTH / 2.0).abs() < 1e-9);
@@ -367,12 +417,24 @@ mod tests {
     }
 
     #[test]
+    fn shortened_axis_keeps_real_times() {
+        let idle = vec![(2_000_000, 302_000_000), (304_000_000, 904_000_000)];
+        let scale = TimeScale::shortened(908_000_000, idle);
+        assert_eq!(scale.length_us, 10_000_000);
+        for offset_us in (0..=scale.length_us).step_by(125_000) {
+            assert_eq!(
+                scale.clamped_offset_us(scale.time_at_us(offset_us)),
+                offset_us
+            );
+        }
+        assert!((scale.width((302_000_000, 304_000_000)) - AXIS_WIDTH / 5.0).abs() < 1e-9);
+        let drawn = Canvas::new(scale, 50.0).chart.finish();
+        assert!(drawn.contains(">303 s<") && drawn.contains(">908 s<") && !drawn.contains(">3 s<"));
+    }
+
+    #[test]
     fn long_label_is_truncated_with_tooltip() {
-        let scale = TimeScale {
-            from_us: 0,
-            length_us: 1,
-            zero_label_offset_us: 0,
-        };
+        let scale = TimeScale::shortened(1, Vec::new());
         let mut canvas = Canvas::new(scale, 50.0);
         canvas.draw_row_label("billing-service", 9.0);
         let names = canvas.labels_svg.finish();

@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use super::player::{self, ElectionFocus};
 use super::{election_summary, format_duration, format_time_since_start};
 use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
+use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
 use crate::event::election::ElectionRecord;
 use crate::report::markup::{Markup, format_coordinate};
@@ -15,8 +17,6 @@ use crate::scenario::artifacts::read::RecordedEvent;
 const ROWS_MAX: usize = 160;
 /// Maximum number of rows in all diagrams together. Further elections get only a summary line.
 const ALL_ROWS_MAX: usize = 5_000;
-/// Number of elections whose summary is expanded at first.
-const EXPANDED_MAX: usize = 10;
 const ROW_HEIGHT: f64 = 17.0;
 const LEFT: f64 = 92.0;
 const COLUMN_WIDTH: f64 = 74.0;
@@ -24,10 +24,13 @@ const COLUMN_WIDTH: f64 = 74.0;
 const CHAR_WIDTH: f64 = 6.6;
 
 /// Writes the section with all elections, followed by the votes that produced no new leader.
+/// Only the election in focus is expanded; with `may_jump`, the page also scrolls to it.
 pub(super) fn elections_section(
     page: &mut Markup,
     events: &[RecordedEvent],
     timeline: &RunTimeline,
+    focus: ElectionFocus,
+    may_jump: bool,
 ) {
     if timeline.elections.is_empty() {
         return;
@@ -41,18 +44,24 @@ pub(super) fn elections_section(
     page.element("h2", &[], "Elections and their messages");
     page.element("p", &[("class", &"reason")], election_summary::LEGEND);
     let (records, mut drawn) = (elections::replay(events).0, 0);
-    let (won, others): (Vec<_>, Vec<_>) = timeline.elections.iter().partition(|one| one.is_won());
-    for (index, election) in won.iter().chain(&others).enumerate() {
+    let selected = focus.select(&timeline.elections, &records);
+    let playbacks = playbacks(events, &timeline.elections, &records);
+    let all = timeline.elections.iter().zip(&playbacks);
+    let (won, others): (Vec<_>, Vec<_>) = all.partition(|(one, _)| one.is_won());
+    for (index, (election, playback)) in won.iter().chain(&others).enumerate() {
         if index == won.len() {
             page.element("h3", &[], "Rejoins and votes without a result");
         }
         let rows = election.rows.len().min(ROWS_MAX);
         let fits = drawn + rows <= ALL_ROWS_MAX;
-        let record = records.iter().find(|record| {
-            matches!(election.end, ElectionOutcome::Won { epoch, .. } if epoch == record.epoch)
-        });
-        let is_expanded = index < EXPANDED_MAX && election.is_won();
-        open_election(page, index + 1, election, record, is_expanded);
+        let record = election.record_in(&records);
+        let flags: &[&str] = match selected {
+            Some(_) if record == selected && may_jump => &["open", "data-jump"],
+            Some(_) if record == selected => &["open"],
+            _ => &[],
+        };
+        open_election(page, index + 1, election, record, flags);
+        player::write_frames(page, playback);
         match record {
             Some(record) => election_summary::write(page, record),
             None => write_reason_and_rejoins(page, events, &records, election),
@@ -62,6 +71,7 @@ pub(super) fn elections_section(
         drawn += if fits { rows } else { 0 };
     }
     page.close("section");
+    player::write_script(page);
 }
 
 /// Returns a one-line summary of an election.
@@ -102,19 +112,19 @@ fn open_election(
     number: usize,
     election: &Election,
     record: Option<&ElectionRecord>,
-    is_expanded: bool,
+    flags: &[&str],
 ) {
     let id = format!("election-{number}");
     let from = format_coordinate(election.from_us as f64 / 1e3);
     let to = format_coordinate(election.to_us as f64 / 1e3);
-    let attributes: [(&str, &dyn Display); 5] = [
+    let mut attributes: Vec<(&str, &dyn Display)> = vec![
         ("id", &id),
         ("class", &"electing"),
         ("data-from", &from),
         ("data-to", &to),
-        ("open", &""),
     ];
-    page.open("details", &attributes[..4 + usize::from(is_expanded)]);
+    attributes.extend(flags.iter().map(|flag| (*flag, &"" as &dyn Display)));
+    page.open("details", &attributes);
     page.open("summary", &[]);
     if election.is_won() {
         page.element("b", &[], number);

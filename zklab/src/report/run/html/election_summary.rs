@@ -13,7 +13,8 @@ const LEADER_WIDTH: f64 = 70.0;
 const PART_WIDTHS: (f64, f64) = (16.0, 30.0);
 
 /// Explains the terms and the bars.
-pub(super) const LEGEND: &str = "Each leader has its own epoch, and each transaction a zxid. The \
+pub(super) const LEGEND: &str = "Expand an election to play it. \
+    Each leader has its own epoch, and each transaction a zxid. The \
     newest epoch wins, then the newest zxid, then the highest id. In the logs, which are not to \
     scale, blue is shared with the leader, green was received, and red was discarded. Correct \
     servers discard only transactions that no client was told had succeeded.";

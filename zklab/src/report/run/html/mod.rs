@@ -11,6 +11,7 @@ mod diagram;
 mod election_summary;
 mod index;
 mod owners;
+mod player;
 mod plots;
 mod root_cause;
 pub(super) mod sweep;
@@ -23,6 +24,7 @@ pub use self::compare::{ComparisonRow, compare};
 pub(super) use self::compare::{rows, titles};
 pub use self::index::{RunIndex, write_index, write_index_as};
 
+use self::player::ElectionFocus;
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::time_text::{format_duration, format_time_since_start};
@@ -39,6 +41,11 @@ const SCRIPT: &str = include_str!("script.js");
 /// Renders the HTML report of one run.
 #[must_use]
 pub fn page(run_dir: &RunData) -> String {
+    page_at_epoch(run_dir, None)
+}
+
+/// Renders a report that opens at the election of `epoch`, or else at the one that matters most.
+pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
     let timeline = RunTimeline::of(run_dir);
     let witness = witness::of_run(&run_dir.run, &run_dir.load);
     let run = &run_dir.run;
@@ -47,7 +54,7 @@ pub fn page(run_dir: &RunData) -> String {
     if !run.seed.is_empty() {
         title += &format!(" ({})", run.seed);
     }
-    page::begin(&mut page, &title, "");
+    page::begin(&mut page, &title, player::STYLE);
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::header(&mut page, run_dir, &analysis);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
@@ -67,7 +74,15 @@ pub fn page(run_dir: &RunData) -> String {
         timeline::draw(&mut page, run_dir, &timeline, &witness, &owners);
         page.close("section");
     }
-    diagram::elections_section(&mut page, &run_dir.events, &timeline);
+    let focus = match (epoch, witness.last().and_then(|offender| offender.from_us)) {
+        (Some(epoch), _) => ElectionFocus::Epoch(epoch),
+        (None, Some(t_us)) => ElectionFocus::LastBefore(t_us),
+        (None, None) if run.is_live() => ElectionFocus::LastBefore(timeline.end_us),
+        (None, None) => ElectionFocus::Slowest,
+    };
+    // A verdict and an application's owners come first.
+    let may_jump = epoch.is_some() || run.is_live() && owners.is_empty();
+    diagram::elections_section(&mut page, &run_dir.events, &timeline, focus, may_jump);
     tables::steps(&mut page, run_dir);
     tables::expectations(&mut page, run_dir);
     tables::checks(&mut page, run_dir);

@@ -43,13 +43,20 @@ fn column_duration_us(end_us: u64) -> u64 {
 }
 
 impl<'s> Plots<'s> {
-    /// Prepares every plot for which the run has data.
-    pub(super) fn new(run_dir: &RunData, timeline: &'s RunTimeline, top: f64) -> Self {
+    /// Prepares every plot for which the run has data, for an axis of `length_us`.
+    pub(super) fn new(
+        run_dir: &RunData,
+        timeline: &'s RunTimeline,
+        length_us: u64,
+        top: f64,
+    ) -> Self {
+        // Columns also cover the shortened time, so their number needs a bound.
+        let length_us = length_us.max(run_dir.load.end_us() / 10);
         Self {
             lags: &timeline.lags,
             stalls: &timeline.stalls,
             has_latency: true,
-            ..Self::throughput_only(run_dir, timeline.end_us, top)
+            ..Self::throughput_only(run_dir, length_us, top)
         }
     }
 

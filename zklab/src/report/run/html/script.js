@@ -26,6 +26,10 @@
   const marks = [...svg.querySelectorAll("g[data-g]")], patterns = [...svg.querySelectorAll("pattern")];
   const axis = document.getElementById("axis");
   let from = 0, to = end;
+  // Positions on the axis are real times, except that each idle interval has the length `drawn`.
+  const idle = data.idle || [], clamp = (value, most) => Math.max(0, Math.min(most, value));
+  const toAxis = (t) => idle.reduce((at, [a, b, drawn]) => at - clamp(t - a, b - a) * (1 - drawn / (b - a)), t);
+  const toReal = (at) => idle.reduce((t, [a, b, drawn]) => t + clamp(t - a, drawn) * ((b - a) / drawn - 1), at);
   const x = (t) => left + (t - from) / (to - from) * span;
   const ns = (tag, attributes) => {
     const element = document.createElementNS(svg.namespaceURI, tag);
@@ -37,12 +41,19 @@
     const step = [1, 2, 5, 10].find((s) => s * power >= rough) * power;
     const decimals = Math.max(0, -Math.floor(Math.log10(step) + 1e-9));
     axis.replaceChildren();
-    for (let n = Math.ceil((from - zero) / 1e3 / step); n * step * 1e3 + zero <= to; n++) {
-      const at = x(n * step * 1e3 + zero);
-      axis.append(ns("line", { x1: at, x2: at, y1: 20, y2: height }));
-      const text = ns("text", { x: at, y: 14 });
-      text.textContent = (n * step).toFixed(decimals).replace("-", "−") + " s";
-      axis.append(text);
+    let free = 0;
+    // The ticks start again after each idle interval.
+    for (const [index, origin] of [zero, ...idle.map((one) => one[1])].entries()) {
+      const first = Math.max(toReal(from), index && origin), last = Math.min(toReal(to), idle[index]?.[0] ?? Infinity);
+      for (let n = Math.ceil((first - origin) / 1e3 / step); n * step * 1e3 + origin <= last; n++) {
+        const at = x(toAxis(n * step * 1e3 + origin));
+        if (at < free) continue;
+        free = at + 38;
+        axis.append(ns("line", { x1: at, x2: at, y1: 20, y2: height }));
+        const text = ns("text", { x: at, y: 14 });
+        text.textContent = (n * step + (origin - zero) / 1e3).toFixed(decimals).replace("-", "−") + " s";
+        axis.append(text);
+      }
     }
   };
   const whole = document.getElementById("whole");
@@ -98,7 +109,7 @@
   svg.addEventListener("pointermove", (event) => {
     const t = time(event);
     if (cursor) { cursor.setAttribute("x1", x(t)); cursor.setAttribute("x2", x(t)); }
-    tell(t);
+    tell(toReal(t));
     if (pressed !== null && band) {
       band.setAttribute("x", x(Math.min(t, pressed)));
       band.setAttribute("width", Math.abs(x(t) - x(pressed)));
@@ -126,7 +137,7 @@
   }
   const unfold = () => {
     const target = location.hash && document.getElementById(location.hash.slice(1));
-    if (target && target.tagName === "DETAILS") { target.open = true; target.scrollIntoView({ block: "nearest" }); }
+    if (target && target.tagName === "DETAILS") { target.open = true; target.scrollIntoView({ block: "start" }); }
   };
   addEventListener("hashchange", unfold);
   for (const link of svg.querySelectorAll("a")) link.addEventListener("click", () => setTimeout(unfold));
@@ -136,10 +147,10 @@
     button.type = "button";
     button.textContent = "Show on the timeline";
     button.onclick = () => {
-      const a = +details.dataset.from, b = +details.dataset.to, around = Math.max(5, (b - a) / 2);
+      const a = toAxis(+details.dataset.from), b = toAxis(+details.dataset.to), around = Math.max(5, (b - a) / 2);
       show(a - around, b + around);
       svg.scrollIntoView({ block: "center" });
     };
-    details.querySelector("summary").after(button);
+    details.querySelector(".messages").before(button);
   }
 })();

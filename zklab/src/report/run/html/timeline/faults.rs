@@ -16,12 +16,12 @@ pub(super) struct FaultRows {
 }
 
 /// Returns true if the fault's label fits inside its bar.
-fn label_fits_in_bar(fault: &FaultSpan, scale: TimeScale) -> bool {
+fn label_fits_in_bar(fault: &FaultSpan, scale: &TimeScale) -> bool {
     scale.width((fault.from_us, fault.to_us)) >= text_width(&fault.short_name())
 }
 
 impl FaultRows {
-    pub(super) fn of(faults: &[FaultSpan], scale: TimeScale, top: f64) -> Self {
+    pub(super) fn of(faults: &[FaultSpan], scale: &TimeScale, top: f64) -> Self {
         let mut ends: Vec<f64> = Vec::new();
         let rows = faults.iter().map(|fault| {
             let begin = scale.x(fault.from_us);
@@ -63,13 +63,14 @@ impl FaultRows {
                 continue;
             }
             // A label that is wider than its bar goes to the right of it.
-            let times = if label_fits_in_bar(fault, canvas.scale) {
+            let times = if label_fits_in_bar(fault, &canvas.scale) {
                 (fault.from_us, fault.to_us)
             } else {
-                let wide = canvas
-                    .scale
-                    .duration_us(text_width(&fault.short_name()) + 4.0);
-                (fault.to_us, fault.to_us + wide)
+                let width = text_width(&fault.short_name()) + 4.0;
+                (
+                    fault.to_us,
+                    canvas.scale.time_right_of_us(fault.to_us, width),
+                )
             };
             canvas.draw_interval_label(("onpage", &fault.short_name()), times, y + 11.0);
         }
@@ -126,11 +127,7 @@ mod tests {
 
     #[test]
     fn wide_label_reserves_space_after_its_bar() {
-        let scale = TimeScale {
-            from_us: 0,
-            length_us: 1_000_000,
-            zero_label_offset_us: 0,
-        };
+        let scale = &TimeScale::shortened(1_000_000, Vec::new());
         let fault = |text: &str, from_us, to_us| FaultSpan {
             text: text.to_owned(),
             from_us,

@@ -13,7 +13,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
         return;
     }
     canvas.draw_row_label("elections", y + 10.0);
-    let scale = canvas.scale;
+    let scale = &canvas.scale;
     let won = elections.iter().filter_map(|election| match &election.end {
         ElectionOutcome::Won { leader, epoch, .. } => Some((election, leader, epoch)),
         ElectionOutcome::Joined | ElectionOutcome::Lost => None,
@@ -71,7 +71,7 @@ pub(super) fn draw_witness_ops(canvas: &mut Canvas, proofs: &[WitnessEntry], hei
         });
         // Stagger the labels, so that those of nearby operations do not overlap.
         let y = 31.0 + (index % 3) as f64 * 11.0;
-        let scale = canvas.scale;
+        let scale = &canvas.scale;
         canvas.chart.element(
             "text",
             &[

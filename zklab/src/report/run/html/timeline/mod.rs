@@ -2,13 +2,14 @@
 //! Several runs are stacked and aligned at their first faults.
 
 mod faults;
+mod idle;
 mod lanes;
 mod marks;
 
 use serde_json::json;
 
 use self::faults::FaultRows;
-use super::canvas::{Canvas, TimeScale};
+use super::canvas::{Canvas, IDLE_DRAWN_US, TimeScale};
 use super::owners;
 use super::plots::Plots;
 use crate::analysis::owners::OwnerHistory;
@@ -36,7 +37,7 @@ struct Layout {
 }
 
 impl Layout {
-    fn of(timeline: &RunTimeline, scale: TimeScale, top: f64) -> Self {
+    fn of(timeline: &RunTimeline, scale: &TimeScale, top: f64) -> Self {
         let faults = FaultRows::of(&timeline.faults, scale, top);
         let lanes = faults.end();
         let epochs = lanes + timeline.lanes.len() as f64 * lanes::LANE_SPACING + 4.0;
@@ -71,17 +72,22 @@ pub(super) fn draw(
     witness: &[WitnessEntry],
     histories: &[OwnerHistory],
 ) {
-    let scale = TimeScale {
-        from_us: 0,
-        length_us: timeline.end_us,
-        zero_label_offset_us: 0,
+    let idle = match run_dir.run.is_live() {
+        true => idle::intervals(run_dir, timeline.end_us),
+        false => Vec::new(),
     };
+    let idle_height = if idle.is_empty() {
+        0.0
+    } else {
+        idle::ROW_HEIGHT
+    };
+    let scale = TimeScale::shortened(timeline.end_us, idle);
     let top = if witness.is_empty() {
         TOP
     } else {
         TOP + WITNESS_HEIGHT
     };
-    let layout = Layout::of(timeline, scale, top);
+    let layout = Layout::of(timeline, &scale, top + idle_height);
     let marks = if timeline.elections.is_empty() {
         0.0
     } else {
@@ -89,21 +95,22 @@ pub(super) fn draw(
     };
     let owners_y = layout.end + marks;
     let plots_y = owners_y + owners::lanes_height(histories);
-    let plots = Plots::new(run_dir, timeline, plots_y);
+    let plots = Plots::new(run_dir, timeline, scale.length_us, plots_y);
     let height = plots.end() + 6.0;
     legend(page, &[timeline], !timeline.elections.is_empty());
     write_zoom_controls(page);
-    let mut canvas = Canvas::new(scale, height);
+    let mut canvas = Canvas::new(scale.clone(), height);
     draw_run(&mut canvas, timeline, &layout, height);
     owners::draw_lanes(&mut canvas, histories, timeline.end_us, owners_y);
     plots.draw(&mut canvas);
+    idle::draw(&mut canvas, top, height);
     marks::elections(&mut canvas, &timeline.elections, (layout.lanes, layout.end));
     marks::draw_witness_ops(&mut canvas, witness, height);
     canvas.finish(
         page,
         "Node states over time, with faults, elections and charts",
     );
-    embed_cursor_data(page, timeline, &plots, witness);
+    embed_cursor_data(page, timeline, &scale, &plots, witness);
 }
 
 /// Returns the end of the compared period: the end of the workload or of the last fault. The rest
@@ -143,11 +150,12 @@ pub(super) fn draw_stacked(
         from_us,
         length_us,
         zero_label_offset_us: before_us,
+        idle: Vec::new(),
     };
     let mut y = TOP;
     let mut all = Vec::new();
     for ((folder, story), from_us) in runs.iter().zip(timelines).zip(&begins) {
-        let places = Layout::of(story, scale(*from_us), y + TITLE_HEIGHT);
+        let places = Layout::of(story, &scale(*from_us), y + TITLE_HEIGHT);
         let plots = Plots::throughput_only(folder, length_us, places.end + 4.0);
         let title_y = y + 12.0;
         y = plots.end() + 14.0;
@@ -220,6 +228,7 @@ fn write_zoom_controls(page: &mut Markup) {
 fn embed_cursor_data(
     page: &mut Markup,
     timeline: &RunTimeline,
+    scale: &TimeScale,
     plots: &Plots<'_>,
     witness: &[WitnessEntry],
 ) {
@@ -244,7 +253,10 @@ fn embed_cursor_data(
             (to + around).min(timeline.end_us) as f64 / 1e3
         ])
     });
-    let value = json!({"lanes": lanes, "load": plots.cursor_data(), "failure": failure});
+    let in_ms = |&(from, to): &(u64, u64)| [from, to, IDLE_DRAWN_US].map(|us| us as f64 / 1e3);
+    let idle = Vec::from_iter(scale.idle.iter().map(in_ms));
+    let value =
+        json!({"lanes": lanes, "load": plots.cursor_data(), "failure": failure, "idle": idle});
     // Escape `<`, so that the data cannot close the script element.
     let text = value.to_string().replace('<', "\\u003c");
     page.raw("<script type=\"application/json\" id=\"data\">");

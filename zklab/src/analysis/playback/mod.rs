@@ -1,0 +1,238 @@
+//! Divides each election into the frames that the report's player draws.
+//!
+//! Invariant: a frame shows the recorded state at its time, and only recorded messages. Events are
+//! never reordered. The lab records when a message arrives, and not when it was sent.
+//!
+//! `state` follows the servers through the events, this module groups their actions into steps,
+//! `narration` puts a step into words, and `frame` holds what is drawn.
+
+mod frame;
+mod narration;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use self::frame::{Frame, Phase};
+use self::state::{Action, EnsembleState, Topic};
+use super::elections::{Election, ElectionOutcome};
+use crate::event::election::ElectionRecord;
+use crate::event::{EventSource, HexZxid, LabEventKind, WireMessageDetails};
+use crate::id::NodeId;
+use crate::scenario::artifacts::read::RecordedEvent;
+
+/// Time in which an election plays, unless that takes a step outside [`STEP_RANGE_MS`].
+const PLAY_MS: usize = 28_000;
+const STEP_RANGE_MS: (usize, usize) = (700, 3_000);
+
+/// The frames of one election, rejoin or vote without a result.
+#[derive(Debug, Serialize)]
+pub(crate) struct Playback {
+    /// Time for which the player shows each frame.
+    step_ms: usize,
+    /// The zxids of all frames in ascending order. The drawn length of a log is its rank here.
+    zxids: BTreeSet<HexZxid>,
+    /// Why no message is drawn, if none was recorded.
+    gap: Option<String>,
+    frames: Vec<Frame>,
+}
+
+/// An event with typed fields.
+struct ParsedEvent {
+    t_us: u64,
+    node: Option<NodeId>,
+    src: EventSource,
+    kind: LabEventKind,
+}
+
+/// Consecutive actions on one topic, and the messages that arrived since the previous step.
+struct Step<'e> {
+    topic: Topic,
+    actions: Vec<Action>,
+    messages: Vec<(u64, &'e WireMessageDetails)>,
+    /// Time of the last action.
+    t_us: u64,
+    /// The state after the last action.
+    state: EnsembleState<'e>,
+}
+
+impl Step<'_> {
+    fn actors(&self) -> BTreeSet<NodeId> {
+        self.actions.iter().filter_map(|one| one.actor).collect()
+    }
+}
+
+/// An election, and the interval of the run that its playback covers.
+struct Scene<'e> {
+    election: &'e Election,
+    record: Option<&'e ElectionRecord>,
+    from_us: u64,
+    to_us: u64,
+}
+
+impl<'e> Scene<'e> {
+    /// Starts at the leader's fault. Like the record, the scene includes the first synchronization
+    /// of each server that missed the election.
+    fn of(election: &'e Election, all: &[Election], records: &'e [ElectionRecord]) -> Self {
+        let record = election.record_in(records);
+        let next = all
+            .iter()
+            .find(|one| one.is_won() && one.from_us > election.from_us);
+        let rejoin_end_us = |node: String| {
+            let joins = all.iter().filter(|one| one.end == ElectionOutcome::Joined);
+            let own = joins.filter(|one| one.looking.contains(&node));
+            own.map(|one| one.to_us)
+                .find(|us| *us > election.from_us && next.is_none_or(|next| *us < next.from_us))
+        };
+        let late = record.into_iter().flat_map(|record| {
+            let absent = record.absent.iter().map(|(id, _)| id);
+            absent.chain(&record.observers).map(ToString::to_string)
+        });
+        let ends = late
+            .filter(|node| !election.looking.contains(node))
+            .filter_map(rejoin_end_us)
+            .chain(record.and_then(|record| record.caught_up_us));
+        Self {
+            election,
+            record,
+            from_us: (record.and_then(|record| record.fault_us)).unwrap_or(election.from_us),
+            to_us: ends.fold(election.to_us, u64::max),
+        }
+    }
+
+    /// Returns true for all servers in an election, and otherwise for the LOOKING one.
+    fn is_about(&self, id: NodeId) -> bool {
+        self.record.is_some() || self.election.looking.contains(&id.to_string())
+    }
+}
+
+/// Returns the playback of each of `elections`, in the same order.
+pub(crate) fn playbacks(
+    events: &[RecordedEvent],
+    elections: &[Election],
+    records: &[ElectionRecord],
+) -> Vec<Playback> {
+    let events = parse(events);
+    let scenes = elections
+        .iter()
+        .map(|one| Scene::of(one, elections, records));
+    let mut scenes = Vec::from_iter(scenes.enumerate());
+    scenes.sort_by_key(|(_, scene)| scene.from_us);
+    let mut state = EnsembleState::new(&events, records);
+    let (mut rest, mut all) = (events.as_slice(), Vec::new());
+    for (index, scene) in scenes {
+        let (before, later) = rest.split_at(rest.partition_point(|one| one.t_us < scene.from_us));
+        for event in before {
+            state.apply(event);
+        }
+        rest = later;
+        let during = &later[..later.partition_point(|one| one.t_us <= scene.to_us)];
+        let steps = steps(&scene, state.at_start_of_scene(), during);
+        all.push((index, Playback::of(&scene, &steps, records)));
+    }
+    all.sort_by_key(|(index, _)| *index);
+    all.into_iter().map(|(_, playback)| playback).collect()
+}
+
+fn parse(events: &[RecordedEvent]) -> Vec<ParsedEvent> {
+    let mut parsed = Vec::from_iter(events.iter().filter_map(|event| {
+        Some(ParsedEvent {
+            t_us: event.t_us,
+            node: event.node.parse().ok(),
+            src: EventSource::deserialize(&event.rest["src"]).ok()?,
+            kind: LabEventKind::deserialize(&event.rest).ok()?,
+        })
+    }));
+    // A decision that was inferred from a packet has that packet's time, but came before it.
+    for index in 1..parsed.len() {
+        let (packet, next) = (&parsed[index - 1], &parsed[index]);
+        if packet.t_us == next.t_us
+            && matches!(packet.kind, LabEventKind::WireMessage(_))
+            && matches!(next.kind, LabEventKind::ElectionEnded { .. })
+        {
+            parsed.swap(index - 1, index);
+        }
+    }
+    parsed
+}
+
+/// Groups events into steps. An action extends the last step if it has the same topic. A routine
+/// topic gets only one step; when a slower server repeats it, the next step shows the effect.
+fn steps<'e>(
+    scene: &Scene<'_>,
+    mut state: EnsembleState<'e>,
+    events: &'e [ParsedEvent],
+) -> Vec<Step<'e>> {
+    let new_step = |topic, t_us, state: &EnsembleState<'e>| Step {
+        topic,
+        actions: Vec::new(),
+        messages: Vec::new(),
+        t_us,
+        state: state.clone(),
+    };
+    let mut step = new_step(Topic::Before, scene.from_us, &state);
+    let (mut steps, mut messages) = (Vec::<Step<'_>>::new(), Vec::new());
+    for event in events {
+        if let LabEventKind::WireMessage(message) = &event.kind
+            && (scene.is_about(message.from) || scene.is_about(message.to))
+            && state.is_running(message.to)
+        {
+            messages.push((event.t_us, message));
+        }
+        let action = state.apply(event);
+        let Some(action) = action.filter(|one| one.actor.is_none_or(|id| scene.is_about(id)))
+        else {
+            continue;
+        };
+        if action.topic != step.topic {
+            if action.is_routine && steps.iter().any(|one| one.topic == action.topic) {
+                continue;
+            }
+            let next = new_step(action.topic.clone(), event.t_us, &state);
+            steps.push(std::mem::replace(&mut step, next));
+        }
+        step.actions.push(action);
+        step.messages.append(&mut messages);
+        (step.t_us, step.state) = (event.t_us, state.clone());
+    }
+    let result = Step {
+        messages,
+        ..new_step(Topic::Result, scene.to_us, &state)
+    };
+    steps.extend([step, result]);
+    steps
+}
+
+impl Playback {
+    fn of(scene: &Scene<'_>, steps: &[Step<'_>], records: &[ElectionRecord]) -> Self {
+        let members = steps.iter().flat_map(|step| step.state.members());
+        let ring = BTreeSet::from_iter(members.map(|(id, _)| id));
+        let (mut frames, mut shown) = (Vec::<Frame>::new(), Vec::new());
+        for (index, step) in steps.iter().enumerate() {
+            let phase = Phase::of(&step.topic).or(frames.last().and_then(|last| last.phase));
+            let mut frame = Frame::of(scene, step, &steps[..index], phase, &ring);
+            let previous = std::mem::replace(&mut shown, frame.servers.clone());
+            frame.servers.retain(|card| !previous.contains(card));
+            frames.push(frame);
+        }
+        let cards = frames.iter().flat_map(|frame| &frame.servers);
+        let hidden_by = records.iter().find_map(|one| one.hidden_by.as_ref());
+        let gap = match hidden_by {
+            _ if steps.iter().any(|step| !step.messages.is_empty()) => None,
+            Some(why) => Some(format!("No messages were recorded, because {why}.")),
+            None => Some("No messages were recorded.".to_owned()),
+        };
+        Self {
+            step_ms: (PLAY_MS / (frames.len() - 1)).clamp(STEP_RANGE_MS.0, STEP_RANGE_MS.1),
+            zxids: cards
+                .flat_map(|card| &card.log)
+                .map(|part| part.1)
+                .collect(),
+            gap,
+            frames,
+        }
+    }
+}

@@ -1,0 +1,510 @@
+//! Follows the servers and the faults through a run's events. What no event has shown is `None`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::Zxid;
+
+use super::ParsedEvent;
+use crate::event::election::{CatchUp, Criterion, ElectionRecord};
+use crate::event::{
+    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
+    WireMessageDetails,
+};
+use crate::id::{NodeId, VotingRole};
+
+/// Subject of a step. A node in a variant is the candidate or the leader, and a number its epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Topic {
+    Before,
+    /// A fault has started or ended.
+    Fault,
+    Exit,
+    Start,
+    Looking,
+    Vote(NodeId),
+    /// A server has withdrawn its vote for another one.
+    Revote,
+    Decision(NodeId),
+    /// A server has found a leader that is already established.
+    Join(NodeId),
+    Connect(NodeId),
+    ProposeEpoch(NodeId, i64),
+    AcceptEpoch(NodeId, i64),
+    Sync,
+    Established(NodeId, i64),
+    Serve,
+    /// A fault holds or drops messages of this type.
+    Withheld(String, DeliveryStatus),
+    Result,
+}
+
+/// What one event contributes to a step.
+#[derive(Debug)]
+pub(super) struct Action {
+    pub(super) topic: Topic,
+    /// The server that acts. Between a leader and a learner, that is always the learner.
+    pub(super) actor: Option<NodeId>,
+    /// Whether one step on this topic is enough for all servers.
+    pub(super) is_routine: bool,
+    pub(super) cause: Cause,
+}
+
+/// Recorded reason for an action.
+#[derive(Debug)]
+pub(super) enum Cause {
+    Unknown,
+    /// The reason that a server reported.
+    Reported(String),
+    /// The candidate beats this other one in this value.
+    Beats(NodeId, Criterion),
+    FaultOn(FaultDetails),
+    FaultOff(FaultDetails),
+}
+
+impl Action {
+    fn new(topic: Topic, actor: NodeId) -> Self {
+        Self {
+            topic,
+            actor: Some(actor),
+            is_routine: false,
+            cause: Cause::Unknown,
+        }
+    }
+
+    fn routine(topic: Topic, actor: NodeId) -> Self {
+        Self {
+            is_routine: true,
+            ..Self::new(topic, actor)
+        }
+    }
+
+    fn because(self, cause: Cause) -> Self {
+        Self { cause, ..self }
+    }
+}
+
+/// Progress of a server, in the order of the protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    /// The server has no process, for this reason.
+    Down(&'static str),
+    #[default]
+    Unknown,
+    Starting,
+    Looking,
+    Decided,
+    /// The server has proposed or accepted the new epoch.
+    Accepted,
+    /// The server has the leader's history, and has acknowledged that.
+    Synchronized,
+    Serving,
+}
+
+/// Epoch, last zxid and id of a candidate, which an election compares in this order.
+type Ballot = (i64, HexZxid, NodeId);
+
+/// What the events have shown of one server.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServerState {
+    pub(super) stage: Stage,
+    pub(super) is_observer: bool,
+    pub(super) is_member: bool,
+    has_feed: bool,
+    /// Whether the server's last message went to an observer.
+    has_responded_to_observer: bool,
+    /// The epoch of the last leader that the server followed or was.
+    pub(super) epoch: Option<i64>,
+    /// The epoch that the server has proposed or accepted since its last election.
+    pub(super) new_epoch: Option<i64>,
+    pub(super) zxid: Option<HexZxid>,
+    pub(super) vote: Option<Ballot>,
+    pub(super) leader: Option<NodeId>,
+    pub(super) catch_up: Option<CatchUp>,
+}
+
+impl ServerState {
+    /// Enters a stage without a leader.
+    fn reset(&mut self, stage: Stage) {
+        // The transactions that a server logs while it serves are not recorded.
+        self.zxid = self.zxid.filter(|_| self.stage < Stage::Synchronized);
+        (self.vote, self.leader, self.catch_up, self.new_epoch) = (None, None, None, None);
+        self.stage = stage;
+    }
+
+    fn advance(&mut self, stage: Stage, epoch: i64) {
+        (self.stage, self.new_epoch) = (self.stage.max(stage), Some(epoch));
+        if stage >= Stage::Synchronized {
+            self.epoch = Some(epoch);
+        }
+    }
+}
+
+/// The servers and the active faults at one time.
+#[derive(Clone, Debug)]
+pub(super) struct EnsembleState<'e> {
+    pub(super) servers: BTreeMap<NodeId, ServerState>,
+    /// The faults that are not healed, each with whether it is switched on.
+    faults: Vec<(&'e FaultDetails, bool)>,
+    has_packets: bool,
+    records: &'e [ElectionRecord],
+}
+
+impl<'e> EnsembleState<'e> {
+    /// Returns the state before the first of `events`.
+    pub(super) fn new(events: &[ParsedEvent], records: &'e [ElectionRecord]) -> Self {
+        let absent = records.iter().flat_map(|one| &one.absent).map(|one| one.0);
+        let ids = BTreeSet::from_iter(events.iter().filter_map(|one| one.node).chain(absent));
+        let server = |id: NodeId| {
+            let own = events.iter().filter(|one| one.node == Some(id));
+            let mut own = own.map(|one| &one.kind).peekable();
+            let stage = match own.peek() {
+                None | Some(LabEventKind::NodeSpawned { .. }) => Stage::Down("not started"),
+                Some(_) => Stage::Unknown,
+            };
+            let first_change = own.find_map(|kind| match kind {
+                LabEventKind::NodeAdded { membership } => Some((false, *membership)),
+                LabEventKind::NodeRemoved { membership } => Some((true, *membership)),
+                _ => None,
+            });
+            ServerState {
+                stage,
+                is_member: first_change.is_none_or(|(was_member, _)| was_member),
+                is_observer: match first_change {
+                    Some((_, role)) => role == VotingRole::Observer,
+                    None => records.iter().any(|one| one.observers.contains(&id)),
+                },
+                ..ServerState::default()
+            }
+        };
+        let is_packet = |one: &ParsedEvent| matches!(one.kind, LabEventKind::WireMessage(_));
+        Self {
+            servers: ids.into_iter().map(|id| (id, server(id))).collect(),
+            faults: Vec::new(),
+            has_packets: events.iter().any(is_packet),
+            records,
+        }
+    }
+
+    /// Returns a copy without what earlier elections showed of the serving servers' logs.
+    pub(super) fn at_start_of_scene(&self) -> Self {
+        let mut state = self.clone();
+        for server in state.servers.values_mut() {
+            if server.stage == Stage::Serving {
+                (server.zxid, server.vote, server.catch_up) = (None, None, None);
+            }
+        }
+        state
+    }
+
+    /// Returns the servers that are in the ensemble, or are running in order to join it.
+    pub(super) fn members(&self) -> impl Iterator<Item = (NodeId, &ServerState)> {
+        let servers = self.servers.iter().map(|(id, server)| (*id, server));
+        servers.filter(|(_, server)| server.is_member || server.stage > Stage::Unknown)
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = (NodeId, &ServerState)> {
+        (self.members()).filter(|(_, server)| server.is_member && !server.is_observer)
+    }
+
+    pub(super) fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// Returns the voters whose last vote names `candidate`.
+    pub(super) fn votes_for(&self, candidate: NodeId) -> Vec<NodeId> {
+        let is_for = |server: &ServerState| server.vote.is_some_and(|vote| vote.2 == candidate);
+        let voters = self.voters().filter(|(_, server)| is_for(server));
+        voters.map(|(id, _)| id).collect()
+    }
+
+    /// Returns true if the server has established an epoch, and was not seen to give it up.
+    pub(super) fn is_leading(&self, id: NodeId) -> bool {
+        let server = self.servers.get(&id);
+        server.is_some_and(|one| one.leader == Some(id) && one.stage == Stage::Serving)
+    }
+
+    /// Returns the leader of the newest established epoch.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        let leaders = self.members().filter(|(id, _)| self.is_leading(*id));
+        Some(leaders.max_by_key(|(_, server)| server.epoch)?.0)
+    }
+
+    pub(super) fn is_observer(&self, id: NodeId) -> bool {
+        self.servers.get(&id).is_some_and(|one| one.is_observer)
+    }
+
+    pub(super) fn is_running(&self, id: NodeId) -> bool {
+        (self.servers.get(&id)).is_some_and(|one| !matches!(one.stage, Stage::Down(_)))
+    }
+
+    pub(super) fn active_faults(&self) -> impl Iterator<Item = &FaultDetails> {
+        (self.faults.iter()).filter_map(|(fault, is_on)| is_on.then_some(*fault))
+    }
+
+    pub(super) fn is_paused(&self, id: NodeId) -> bool {
+        (self.active_faults()).any(|one| one.what == FaultKind::Pause && one.nodes.contains(&id))
+    }
+
+    /// Returns the directed links between servers that partitions block.
+    pub(super) fn cuts(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let partitions = (self.active_faults()).filter(|one| one.what == FaultKind::Partition);
+        partitions.flat_map(server_links).collect()
+    }
+
+    /// Updates the state, and returns the action if the event is worth a sentence.
+    pub(super) fn apply(&mut self, event: &'e ParsedEvent) -> Option<Action> {
+        let cause = match &event.kind {
+            LabEventKind::FaultOn(fault) => self.on_fault(fault)?,
+            LabEventKind::FaultOff(fault) => {
+                let index = self.faults.iter().position(|one| one.0.id == fault.id)?;
+                Cause::FaultOff(self.faults.remove(index).0.clone())
+            }
+            LabEventKind::FaultFlipped { id, on } => {
+                self.faults.iter_mut().find(|one| one.0.id == *id)?.1 = *on;
+                return None;
+            }
+            LabEventKind::WireMessage(message) => return self.on_message(message),
+            _ => return self.on_node_event(event.node?, event),
+        };
+        Some(Action {
+            topic: Topic::Fault,
+            actor: None,
+            is_routine: false,
+            cause,
+        })
+    }
+
+    fn on_fault(&mut self, fault: &'e FaultDetails) -> Option<Cause> {
+        let hits_servers = !fault.nodes.is_empty() || server_links(fault).next().is_some();
+        if fault.what == FaultKind::Client || !hits_servers {
+            return None;
+        }
+        if fault.what == FaultKind::Kill {
+            for id in &fault.nodes {
+                self.servers.get_mut(id)?.reset(Stage::Down("killed"));
+            }
+        }
+        self.faults.retain(|one| one.0.id != fault.id);
+        if !fault.what.ends_processes() {
+            self.faults.push((fault, true));
+        }
+        Some(Cause::FaultOn(fault.clone()))
+    }
+
+    fn on_message(&mut self, message: &WireMessageDetails) -> Option<Action> {
+        let &WireMessageDetails { from, to, fate, .. } = message;
+        if fate != DeliveryStatus::Delivered {
+            let learner = if self.is_leading(from) { to } else { from };
+            let topic = Topic::Withheld(message.msg.clone(), fate);
+            return Some(Action::routine(topic, learner));
+        }
+        let is_to_observer = self.is_observer(to);
+        let sender = self.servers.get_mut(&from)?;
+        sender.has_responded_to_observer = is_to_observer;
+        // A message that arrives after its sender has given up that leader changes nothing.
+        let (topic, learner) = match (message.msg.as_str(), sender.leader?) {
+            ("LEADERINFO", leader) if leader == from => {
+                sender.advance(Stage::Accepted, message.epoch?);
+                (Topic::ProposeEpoch(from, message.epoch?), to)
+            }
+            (_, leader) if leader != to => return None,
+            ("FOLLOWERINFO" | "OBSERVERINFO", _) => (Topic::Connect(to), from),
+            ("ACKEPOCH", _) => {
+                sender.advance(Stage::Accepted, message.epoch?);
+                sender.zxid = message.zxid;
+                (Topic::AcceptEpoch(to, message.epoch?), from)
+            }
+            ("ACK", _) => {
+                sender.advance(Stage::Synchronized, sender.new_epoch?);
+                return None;
+            }
+            _ => return None,
+        };
+        Some(Action::routine(topic, learner))
+    }
+
+    fn on_node_event(&mut self, id: NodeId, event: &ParsedEvent) -> Option<Action> {
+        let is_running = self.is_running(id);
+        let server = self.servers.get_mut(&id)?;
+        server.has_feed |= event.src == EventSource::Zkd;
+        match &event.kind {
+            LabEventKind::NodeSpawned { .. } => {
+                server.reset(Stage::Starting);
+                // The new process may be another program, and may have other data.
+                (server.has_feed, server.epoch, server.zxid) = (false, None, None);
+                return Some(Action::new(Topic::Start, id));
+            }
+            LabEventKind::NodeAdded { membership } => {
+                server.is_member = true;
+                server.is_observer = *membership == VotingRole::Observer;
+            }
+            LabEventKind::NodeRemoved { .. } => server.is_member = false,
+            _ if !is_running => {}
+            LabEventKind::NodeExited { .. } => {
+                server.reset(Stage::Down("exited"));
+                return Some(Action::new(Topic::Exit, id));
+            }
+            LabEventKind::LeaderElected { epoch } => return self.on_established(id, *epoch),
+            LabEventKind::Sync { .. } => return self.on_sync(id, event),
+            // Earlier releases recorded Apache's response to an observer as a vote.
+            LabEventKind::ElectionVote { .. } if event.src == EventSource::Wire && server.has_responded_to_observer => {}
+            kind => {
+                let is_best = self.is_best_source(id, event.src);
+                return is_best.then(|| self.on_progress(id, kind)).flatten();
+            }
+        }
+        None
+    }
+
+    /// Prefers a server's own feed to its packets, and those to polls, which lag. The packets of a
+    /// server that is cut off from all others are not recorded.
+    fn is_best_source(&self, id: NodeId, src: EventSource) -> bool {
+        match src {
+            EventSource::Wire | EventSource::Probe if self.servers[&id].has_feed => false,
+            EventSource::Probe => !self.has_packets || self.is_isolated(id),
+            _ => true,
+        }
+    }
+
+    fn is_isolated(&self, id: NodeId) -> bool {
+        let cuts = self.cuts();
+        (self.voters()).all(|(to, _)| to == id || !self.is_running(to) || cuts.contains(&(id, to)))
+    }
+
+    fn on_progress(&mut self, id: NodeId, kind: &LabEventKind) -> Option<Action> {
+        let server = self.servers.get_mut(&id)?;
+        match *kind {
+            LabEventKind::NodeRecovered { zxid, .. } => server.zxid = Some(zxid),
+            LabEventKind::ElectionStarted { ref reason } if server.stage != Stage::Looking => {
+                server.reset(Stage::Looking);
+                let cause = Cause::Reported(reason.clone());
+                return Some(Action::new(Topic::Looking, id).because(cause));
+            }
+            LabEventKind::ElectionVote {
+                ref vote,
+                zxid,
+                epoch,
+                ..
+            } if !server.is_observer => {
+                let ballot = vote.parse().ok().map(|candidate| (epoch, zxid, candidate));
+                return self.on_vote(id, ballot);
+            }
+            LabEventKind::ElectionEnded { ref winner, .. } => {
+                let winner = winner.parse().ok()?;
+                (server.stage, server.leader) = (Stage::Decided, Some(winner));
+                return Some(match self.is_leading(winner) {
+                    true => Action::new(Topic::Join(winner), id),
+                    false => Action::routine(Topic::Decision(winner), id),
+                });
+            }
+            LabEventKind::EpochProposed { epoch } if !self.has_packets => {
+                let topic = match server.leader? {
+                    leader if leader == id => Topic::ProposeEpoch(id, epoch),
+                    leader => Topic::AcceptEpoch(leader, epoch),
+                };
+                server.advance(Stage::Accepted, epoch);
+                return Some(Action::routine(topic, id));
+            }
+            // A learner counts toward the quorum only when its ACK arrives.
+            LabEventKind::EpochAcked { epoch } if self.has_packets && server.leader != Some(id) => server.epoch = Some(epoch),
+            LabEventKind::EpochAcked { epoch } => server.advance(Stage::Synchronized, epoch),
+            LabEventKind::NodeServing { role: Role::Leader, epoch, .. } => {
+                return self.on_established(id, epoch);
+            }
+            LabEventKind::NodeServing { epoch, .. } | LabEventKind::UpToDate { epoch, .. } => {
+                let record = self.records.iter().find(|one| one.epoch == epoch);
+                server.leader = server.leader.or(record.map(|one| one.leader));
+                server.advance(Stage::Serving, epoch);
+                return Some(Action::routine(Topic::Serve, id));
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn on_vote(&mut self, id: NodeId, ballot: Option<Ballot>) -> Option<Action> {
+        let previous = std::mem::replace(&mut self.servers.get_mut(&id)?.vote, ballot);
+        let new @ (epoch, zxid, candidate) = ballot?;
+        // A vote carries its candidate's values, even if that server's own vote was not recorded.
+        let named = self.servers.get_mut(&candidate)?;
+        if candidate == id || named.stage == Stage::Looking && named.zxid.is_none() {
+            (named.epoch, named.zxid) = (Some(epoch), Some(zxid));
+        }
+        let cause = match previous {
+            Some(old) if old.2 == candidate => return None,
+            None if candidate == id => return Some(Action::routine(Topic::Looking, id)),
+            Some(_) if candidate == id => return Some(Action::new(Topic::Revote, id)),
+            Some(old) if old > new => Cause::Unknown,
+            Some(old) if old.0 < epoch => Cause::Beats(old.2, Criterion::Epoch),
+            Some(old) if old.1 < zxid => Cause::Beats(old.2, Criterion::Zxid),
+            Some(old) => Cause::Beats(old.2, Criterion::Id),
+            None => Cause::Unknown,
+        };
+        Some(Action::new(Topic::Vote(candidate), id).because(cause))
+    }
+
+    /// Handles the first report of an established epoch, from any source, as the record does.
+    fn on_established(&mut self, id: NodeId, epoch: i64) -> Option<Action> {
+        let is_leading = self.is_leading(id);
+        let server = self.servers.get_mut(&id)?;
+        if is_leading && server.epoch >= Some(epoch) {
+            return None;
+        }
+        server.leader = Some(id);
+        server.advance(Stage::Serving, epoch);
+        Some(Action::new(Topic::Established(id, epoch), id))
+    }
+
+    fn on_sync(&mut self, reporter: NodeId, event: &ParsedEvent) -> Option<Action> {
+        let sync = CatchUp::of_event(&event.kind, self.records)?;
+        let learner = self.servers.get(&sync.id)?;
+        // Only packets show the number of transactions.
+        let is_best = match self.has_packets {
+            true => event.src == EventSource::Wire && learner.leader == Some(reporter),
+            false => reporter == sync.id || !learner.has_feed,
+        };
+        if !is_best {
+            return None;
+        }
+        let leader = self.servers.get_mut(&learner.leader.unwrap_or(reporter))?;
+        let record = (self.records.iter()).find(|one| Some(one.epoch) == leader.new_epoch);
+        let end = match leader.stage {
+            Stage::Serving => last_zxid_after(&sync, record),
+            // A leader appends nothing to its log before it is established.
+            _ => leader.zxid.or(last_zxid_after(&sync, record)),
+        };
+        leader.zxid = leader.zxid.max(end);
+        let learner = self.servers.get_mut(&sync.id)?;
+        (learner.zxid, learner.catch_up) = (end, Some(sync));
+        Some(Action::new(Topic::Sync, sync.id))
+    }
+}
+
+/// Returns a fault's directed links, without those of clients and applications.
+pub(super) fn server_links(fault: &FaultDetails) -> impl Iterator<Item = (NodeId, NodeId)> {
+    fault.links.iter().filter_map(|link| {
+        let (from, to) = link.split_once('>')?;
+        from.parse().ok().zip(to.parse().ok())
+    })
+}
+
+/// Returns where a learner's log ends after its synchronization with the winner of `record`.
+///
+/// A TRUNC names only where the log is truncated. The transactions after that are consecutive up to
+/// the zxid with which the leader was elected, and then continue from the start of its epoch.
+fn last_zxid_after(sync: &CatchUp, record: Option<&ElectionRecord>) -> Option<HexZxid> {
+    let elected = record.and_then(|one| one.candidates.first()?.zxid);
+    let epoch_start = record.map(|one| one.epoch << 32);
+    if sync.mode != SyncMode::Trunc || sync.received == Some(0) {
+        // The zxid with which an epoch starts is no transaction.
+        let same = elected.filter(|_| Some(sync.to_zxid.0) == epoch_start);
+        return same.or(Some(sync.to_zxid));
+    }
+    let elected = elected.filter(|one| Zxid(one.0).epoch() == Zxid(sync.to_zxid.0).epoch())?;
+    let end = sync.to_zxid.0.checked_add_unsigned(sync.received?)?;
+    Some(HexZxid(match end - elected.0 {
+        ..=0 => end,
+        newer => epoch_start?.checked_add(newer)?,
+    }))
+}

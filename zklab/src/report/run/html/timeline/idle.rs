@@ -1,0 +1,55 @@
+//! Shortens the time in which nothing happened in a lab that was used by hand, and marks it.
+
+use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
+use super::super::format_time_since_start;
+use crate::scenario::artifacts::read::RunData;
+
+const SECOND_US: u64 = 1_000_000;
+/// Minimum time that stays to scale before and after each activity.
+const MARGIN_US: u64 = 250_000;
+/// Height of the row with the durations.
+pub(super) const ROW_HEIGHT: f64 = 20.0;
+/// Kinds of events that recur in a lab that is left alone.
+const RECURRING_KINDS: [&str; 4] = ["host.stall", "wire.message", "election.vote", "fault.flip"];
+
+/// Returns the intervals without events or workload.
+pub(super) fn intervals(run_dir: &RunData, end_us: u64) -> Vec<(u64, u64)> {
+    let events = run_dir.events.iter();
+    let events = events.filter(|event| !RECURRING_KINDS.contains(&event.kind.as_str()));
+    let mut busy = Vec::from_iter(events.map(|event| event.t_us.min(end_us)));
+    for (second, ops) in (0..).zip(run_dir.load.buckets(SECOND_US, run_dir.load.end_us())) {
+        if ops.ok + ops.refused + ops.unknown > 0 {
+            busy.extend([second * SECOND_US, (second + 1) * SECOND_US]);
+        }
+    }
+    busy.extend([0, end_us]);
+    busy.sort_unstable();
+    // An interval ends at a whole second, at which the axis resumes with a label.
+    let gaps = busy.windows(2).map(|pair| {
+        let to_us = pair[1].saturating_sub(MARGIN_US);
+        (pair[0] + MARGIN_US, to_us - to_us % SECOND_US)
+    });
+    gaps.filter(|(from_us, to_us)| *to_us >= from_us + 2 * IDLE_DRAWN_US)
+        .collect()
+}
+
+/// Draws a band down to `bottom` for each shortened interval, with its real duration at `y`.
+pub(super) fn draw(canvas: &mut Canvas, y: f64, bottom: f64) {
+    let intervals = canvas.scale.idle.clone();
+    if !intervals.is_empty() {
+        canvas.draw_row_label("shortened", y + 11.0);
+    }
+    for span in intervals {
+        let length = match (span.1 - span.0 + SECOND_US / 2) / SECOND_US {
+            seconds @ ..120 => format!("{seconds} s"),
+            seconds => format!("{} min", (seconds + 30) / 60),
+        };
+        let [from, to] = [span.0, span.1].map(format_time_since_start);
+        canvas.in_zoomable_group(|chart, scale| {
+            let title = format!("no event for {length}, from {from} to {to}; not to scale");
+            bar(chart, scale, "idle", span, (y, 15.0), title);
+            bar(chart, scale, "idle across", span, (y, bottom - y), "");
+        });
+        canvas.draw_interval_label(("onpage", &length), span, y + 11.0);
+    }
+}
