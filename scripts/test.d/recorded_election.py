@@ -17,7 +17,7 @@ def record(zklab: Path, report: Path, nodes: int = 5) -> None:
 
     run(f"up --nodes {nodes} --one-by-one --timeout 120s --owner={os.getpid()}")
     try:
-        run(f"hold PROPOSAL --from leader --to n{nodes}")
+        run(f"partition cut leader:n{nodes} --style reset")
         run("cli leader create /missed")
         run("kill-leader --html", str(report))
     finally:

@@ -7,6 +7,7 @@ In the expected output, `…` stands for any text, and lines may be wrapped or h
 them. Every command must end, unless `# no response yet` follows it; then it must not.
 """
 
+import itertools
 import os
 import re
 import select
@@ -29,6 +30,7 @@ TIMEOUT_S = 120
 QUIET_S = 1
 SHELL_PROMPT = "tutorial> "
 PROMPT = rf"{SHELL_PROMPT}|\[zk: [^]]*\] "
+KEYS = {"^Z": b"\x1a", "^C": b"\x03"}
 CONTROL = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]|\r")
 SPINNER = re.compile(r"[\u2800-\u28ff].*? \d+[sm]\b *")
 
@@ -53,6 +55,8 @@ def read_exchanges(text: str) -> Iterator[Exchange]:
                 terminal = int(named[1])
             elif command := re.fullmatch(r"(?:\$|\[zk: …\]) (.*)", line):
                 exchanges.append(Exchange(number, terminal, command[1]))
+            elif line in KEYS:
+                exchanges.append(Exchange(number, terminal, line))
             elif line == "# no response yet":
                 exchanges[-1].must_block = True
             elif exchanges:
@@ -60,6 +64,27 @@ def read_exchanges(text: str) -> Iterator[Exchange]:
             else:
                 exchanges.append(Exchange(number, terminal, None, [line]))
         yield from exchanges
+
+
+def read_lessons(text: str) -> list[list[Exchange]]:
+    """Returns the exchanges of each lesson, which must start and stop its own lab."""
+    exchanges = list(read_exchanges(text))
+    headings = [number for number, line in enumerate(text.splitlines(), 1) if line.startswith("## ")]
+    lessons = [[one for one in exchanges if start < one.line_number < end] for start, end in itertools.pairwise(headings)]
+    for first, *_, last in lessons:
+        if not (first.typed or "").startswith("zklab up") or last.typed != "zklab down":
+            sys.exit(f"{PAGE}:{first.line_number}: a lesson must start with `zklab up` and end with `zklab down`")
+    return lessons
+
+
+def with_other_clients(lesson: list[Exchange]) -> Iterator[Exchange]:
+    """Adds what a curious reader does: an open `zklab watch`, and an extra `ls` after a `drop`."""
+    for one in lesson:
+        yield one
+        if one is lesson[0]:
+            yield Exchange(one.line_number, 3, "zklab watch", must_block=True)
+        elif (one.typed or "").startswith("zklab drop"):
+            yield Exchange(one.line_number, 1, "zklab cli ls /", ["error: …"])
 
 
 class Terminal:
@@ -91,8 +116,8 @@ class Terminal:
         # Output that has already arrived belongs to the previous line.
         while select.select([self.fd], [], [], 0)[0]:
             os.read(self.fd, 65536)
-        self.received = b"\n" if line == "^Z" else b""
-        os.write(self.fd, b"\x1a" if line == "^Z" else f"{line}\r".encode())
+        self.received = b"\n" if line in KEYS else b""
+        os.write(self.fd, KEYS.get(line, f"{line}\r".encode()))
 
     def close(self) -> None:
         os.kill(self.pid, signal.SIGHUP)
@@ -166,7 +191,9 @@ def main() -> int:
     if len(text.split()) > WORDS_MAX:
         sys.exit(f"{PAGE} has more than {WORDS_MAX:,} words")
     if len(sys.argv) > 1:
-        return take_lessons(sys.argv[1], list(read_exchanges(text)), sys.argv[2])
+        lessons = read_lessons(text)
+        repeated = with_other_clients(lessons[3]) if sys.argv[1] == "default" else []
+        return take_lessons(sys.argv[1], list(itertools.chain(*lessons, repeated)), sys.argv[2])
     with tempfile.TemporaryDirectory() as home:
         for program in ("ZKD", "ZKLAB"):
             shutil.copy(os.environ[program], home)

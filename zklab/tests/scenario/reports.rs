@@ -151,6 +151,14 @@ fn running_lab_has_a_report() {
     lab.fixture.expect(0, "up -n 3 --net loopback");
     let text = lab.fixture.expect(0, "kill-leader --times 2");
     assert_has_all(&text, &["2 elections, epoch ", "servers converged within "]);
+    assert!(text.ends_with("slow motion: zklab report\n"), "{text}");
+    let (code, text) = lab.run_line("kill-leader --html missing/e.html");
+    assert!(code == 2 && !text.contains("killed"), "{text}");
+    assert_eq!(lab.run_line("kill-leader --restart --html e.html").0, 0);
+    assert_has_all(
+        &lab.read("e.html"),
+        &[" data-jump=", "No messages were recorded"],
+    );
     lab.fixture.expect(0, "pause any-follower");
     assert_has_all(
         &lab.run_line("report").1,

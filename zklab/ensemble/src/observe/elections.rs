@@ -548,6 +548,8 @@ mod tests {
             "n1 election.vote 1 n1 0x9 1",
         ]);
         script.vote(1, 3, VoteState::Looking, 1, 1);
+        // A response to an observer is no vote.
+        script.vote(1, 4, VoteState::Looking, 2, 1);
         script.expect(&[]);
         script.vote(3, 1, VoteState::Looking, 3, 1);
         script.vote(1, 3, VoteState::Looking, 3, 1);

@@ -234,10 +234,13 @@ fn earlier_causes<'e>(step: &Step<'e>, earlier: &[Step<'e>]) -> Vec<(u64, &'e Wi
     let actors = step.actors();
     let cause_for = |id: &NodeId| {
         let is_cause = |(_, one): &&(u64, &WireMessageDetails)| {
-            one.to == *id && one.fate == DeliveryStatus::Delivered && is_subject(&step.topic, &actors, one)
+            one.to == *id
+                && one.fate == DeliveryStatus::Delivered
+                && is_subject(&step.topic, &actors, one)
         };
         let last = earlier.iter().flat_map(|one| &one.messages).rfind(is_cause);
-        last.filter(|_| !step.messages.iter().any(|one| is_cause(&one))).copied()
+        last.filter(|_| !step.messages.iter().any(|one| is_cause(&one)))
+            .copied()
     };
     actors.iter().filter_map(cause_for).collect()
 }
@@ -249,8 +252,12 @@ fn drawn_messages<'e>(step: &Step<'e>, earlier: &[Step<'e>]) -> Vec<DrawnMessage
         let candidate = (message.vote.as_ref()).and_then(|name| name.parse::<NodeId>().ok());
         // A server that has a leader responds to a vote with that leader, which is no vote.
         let label = match (message.state, candidate) {
-            (Some(Role::Looking), _) if step.state.is_observer(message.from) => "who leads?".to_owned(),
-            (Some(Role::Looking), _) if step.state.is_observer(message.to) => "no leader".to_owned(),
+            (Some(Role::Looking), _) if step.state.is_observer(message.from) => {
+                "who leads?".to_owned()
+            }
+            (Some(Role::Looking), _) if step.state.is_observer(message.to) => {
+                "no leader".to_owned()
+            }
             (Some(Role::Looking), Some(candidate)) => format!("vote {candidate}"),
             (Some(Role::Looking), None) => "who leads?".to_owned(),
             (Some(_), Some(leader)) => format!("{leader} leads"),
@@ -266,7 +273,7 @@ fn drawn_messages<'e>(step: &Step<'e>, earlier: &[Step<'e>]) -> Vec<DrawnMessage
                 label,
                 fate,
                 is_main: fate.is_some() || is_subject(&step.topic, &actors, message),
-is_earlier: index < causes.len(),
+                is_earlier: index < causes.len(),
             });
         }
     }

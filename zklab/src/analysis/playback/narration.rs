@@ -113,6 +113,12 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
                 briefly for a better one";
             vec![text.to_owned()]
         }
+        Topic::Sync => {
+            let mut syncs = step.actors().into_iter().filter_map(|id| state.servers[&id].catch_up);
+            let has_discarded = syncs.any(|one| one.mode == SyncMode::Trunc || one.discarded > Some(0));
+            let text = "Correct servers discard only transactions that were never acknowledged to a client";
+            Vec::from_iter(has_discarded.then(|| text.to_owned()))
+        }
         Topic::Result => {
             let ids = state.members().map(|(id, _)| id);
             let winner = scene.record.map(|record| record.leader);
@@ -157,7 +163,7 @@ fn describe_looking(state: &EnsembleState<'_>, id: NodeId) -> String {
 /// Says in which value the candidate beats those for which the servers voted before.
 fn describe_votes(step: &Step<'_>, candidate: NodeId) -> String {
     let actors = step.actors();
-let beaten = |criterion, word: &str| {
+    let beaten = |criterion, word: &str| {
         let rivals = step.actions.iter().filter_map(|one| match one.cause {
             Cause::Beats(rival, by) if by == criterion => Some(rival),
             _ => None,
@@ -251,7 +257,8 @@ fn describe_outcome(scene: &Scene<'_>, state: &EnsembleState<'_>, id: NodeId) ->
     let mut absent = scene.record.into_iter().flat_map(|record| &record.absent);
     let absence = match absent.find(|(absent, _)| *absent == id) {
         Some((_, why)) => Some(format!("took no part in the vote ({why})")),
-        None => (server.is_observer).then(|| "[is an observer|are observers], without a vote".to_owned()),
+        None => (server.is_observer)
+            .then(|| "[is an observer|are observers], without a vote".to_owned()),
     };
     match (absence, server.catch_up.as_ref().map(describe_sync)) {
         (Some(absence), Some(sync)) => format!("{absence}; [it|they] {sync}"),

@@ -348,7 +348,8 @@ impl<'e> EnsembleState<'e> {
             LabEventKind::LeaderElected { epoch } => return self.on_established(id, *epoch),
             LabEventKind::Sync { .. } => return self.on_sync(id, event),
             // Earlier releases recorded Apache's response to an observer as a vote.
-            LabEventKind::ElectionVote { .. } if event.src == EventSource::Wire && server.has_responded_to_observer => {}
+            LabEventKind::ElectionVote { .. }
+                if event.src == EventSource::Wire && server.has_responded_to_observer => {}
             kind => {
                 let is_best = self.is_best_source(id, event.src);
                 return is_best.then(|| self.on_progress(id, kind)).flatten();
@@ -407,9 +408,15 @@ impl<'e> EnsembleState<'e> {
                 return Some(Action::routine(topic, id));
             }
             // A learner counts toward the quorum only when its ACK arrives.
-            LabEventKind::EpochAcked { epoch } if self.has_packets && server.leader != Some(id) => server.epoch = Some(epoch),
+            LabEventKind::EpochAcked { epoch } if self.has_packets && server.leader != Some(id) => {
+                server.epoch = Some(epoch)
+            }
             LabEventKind::EpochAcked { epoch } => server.advance(Stage::Synchronized, epoch),
-            LabEventKind::NodeServing { role: Role::Leader, epoch, .. } => {
+            LabEventKind::NodeServing {
+                role: Role::Leader,
+                epoch,
+                ..
+            } => {
                 return self.on_established(id, epoch);
             }
             LabEventKind::NodeServing { epoch, .. } | LabEventKind::UpToDate { epoch, .. } => {

@@ -58,7 +58,11 @@ fn events_of(script: &str, pace_us: u64) -> Vec<RecordedEvent> {
 }
 
 fn play_all(events: &[RecordedEvent]) -> Vec<Playback> {
-    playbacks(events, &elections::list(events), &elections::replay(events).0)
+    playbacks(
+        events,
+        &elections::list(events),
+        &elections::replay(events).0,
+    )
 }
 
 /// Plays the second election of [`FAILOVER`], with one part of it replaced.
@@ -96,15 +100,27 @@ fn failover_runs_from_the_fault_to_the_last_synchronization() {
         n3 discards 2 transactions that the leader does not have (TRUNC), and receives 4 \
             transactions that it lacked.
         n2 won: its zxid 0x100000005 was the newest (n1 lacked 3 transactions).";
-    assert_eq!(texts(&playback), Vec::from_iter(expected.lines().map(str::trim)));
+    assert_eq!(
+        texts(&playback),
+        Vec::from_iter(expected.lines().map(str::trim))
+    );
     let frames = &playback.frames;
     assert_eq!([0, 1, 11].map(|at| frames[at].cuts.len()), [0, 2, 0]);
-    assert_eq!([2, 3, 6, 7, 8, 9].map(|at| frames[at].tally[0].1.len()), [1, 2, 1, 2, 1, 2]);
-    assert_eq!([2, 3].map(|at| frames[at].messages[0].is_earlier), [false, true]);
+    assert_eq!(
+        [2, 3, 6, 7, 8, 9].map(|at| frames[at].tally[0].1.len()),
+        [1, 2, 1, 2, 1, 2]
+    );
+    assert_eq!(
+        [2, 3].map(|at| frames[at].messages[0].is_earlier),
+        [false, true]
+    );
     assert_eq!(last_card(&frames[..2], 1).zxid, None, "not recorded yet");
     assert_eq!(last_card(&frames[..10], 3).activity, "outdated leader");
     assert_eq!(last_card(frames, 3).sync.as_deref(), Some("TRUNC −2 +4"));
-    assert_eq!(last_card(frames, 1).log[2], ("unknown", HexZxid(0x2_0000_0004)));
+    assert_eq!(
+        last_card(frames, 1).log[2],
+        ("unknown", HexZxid(0x2_0000_0004))
+    );
 }
 
 #[test]
@@ -138,7 +154,11 @@ fn log_after_a_trunc_follows_the_history_of_the_leader() {
         ("0x3 txns=3", None),
     ] {
         let playback = play_with("0x100000005 txns=4", sync);
-        assert_eq!(last_card(&playback.frames, 3).zxid, end.map(HexZxid), "{sync}");
+        assert_eq!(
+            last_card(&playback.frames, 3).zxid,
+            end.map(HexZxid),
+            "{sync}"
+        );
     }
 }
 
@@ -146,9 +166,15 @@ fn log_after_a_trunc_follows_the_history_of_the_leader() {
 fn events_that_show_no_progress_add_no_step() {
     let expected = play_with("#voted", "");
     for (place, lines) in [
-        ("#voted", "n2 wire wire.message to=n4 msg=VOTE state=looking for=n3
-            n2 wire election.vote round=1 for=n3 epoch=1 zxid=0x0"),
-        ("#voted", "- fault fault.on id=k2 fault=app what=kill effective_us=0"),
+        (
+            "#voted",
+            "n2 wire wire.message to=n4 msg=VOTE state=looking for=n3
+            n2 wire election.vote round=1 for=n3 epoch=1 zxid=0x0",
+        ),
+        (
+            "#voted",
+            "- fault fault.on id=k2 fault=app what=kill effective_us=0",
+        ),
         ("#serving", "n1 probe election.started reason=late"),
         ("#serving", "n2 zkd leader.elected epoch=2"),
         ("#serving", "n1 wire wire.message to=n3 msg=FOLLOWERINFO"),
@@ -179,7 +205,9 @@ fn quorum_follows_the_membership() {
 
 #[test]
 fn no_message_is_drawn_without_packets() {
-    let script = FAILOVER.replace("wire.message", "-").replace(" wire ", " zkd ");
+    let script = FAILOVER
+        .replace("wire.message", "-")
+        .replace(" wire ", " zkd ");
     let playback = play_all(&events_of(&script, 100)).remove(1);
     assert!(playback.gap.is_some() && playback.frames.iter().all(|one| one.messages.is_empty()));
     assert_eq!(last_card(&playback.frames, 2).activity, "leads epoch 2");
@@ -188,7 +216,10 @@ fn no_message_is_drawn_without_packets() {
 #[test]
 fn incomplete_events_give_ordered_frames_of_recorded_messages() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing");
-    for all in [RunData::read(&dir).unwrap().events, events_of(FAILOVER, 100)] {
+    for all in [
+        RunData::read(&dir).unwrap().events,
+        events_of(FAILOVER, 100),
+    ] {
         for (period, offset) in (2..9).flat_map(|period| (0..=period).map(move |at| (period, at))) {
             let kept = (0..).zip(&all).filter(|(at, _)| at % period != offset);
             let events = Vec::from_iter(kept.map(|(_, event)| event.clone()));

@@ -448,8 +448,10 @@ fn run_with_failovers(failovers: &[(u64, u64)], is_live: bool) -> RunData {
     let elected = |t_us, epoch| json!({"t_us": t_us, "node": "n1", "src": "zkd", "kind": "leader.elected", "epoch": epoch});
     let mut events = vec![elected(0, 1)];
     for (epoch, (t_us, length_us)) in (2..).zip(failovers) {
-        events.push(json!({"t_us": t_us, "src": "fault", "kind": "fault.on", "id": format!("p{epoch}"),
-            "fault": "</script><b>", "what": "pause", "nodes": ["n1"], "effective_us": t_us}));
+        events.push(
+            json!({"t_us": t_us, "src": "fault", "kind": "fault.on", "id": format!("p{epoch}"),
+            "fault": "</script><b>", "what": "pause", "nodes": ["n1"], "effective_us": t_us}),
+        );
         events.push(elected(t_us + length_us, epoch));
     }
     let mut data = RunData {
@@ -475,7 +477,10 @@ fn report_opens_at_the_election_that_matters() {
         assert_well_formed(&text);
         let tags = text.split("<details id=\"election-").skip(1);
         let open = tags.filter(|rest| rest.split('>').next().unwrap().contains(" open="));
-        assert_eq!(Vec::from_iter(open.map(|rest| &rest[..1])), expected.as_slice());
+        assert_eq!(
+            Vec::from_iter(open.map(|rest| &rest[..1])),
+            expected.as_slice()
+        );
         assert_eq!(text.contains(" data-jump="), is_live && count > 0);
     }
 }
