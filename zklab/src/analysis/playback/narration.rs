@@ -114,8 +114,12 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
             vec![text.to_owned()]
         }
         Topic::Sync => {
-            let mut syncs = step.actors().into_iter().filter_map(|id| state.servers[&id].catch_up);
-            let has_discarded = syncs.any(|one| one.mode == SyncMode::Trunc || one.discarded > Some(0));
+            let mut syncs = step
+                .actors()
+                .into_iter()
+                .filter_map(|id| state.servers[&id].catch_up);
+            let has_discarded =
+                syncs.any(|one| one.mode == SyncMode::Trunc || one.discarded > Some(0));
             let text = "Correct servers discard only transactions that were never acknowledged to a client";
             Vec::from_iter(has_discarded.then(|| text.to_owned()))
         }
