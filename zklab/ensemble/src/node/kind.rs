@@ -23,6 +23,11 @@ pub enum ServerKind {
 pub const SERVER_JVMFLAGS: &str = "SERVER_JVMFLAGS";
 /// Default JVM options, chosen for fast startup and low memory use.
 const LAB_JVMFLAGS: &str = "-Xmx256m -XX:TieredStopAtLevel=1";
+/// Options that give the server log timestamps. The user's options can override them.
+const LOG_JVMFLAGS: [&str; 2] = [
+    "-Dorg.slf4j.simpleLogger.showDateTime=true",
+    "-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd'T'HH:mm:ss.SSSXXX",
+];
 /// Where Debian's package puts the server.
 const DEBIAN_JAR: &str = "/usr/share/java/zookeeper.jar";
 /// Directory of Debian's Java libraries.
@@ -122,8 +127,9 @@ impl ServerKind {
                 let flags = settings.jvm_flags();
                 let flags = flags.as_deref().unwrap_or(LAB_JVMFLAGS);
                 let extra = settings.jvm.iter().flat_map(|text| text.split_whitespace());
-                let mut arguments: Vec<OsString> = flags
-                    .split_whitespace()
+                let mut arguments: Vec<OsString> = LOG_JVMFLAGS
+                    .into_iter()
+                    .chain(flags.split_whitespace())
                     .chain(extra)
                     .chain(arguments)
                     .map(OsString::from)
