@@ -124,7 +124,7 @@ fn read_and_compare(status: &Status) -> Result<Option<TreeComparison>, LabError>
         .build()
         .doing(|| "cannot start clients".to_owned())?;
     let done = runtime.block_on(async {
-        let mut readers = TreeReaders::open(&addresses, RESPONSE_TIMEOUT).await?;
+        let mut readers = TreeReaders::open_as(&addresses, RESPONSE_TIMEOUT, true).await?;
         let trees = readers.read().await;
         readers.close().await;
         trees

@@ -7,9 +7,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use zkd_proto::client::SessionState;
 use zkd_proto::ids::Zxid;
+use zkd_proto::record::opcode::OpCode;
 use zklab_check::check::trees::{TreeCopy, Znode};
 
+use crate::node::config::SUPER_USER;
 use crate::probe::session::{Session, SessionError};
 
 /// The `NoNode` error code.
@@ -31,9 +34,22 @@ impl TreeReaders {
         addresses: &[SocketAddr],
         timeout: Duration,
     ) -> Result<Self, (usize, SessionError)> {
+        Self::open_as(addresses, timeout, false).await
+    }
+
+    /// Like [`Self::open`]. If the servers are a lab's own, logs in as its super user.
+    #[doc(hidden)]
+    pub async fn open_as(
+        addresses: &[SocketAddr],
+        timeout: Duration,
+        is_own_lab: bool,
+    ) -> Result<Self, (usize, SessionError)> {
         let mut sessions = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
-            let opened = Session::open(*address, timeout, None, timeout).await;
+            let opened = match is_own_lab {
+                true => open_as_super_user(*address, timeout, None).await,
+                false => Session::open(*address, timeout, None, timeout).await,
+            };
             sessions.push(opened.map_err(|error| (index, error))?);
         }
         Ok(Self { sessions })
@@ -112,4 +128,23 @@ async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, Sess
         to,
         znodes,
     })
+}
+
+/// Opens or resumes a session, which no ACL restricts unless the user has replaced the super user.
+pub async fn open_as_super_user(
+    address: SocketAddr,
+    timeout: Duration,
+    resume: Option<&SessionState>,
+) -> Result<Session, SessionError> {
+    let mut session = Session::open(address, timeout, resume, timeout).await?;
+    let login = session.call(OpCode::Auth, |out| {
+        out.int(0);
+        out.string("digest");
+        out.string(SUPER_USER);
+    });
+    match login.await {
+        Ok(_) => Ok(session),
+        // A server without the digest scheme closes the connection.
+        Err(_) => Session::open(address, timeout, resume, timeout).await,
+    }
 }

@@ -20,7 +20,7 @@ use zkd_proto::record::proto::{
     AclResponse, CreateRequest, PathRequest, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
 
-use crate::node::config::SUPER_USER;
+use crate::observe::tree_readers::open_as_super_user;
 use crate::probe::session::{Session, SessionError};
 
 /// Timeout of the lab's sessions and of each request.
@@ -113,7 +113,7 @@ impl TreeEditor {
     pub(super) async fn open(addresses: &[SocketAddr]) -> Result<Self, SessionError> {
         let mut result = Err(SessionError::Silent);
         for &address in addresses {
-            let session = open_as_super_user(address, None).await;
+            let session = open_as_super_user(address, TIMEOUT, None).await;
             result = session.map(|session| Self { address, session });
             if result.is_ok() {
                 break;
@@ -236,7 +236,7 @@ impl TreeEditor {
                 passwd: Bytes::copy_from_slice(&session_password(znode.owner)),
                 ..SessionState::default()
             };
-            match open_as_super_user(self.address, Some(&owner)).await {
+            match open_as_super_user(self.address, TIMEOUT, Some(&owner)).await {
                 Err(SessionError::Expired) => return Ok(()),
                 session => create(&mut session?, path, znode, EPHEMERAL_FLAG).await?,
             }
@@ -250,24 +250,6 @@ impl TreeEditor {
             delete(&mut self.session, &filler).await?;
         }
         Ok(())
-    }
-}
-
-/// Opens or resumes a session, which no ACL restricts unless the user has replaced the super user.
-async fn open_as_super_user(
-    address: SocketAddr,
-    resume: Option<&SessionState>,
-) -> Result<Session, SessionError> {
-    let mut session = Session::open(address, TIMEOUT, resume, TIMEOUT).await?;
-    let login = session.call(OpCode::Auth, |out| {
-        out.int(0);
-        out.string("digest");
-        out.string(SUPER_USER);
-    });
-    match login.await {
-        Ok(_) => Ok(session),
-        // A server without the digest scheme closes the connection.
-        Err(_) => Session::open(address, TIMEOUT, resume, TIMEOUT).await,
     }
 }
 
