@@ -9,6 +9,10 @@
 //! may be missing, and logged transactions of earlier epochs are ignored. A former leader can thus
 //! discard proposals that no other server has without truncating its log, as Apache ZooKeeper does.
 //! A transaction that a majority of the logs contain was committed, and is never ignored.
+//!
+//! The files do not show who wrote a snapshot. Without a record of the synchronizations, every
+//! snapshot is taken for the leader's. A server's own snapshot explains only a gap that it ends,
+//! because a follower may apply transactions before it has logged them.
 
 use std::fmt;
 use std::path::Path;
@@ -113,6 +117,16 @@ impl fmt::Display for LoggedTxn {
     }
 }
 
+/// What the lab observed of a server's learner synchronizations.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct SyncRecord {
+    /// The highest zxid of a SNAP that the server received: 0 for none, and `None` if unknown.
+    pub last_snap: Option<Zxid>,
+    /// Whether the server has joined the last leader. Otherwise a TRUNC may still be due.
+    pub has_rejoined: bool,
+}
+
 /// Read position in one server's transaction log.
 struct LogCursor {
     span: LogSpan,
@@ -122,6 +136,10 @@ struct LogCursor {
     previous: Option<Zxid>,
     /// Zxids of the snapshots in the same data directory.
     snapshots: Vec<Zxid>,
+    /// See [`SyncRecord::last_snap`].
+    last_snap: Option<Zxid>,
+    /// The last zxid of a server that has not rejoined. A TRUNC may still remove a part of its epoch.
+    unsettled_end: Option<Zxid>,
 }
 
 impl LogCursor {
@@ -147,6 +165,8 @@ impl LogCursor {
             next: None,
             previous: None,
             snapshots: snapshot_zxids(dir),
+            last_snap: None,
+            unsettled_end: None,
         };
         log.advance()?;
         Ok(log)
@@ -178,14 +198,27 @@ impl LogCursor {
     /// Returns true if the absence of `zxid` is a gap: the log has records before and after it, and
     /// no snapshot covers it.
     fn has_gap(&self, zxid: Zxid) -> bool {
-        let is_inside = self.previous.is_some() && self.next.is_some();
-        is_inside && self.snapshots.iter().all(|snapshot| *snapshot < zxid)
+        let (Some(_), Some(next)) = (self.previous, &self.next) else {
+            return false;
+        };
+        let covering = Vec::from_iter(self.snapshots.iter().filter(|snapshot| **snapshot >= zxid));
+        // If no older snapshot is left, the one that ended the gap may have been purged.
+        let is_explained = self.last_snap.is_none_or(|snap| snap >= zxid)
+            || covering
+                .iter()
+                .any(|snapshot| **snapshot < next.header.zxid)
+            || covering.len() == self.snapshots.len();
+        covering.is_empty() || !is_explained
     }
 
-    /// Returns true if a snapshot of a later epoch supersedes the transaction `zxid`.
-    fn is_superseded_by_snapshot(&self, zxid: Zxid) -> bool {
-        let later = |snapshot: &Zxid| snapshot.epoch() > zxid.epoch();
-        self.snapshots.iter().any(later)
+    /// Returns true if a SNAP of a later epoch has superseded the transaction `zxid`, or if the
+    /// server's next synchronization may still remove it.
+    fn may_be_discarded(&self, zxid: Zxid) -> bool {
+        let is_later = |snapshot: &Zxid| snapshot.epoch() > zxid.epoch();
+        self.snapshots.iter().any(is_later) && self.last_snap.as_ref().is_none_or(is_later)
+            || self
+                .unsettled_end
+                .is_some_and(|end| end.epoch() == zxid.epoch())
     }
 }
 
@@ -254,10 +287,33 @@ fn snapshot_zxids(dir: &Path) -> Vec<Zxid> {
 /// # Errors
 /// Fails if a log is unreadable, in use or corrupt.
 pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, LabError> {
-    let mut logs = dirs
-        .iter()
-        .map(|(name, dir)| LogCursor::open(name, dir.as_ref()))
-        .collect::<Result<Vec<_>, _>>()?;
+    let syncs = SyncRecord {
+        last_snap: None,
+        has_rejoined: true,
+    };
+    compare_observed(
+        dirs.iter()
+            .map(|(name, dir)| (name.clone(), dir.as_ref(), syncs)),
+    )
+}
+
+/// Like [`compare`], for servers whose synchronizations were observed.
+#[doc(hidden)]
+pub fn compare_observed<'a>(
+    dirs: impl Iterator<Item = (String, &'a Path, SyncRecord)>,
+) -> Result<LogsVerdict, LabError> {
+    let mut logs = Vec::new();
+    for (name, dir, syncs) in dirs {
+        let unsettled_end = match syncs.has_rejoined {
+            true => None,
+            false => read(&name, dir, |_| false)?.zxids.pop(),
+        };
+        logs.push(LogCursor {
+            last_snap: syncs.last_snap,
+            unsettled_end,
+            ..LogCursor::open(&name, dir)?
+        });
+    }
     let (mut compared, mut violation) = (0, None);
     while let Some(zxid) = logs
         .iter()
@@ -277,7 +333,7 @@ pub fn compare(dirs: &[(String, impl AsRef<Path>)]) -> Result<LogsVerdict, LabEr
             let relevant: Vec<usize> = holders
                 .iter()
                 .copied()
-                .filter(|index| is_committed || !logs[*index].is_superseded_by_snapshot(zxid))
+                .filter(|index| is_committed || !logs[*index].may_be_discarded(zxid))
                 .collect();
             violation = find_violation(&logs, &relevant, zxid, &mut compared);
         }
@@ -457,218 +513,4 @@ fn describe_data(data: Option<&Bytes>) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use zkd_proto::jute::Record;
-    use zkd_proto::record::txn::{ErrorTxn, SetDataTxn, TxnHeader};
-    use zkd_replication::storage::{Storage, StorageOptions};
-
-    use super::*;
-
-    fn record(zxid: i64, txn: Txn) -> TxnRecord {
-        let kind = match &txn {
-            Txn::SetData(_) => OpCode::SetData,
-            Txn::Multi(_) => OpCode::Multi,
-            _ => OpCode::Error,
-        };
-        let header = TxnHeader {
-            client_id: SessionId(1),
-            cxid: Xid(1),
-            zxid: Zxid(zxid),
-            time: 5,
-            kind: kind.code(),
-        };
-        TxnRecord {
-            header,
-            txn,
-            digest: None,
-        }
-    }
-
-    fn set(zxid: i64, version: i32) -> TxnRecord {
-        record(
-            zxid,
-            Txn::SetData(SetDataTxn {
-                path: "/a".to_owned(),
-                data: None,
-                version,
-            }),
-        )
-    }
-
-    #[test]
-    fn failed_multi_matches_in_prepared_and_applied_form() {
-        let multi = |kinds: [i32; 2]| {
-            let ops = kinds.map(|kind| MultiOp { kind, data: None });
-            record(1, Txn::Multi(MultiTxn { ops: ops.into() }))
-        };
-        let (as_prepared, as_applied, good) = (multi([5, -1]), multi([-1, -1]), multi([5, 5]));
-        let logs = [std::slice::from_ref(&as_prepared), &[as_applied]];
-        assert_eq!(compare_records(&logs).violation, None);
-        let found = compare_records(&[&[as_prepared], &[good]])
-            .violation
-            .unwrap();
-        assert_eq!(found.zxid, Zxid(1));
-        assert_eq!(
-            found.proof.map(|txn| txn.what),
-            [
-                "multi of type 5, 0 bytes \"\"; error Ok",
-                "multi of type 5, 0 bytes \"\"; type 5, 0 bytes \"\""
-            ]
-        );
-    }
-
-    #[test]
-    fn close_session_is_compared_only_if_both_list_their_znodes() {
-        let close = |paths| Txn::CloseSession(zkd_proto::record::txn::CloseSessionTxn { paths });
-        let listed = close(Some(vec!["/a".to_owned()]));
-        assert!(is_same_body(&listed, &close(None)));
-        assert!(!is_same_body(&listed, &close(Some(Vec::new()))));
-    }
-
-    fn failed_multi(zxid: i64, data: &'static [u8]) -> TxnRecord {
-        let op = MultiOp {
-            kind: -1,
-            data: Some(Bytes::from_static(data)),
-        };
-        record(zxid, Txn::Multi(MultiTxn { ops: vec![op] }))
-    }
-
-    fn write_log(records: &[TxnRecord]) -> tempfile::TempDir {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
-        let (mut storage, _) = Storage::open(disk, StorageOptions::default()).unwrap();
-        for record in records {
-            storage
-                .append(record.header.zxid, &record.to_vec())
-                .unwrap();
-        }
-        storage.sync().unwrap();
-        dir
-    }
-
-    fn compare_records(logs: &[&[TxnRecord]]) -> LogsVerdict {
-        let dirs: Vec<_> = logs.iter().map(|records| write_log(records)).collect();
-        let names = (1..).map(|number| format!("n{number}"));
-        let named: Vec<_> = names
-            .zip(dirs.iter().map(tempfile::TempDir::path))
-            .collect();
-        compare(&named).unwrap()
-    }
-
-    /// Returns the zxid at which the logs differ, the two conflicting transactions and the
-    /// description.
-    fn first_difference(logs: &[&[TxnRecord]]) -> (Zxid, [String; 2], String) {
-        let found = compare_records(logs).violation.unwrap();
-        let describe = |txn: &LoggedTxn| format!("{} {}: {}", txn.log, txn.zxid, txn.what);
-        (found.zxid, found.proof.each_ref().map(describe), found.what)
-    }
-
-    #[test]
-    fn witness_lists_minority_txn_last() {
-        let write = |version, data: &'static str| {
-            let txn = SetDataTxn {
-                path: "/a".to_owned(),
-                data: Some(Bytes::from_static(data.as_bytes())),
-                version,
-            };
-            record(7, Txn::SetData(txn))
-        };
-        let (good, bad) = (
-            write(1, "good"),
-            write(1, "evil\0and longer than what is shown"),
-        );
-        let (good, bad) = ([good], [bad]);
-        let logs: [&[TxnRecord]; 3] = [&bad, &good, &good];
-        let (zxid, txns, what) = first_difference(&logs);
-        assert_eq!(zxid, Zxid(7));
-        assert_eq!(
-            txns,
-            [
-                "n2 0x7: setData /a version 1, 4 bytes \"good\"",
-                "n1 0x7: setData /a version 1, 34 bytes \"evil\\x00and longer than wha…\""
-            ]
-        );
-        assert!(what.starts_with("n2 has setData /a"), "{what}");
-        assert!(what.ends_with("(session 0x1, request 1, time 5)"), "{what}");
-    }
-
-    #[test]
-    fn accepts_partial_logs_and_rejects_differences_and_gaps() {
-        let error = |zxid| record(zxid, Txn::Error(ErrorTxn { code: -101 }));
-        let all = [set(1, 1), failed_multi(2, b"\0\0\0\0"), error(3), set(4, 2)];
-        let other_bytes = [
-            set(1, 1),
-            failed_multi(2, b"\xff\xff\xff\x9bmore"),
-            error(3),
-        ];
-        let good = compare_records(&[&all, &other_bytes, &all[2..], &[]]);
-        assert_eq!(good.violation, None);
-        assert_eq!(good.compared, 3 + 2);
-        assert_eq!((good.dirs[1].count, good.dirs[1].last), (3, Some(Zxid(3))));
-        assert_eq!(
-            (good.dirs[2].first, good.dirs[3].first),
-            (Some(Zxid(3)), None)
-        );
-
-        let differs = compare_records(&[&all, &[set(1, 1), failed_multi(2, b""), set(3, 9)]]);
-        assert_eq!(differs.violation.unwrap().zxid, Zxid(3));
-        let (zxid, proof, what) = first_difference(&[&all, &[set(1, 1), error(3)]]);
-        assert_eq!(zxid, Zxid(2));
-        assert_eq!(proof, ["n1 0x2: multi of error Ok", "n2 0x3: error NoNode"]);
-        assert!(
-            what.contains("n2 skips it and continues with 0x3"),
-            "{what}"
-        );
-    }
-
-    #[test]
-    fn snapshot_supersedes_earlier_log_records() {
-        let epoch = |epoch: i64, counter: i64| epoch << 32 | counter;
-        let all = [
-            set(epoch(1, 1), 1),
-            set(epoch(2, 1), 2),
-            set(epoch(2, 2), 3),
-            set(epoch(2, 3), 4),
-        ];
-        // The old leader has a proposal that no other server has, and lacks the transactions
-        // committed while it was partitioned.
-        let old = [
-            set(epoch(1, 1), 1),
-            set(epoch(1, 2), 9),
-            set(epoch(2, 3), 4),
-        ];
-        let (one, two) = (write_log(&all), write_log(&old));
-        let dirs = [("n1".to_owned(), one.path()), ("n2".to_owned(), two.path())];
-        let violation_zxid = || compare(&dirs).unwrap().violation.map(|found| found.zxid);
-        assert_eq!(violation_zxid(), Some(Zxid(epoch(1, 2))));
-        let snapshot = two.path().join("version-2/snapshot.200000002");
-        std::fs::write(&snapshot, "").unwrap();
-        assert_eq!(violation_zxid(), None);
-        // A snapshot that does not cover the whole gap does not excuse it.
-        std::fs::rename(&snapshot, two.path().join("version-2/snapshot.200000001")).unwrap();
-        assert_eq!(violation_zxid(), Some(Zxid(epoch(2, 2))));
-    }
-
-    #[test]
-    fn later_snapshots_of_a_majority_do_not_hide_a_gap() {
-        let all = [1 << 32 | 1, 1 << 32 | 2, 2 << 32 | 1].map(|zxid| set(zxid, 1));
-        let gapped = [all[0].clone(), all[2].clone()];
-        let dirs = [write_log(&all), write_log(&gapped), write_log(&all)];
-        for dir in [&dirs[0], &dirs[2]] {
-            std::fs::write(dir.path().join("version-2/snapshot.200000001"), "").unwrap();
-        }
-        let named = [1, 2, 3].map(|id| (format!("n{id}"), dirs[id - 1].path()));
-        let found = compare(&named).unwrap().violation.unwrap();
-        assert_eq!(found.zxid, Zxid(1 << 32 | 2));
-        assert!(found.what.contains("n2 skips it"), "{}", found.what);
-    }
-
-    #[test]
-    fn rejects_locked_or_missing_logs() {
-        let dir = write_log(&[set(1, 1)]);
-        let _in_use = RealDisk::open(dir.path(), dir.path(), false).unwrap();
-        for dir in [dir.path(), Path::new("/nowhere/at/all")] {
-            assert!(compare(&[("n1".to_owned(), dir)]).is_err());
-        }
-    }
-}
+mod tests;
