@@ -85,6 +85,13 @@ pub(super) struct BuiltinClient {
     connect_failure: Option<(SocketAddr, SessionError)>,
 }
 
+/// Records the requests in flight, so that the history of an aborted workload can be checked.
+impl Drop for BuiltinClient {
+    fn drop(&mut self) {
+        self.drop_connection();
+    }
+}
+
 impl BuiltinClient {
     pub(super) fn new(
         number: u32,
@@ -164,7 +171,6 @@ impl BuiltinClient {
             }
             self.keep_alive().await;
         }
-        self.drop_connection();
     }
 
     /// Sends one recorded request, connecting first if necessary, and waits for its response.
@@ -306,6 +312,15 @@ impl BuiltinClient {
         let mut address = *self.generator.prng.pick(&self.addresses);
         if self.deliberately_left_server == Some(address) {
             address = *self.generator.prng.pick(&self.addresses);
+        }
+        // Trying the servers in order limits the time that a client spends on the absent ones.
+        if let Some((failed, _)) = &self.connect_failure {
+            let later = self
+                .addresses
+                .iter()
+                .skip_while(|other| *other != failed)
+                .nth(1);
+            address = *later.unwrap_or(&self.addresses[0]);
         }
         let (access, session) = (&self.access, &mut self.session);
         match Connection::open(address, access, session, self.timeout, CONNECT_TIMEOUT).await {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::READY_TIMEOUT;
+use crate::clock::now_us;
 
 /// Progress and stop handle of one workload. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub struct LoadHandle {
     writes: Arc<AtomicU64>,
     /// The final state is read only when this channel has no receivers.
     final_read_delays: watch::Sender<()>,
+    /// The history is complete when this channel has no receivers.
+    pub(super) recorders: watch::Sender<()>,
 }
 
 /// End time and phase of a workload.
@@ -24,8 +27,9 @@ struct Schedule {
     deadline: Instant,
     /// The workload's duration, until the first request starts it.
     pending_duration: Option<Duration>,
-    /// A stop was requested, possibly before the workload started.
-    is_stopped: bool,
+    /// When a stop was first requested, possibly before the workload started.
+    stopped_us: Option<u64>,
+    last_write_response_us: Option<u64>,
     /// The setup phase is over.
     is_setup_done: bool,
 }
@@ -35,13 +39,15 @@ impl Default for LoadHandle {
         let schedule = Schedule {
             deadline: Instant::now(),
             pending_duration: None,
-            is_stopped: false,
+            stopped_us: None,
+            last_write_response_us: None,
             is_setup_done: false,
         };
         Self {
             schedule: Arc::new(Mutex::new(schedule)),
             writes: Arc::default(),
             final_read_delays: watch::Sender::default(),
+            recorders: watch::Sender::default(),
         }
     }
 }
@@ -58,7 +64,7 @@ impl LoadHandle {
         let mut schedule = self.lock();
         schedule.deadline = Instant::now();
         schedule.pending_duration = None;
-        schedule.is_stopped = true;
+        schedule.stopped_us.get_or_insert_with(now_us);
     }
 
     /// Keeps a stopped workload from reading the final state until the result is dropped.
@@ -71,9 +77,28 @@ impl LoadHandle {
         self.final_read_delays.closed().await;
     }
 
+    /// Waits until all clients have ended, and the history has been written.
+    pub async fn wait_until_recorded(&self) {
+        self.recorders.closed().await;
+    }
+
     /// Returns true if a stop has been requested.
     pub fn is_stopped(&self) -> bool {
-        self.lock().is_stopped
+        self.stopped_us().is_some()
+    }
+
+    /// Returns when a stop was first requested, on the monotonic clock.
+    pub fn stopped_us(&self) -> Option<u64> {
+        self.lock().stopped_us
+    }
+
+    /// Returns when a write last got a response, on the monotonic clock.
+    pub fn last_write_response_us(&self) -> Option<u64> {
+        self.lock().last_write_response_us
+    }
+
+    pub(super) fn record_write_response(&self, at_us: u64) {
+        self.lock().last_write_response_us = Some(at_us);
     }
 
     /// Returns true once the initial znodes exist and the clients start.
@@ -93,7 +118,7 @@ impl LoadHandle {
         self.writes.store(0, Ordering::Relaxed);
         let mut schedule = self.lock();
         schedule.is_setup_done = true;
-        if !schedule.is_stopped {
+        if schedule.stopped_us.is_none() {
             schedule.deadline = Instant::now() + READY_TIMEOUT + duration;
             schedule.pending_duration = Some(duration);
         }

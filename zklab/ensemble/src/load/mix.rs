@@ -95,6 +95,16 @@ impl OpMix {
         OP_NAMES.map(|(word, _)| word)
     }
 
+    /// Returns the fraction of the operations that are writes.
+    pub fn write_share(&self) -> f64 {
+        use WorkloadOp::{Get, Watch};
+        let writes = self
+            .weights
+            .iter()
+            .filter(|(op, _)| ![Get, Watch, WorkloadOp::Sync].contains(op));
+        writes.map(|(_, weight)| weight).sum::<u64>() as f64 / self.total_weight as f64
+    }
+
     /// Picks a random operation, with a probability proportional to its weight.
     pub fn pick(&self, prng: &mut Prng) -> WorkloadOp {
         let mut at = prng.below(self.total_weight);

@@ -49,6 +49,8 @@ pub(super) struct Recorder {
     next_id: AtomicU32,
     handle: LoadHandle,
     state: Mutex<RecorderState>,
+    /// Dropped after `state`, which flushes the history.
+    _open: tokio::sync::watch::Receiver<()>,
 }
 
 impl Recorder {
@@ -57,6 +59,7 @@ impl Recorder {
     pub(super) fn new(file: impl HistorySink, handle: LoadHandle) -> Self {
         Self {
             next_id: AtomicU32::new(1),
+            _open: handle.recorders.subscribe(),
             handle,
             state: Mutex::new(RecorderState {
                 file: BufWriter::with_capacity(1 << 16, Box::new(file)),
@@ -78,6 +81,9 @@ impl Recorder {
     pub(super) fn record_op(&self, op: &OpLine<'_>) {
         if op.outcome == Outcome::Ok && op.kind.is_write() {
             self.handle.record_write();
+        }
+        if op.outcome != Outcome::Unknown && op.kind.is_write() {
+            self.handle.record_write_response(op.t1);
         }
         self.with_state(|state| {
             state.counts.add(op);

@@ -309,6 +309,7 @@ pub(super) fn decode_value(data: Option<&[u8]>) -> u32 {
     std::str::from_utf8(&data[..digits])
         .ok()
         .and_then(|text| text.parse().ok())
+        .filter(|id| encode_value(*id) == data)
         .unwrap_or(0)
 }
 

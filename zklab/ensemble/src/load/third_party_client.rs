@@ -86,6 +86,13 @@ pub(super) struct ThirdPartyClient {
     next_xid: i32,
 }
 
+/// Records the requests in flight, so that the history of an aborted workload can be checked.
+impl Drop for ThirdPartyClient {
+    fn drop(&mut self) {
+        self.abandon_session();
+    }
+}
+
 impl ThirdPartyClient {
     pub(super) fn new(
         number: u32,
@@ -150,7 +157,6 @@ impl ThirdPartyClient {
             self.record_responses();
             self.check_session_state();
         }
-        self.abandon_session();
     }
 
     async fn connect(&mut self, until: Instant) {
@@ -482,7 +488,7 @@ async fn execute(client: Client, request: LoadRequest, id: u32) -> CallResult {
         }
     };
     result.or_else(|error| match server_error_code(&error) {
-        Some(code) => Ok((Err(code.code()), None)),
+        Some(code) => Ok((Err(code), None)),
         None => Err(error),
     })
 }
@@ -628,13 +634,19 @@ fn convert_stat(stat: &zookeeper_client::Stat) -> Stat {
 }
 
 /// Returns the error code if only a server can produce this error.
-fn server_error_code(error: &Error) -> Option<ErrorCode> {
-    Some(match error {
+fn server_error_code(error: &Error) -> Option<i32> {
+    let code = match error {
         Error::NoNode => ErrorCode::NoNode,
         Error::BadVersion => ErrorCode::BadVersion,
         Error::NoChildrenForEphemerals => ErrorCode::NoChildrenForEphemerals,
         Error::NodeExists => ErrorCode::NodeExists,
         Error::NotEmpty => ErrorCode::NotEmpty,
+        Error::NoAuth => ErrorCode::NoAuth,
+        Error::InvalidAcl => ErrorCode::InvalidAcl,
+        Error::QuotaExceeded => ErrorCode::QuotaExceeded,
+        Error::MarshallingError => ErrorCode::MarshallingError,
+        Error::UnexpectedErrorCode(code) => return Some(*code),
         _ => return None,
-    })
+    };
+    Some(code.code())
 }

@@ -1,0 +1,61 @@
+//! Verifies that one server responds to each kind of request.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use zkd_proto::error::ErrorCode;
+use zkd_proto::jute::Reader;
+
+use super::request::{LoadRequest, RequestPart};
+use crate::history::OpKind;
+use crate::probe::session::{Session, SessionError};
+
+/// A path without a parent. A write to it changes nothing and needs no permission, but the server
+/// responds only after a quorum has committed its error transaction.
+const ABSENT_PATH: &str = "/zklab-absent/znode";
+
+/// Opens a session, sends each kind of request, and closes the session. Fails with the name and
+/// the error of the first request that does not get its correct response within `timeout`.
+pub async fn probe_requests(
+    address: SocketAddr,
+    timeout: Duration,
+) -> Result<(), (&'static str, SessionError)> {
+    use OpKind::{Children, Create, Delete, Exists, Get, Multi, Set};
+    let session = Session::open(address, timeout, None, timeout).await;
+    let mut session = session.map_err(|error| ("connect", error))?;
+    for kind in [
+        Create,
+        Set,
+        Multi,
+        Delete,
+        OpKind::Sync,
+        Get,
+        Exists,
+        Children,
+    ] {
+        match send(&mut session, kind).await {
+            Err(SessionError::Refused(code)) if code == ErrorCode::NoNode.code() => {}
+            result => result.map_err(|error| (kind.as_str(), error))?,
+        }
+    }
+    // A server may close the connection before it sends this response.
+    let _ = session.close().await;
+    Ok(())
+}
+
+async fn send(session: &mut Session, kind: OpKind) -> Result<(), SessionError> {
+    let mut request = LoadRequest::new(kind, ABSENT_PATH);
+    request.parts.push(RequestPart {
+        kind: OpKind::Set,
+        path: ABSENT_PATH.to_owned(),
+        expected: -1,
+        version: -1,
+    });
+    let (_, body) = session
+        .call(request.opcode(), |out| request.encode(0, out))
+        .await?;
+    match request.decode_response(&mut Reader::new(&body))?.code {
+        0 => Ok(()),
+        code => Err(SessionError::Refused(code)),
+    }
+}
