@@ -31,7 +31,7 @@ pub(crate) struct RuleText {
 }
 
 /// Descriptions of the rules, by their current and former names.
-const RULE_TEXTS: [(&[&str], RuleText); 12] = [
+const RULE_TEXTS: [(&[&str], RuleText); 14] = [
     (
         &["zxid-order"],
         RuleText {
@@ -146,6 +146,25 @@ const RULE_TEXTS: [(&[&str], RuleText); 12] = [
                 same transaction.",
             cause: "a server acknowledged a transaction before fsync and lost it \
                 in a crash, or failed to truncate its log when it joined a new leader.",
+        },
+    ),
+    (
+        &["errors"],
+        RuleText {
+            title: "every error has a reason",
+            violation_headline: "a valid request failed",
+            guarantee: "A server skips no request, and returns only errors that the request, its \
+                session or a setting explains.",
+            cause: "a server hit an internal error; see its log.",
+        },
+    ),
+    (
+        &["repairs"],
+        RuleText {
+            title: "servers keep their data",
+            violation_headline: "a server lost or damaged its own data",
+            guarantee: "A server's data stays intact unless a fault corrupts it.",
+            cause: "a server wrote its log incorrectly, and then copied the leader's data.",
         },
     ),
     (

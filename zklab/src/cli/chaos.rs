@@ -7,7 +7,8 @@ use clap::{Arg, Args, Command, Subcommand};
 
 use super::lab::UpArgs;
 use super::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
-use super::value::duration;
+use super::value::{duration, parse_node_server};
+use crate::id::NodeId;
 use crate::net::NetKind;
 use crate::node::settings::parse_setting;
 
@@ -22,8 +23,8 @@ use crate::node::settings::parse_setting;
 )]
 #[command(mut_args(share_definition))]
 pub struct ChaosArgs {
-    /// Time limit, at which the running round is cut short and does not count. A limit below
-    /// --round runs one whole round
+    /// Time limit, at which the running round is cut short. It counts only if it has failed by then.
+    /// A limit below --round runs one whole round
     #[arg(long = "for", default_value = "1m", value_parser = duration, value_name = "DURATION")]
     pub for_: Duration,
     /// Fault types to inject: net, proc, disk, clock
@@ -60,9 +61,14 @@ pub struct ChaosArgs {
     #[arg(long, value_name = "N", requires = "seed", conflicts_with = "for_")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) only_round: Option<u32>,
+    /// The servers' tickTime (default: 500ms, and 200ms in a round of random faults)
+    #[arg(long, value_parser = parse_tick, value_name = "DURATION")]
+    pub(crate) tick: Option<Duration>,
     // `share_definition` replaces the definitions of the remaining options.
     #[arg(long)]
     pub(crate) observers: u8,
+    #[arg(long, value_parser = parse_node_server)]
+    pub(crate) version_of: Vec<(NodeId, String)>,
     #[arg(long, value_parser = parse_setting)]
     pub(crate) set: Vec<(String, String)>,
     #[arg(long)]
@@ -81,7 +87,7 @@ pub struct ChaosArgs {
 /// other option unchanged. The released argument structs cannot share a flattened field.
 fn share_definition(option: Arg) -> Arg {
     let owner = match option.get_id().as_str() {
-        "observers" | "set" => UpArgs::augment_args,
+        "observers" | "set" | "version_of" => UpArgs::augment_args,
         "junit" | "keep" | "fail_fast" | "inconclusive_as" | "accept" => RunArgs::augment_args,
         _ => return option,
     };
@@ -91,6 +97,15 @@ fn share_definition(option: Arg) -> Arg {
         .find(|other| other.get_id() == option.get_id());
     let shared = shared.expect("`up` or `run` defines the option").clone();
     shared.display_order(option.get_display_order())
+}
+
+/// Parses a tick that a scenario can have, because a round is replayed from one.
+fn parse_tick(text: &str) -> Result<Duration, String> {
+    let tick = duration(text)?;
+    let is_valid = (1..=60_000).contains(&tick.as_millis()) && tick.subsec_nanos() % 1_000_000 == 0;
+    is_valid
+        .then_some(tick)
+        .ok_or_else(|| "expected whole milliseconds, from 1ms to 60s".to_owned())
 }
 
 fn parse_fraction(text: &str) -> Result<f64, String> {

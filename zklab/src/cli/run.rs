@@ -71,8 +71,8 @@ pub struct RunArgs {
     /// How to count inconclusive and skipped cases
     #[arg(long, value_name = "VERDICT")]
     pub inconclusive_as: Option<InconclusiveAs>,
-    /// TOML file of known signatures, with lines such as "ack-not-on-disk/DIFF" = "a note". A find
-    /// that has only these is shown, but does not fail
+    /// TOML file of known bugs, such as configs/apache-signatures.toml. A case whose failures all
+    /// have one of their signatures is shown, but does not fail
     #[arg(long, value_name = "FILE")]
     pub(crate) accept: Option<PathBuf>,
     /// Host stalls up to this length excuse nothing; longer ones excuse the time that they took
@@ -127,7 +127,7 @@ impl KeepPolicy {
 /// Value of `--inconclusive-as`: how to count inconclusive and skipped cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InconclusiveAs {
-    /// Count them as passed
+    /// Exit as if they had passed; the reports still show them
     Pass,
     /// Count them as failed
     Fail,

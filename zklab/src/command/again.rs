@@ -71,7 +71,12 @@ fn servers_for_rerun(
     record: &RunRecord,
     wanted: Option<&str>,
 ) -> Result<ServerSelection, LabError> {
-    ServerSelection::find(Some(wanted.unwrap_or(&record.server_word)))
+    let versions = record
+        .version_of
+        .clone()
+        .into_iter()
+        .filter(|_| wanted.is_none());
+    ServerSelection::find(Some(wanted.unwrap_or(&record.server_word)))?.with_versions(versions)
 }
 
 pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabError> {

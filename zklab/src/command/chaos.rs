@@ -44,7 +44,7 @@ struct ChaosSearch<'a> {
     first_seed: HexSeed,
     source: RoundSource,
     summary: Summary,
-    /// The finished rounds, for the JUnit report and the HTML index.
+    /// The rounds, for the JUnit report and the HTML index.
     entries: Vec<CaseEntry>,
 }
 
@@ -97,6 +97,8 @@ impl RoundSource {
             ("--net", args.net != NetKind::Auto),
             ("--observers", args.observers > 0),
             ("--set", !args.set.is_empty()),
+            ("--version-of", !args.version_of.is_empty()),
+            ("--tick", args.tick.is_some()),
         ];
         let existing = target_lab::select_existing_lab(context, &new_lab_options)?;
         let spec = ChaosSpec {
@@ -114,10 +116,20 @@ impl RoundSource {
             let cause = format!("--observers must be at most {OBSERVERS_MAX} for chaos");
             return Err(LabError::usage(cause));
         }
-        let servers = ServerSelection::find(args.server.as_deref())?;
+        let total = args.nodes + args.observers;
+        if let Some((node, _)) = args.version_of.iter().find(|(node, _)| node.0 > total) {
+            return Err(LabError::usage(format!(
+                "--version-of names {node}, but the nodes are n1 to n{total}"
+            )));
+        }
+        let servers = ServerSelection::find(args.server.as_deref())?
+            .with_versions(args.version_of.clone())?;
         let have_feeds = !servers.has_apache();
-        let rounds = ChaosRounds::new(spec, args.observers, &args.set, have_feeds, seed.0)?;
-        if servers.server.has_feed() {
+        let mut rounds = ChaosRounds::new(spec, args.observers, &args.set, have_feeds, seed.0)?;
+        if let Some(tick) = args.tick {
+            rounds.set_tick(micros(tick));
+        }
+        if servers.server.has_feed() || servers.version_of.iter().any(|it| it.2.has_feed()) {
             let settings = Settings {
                 config: args.set.clone(),
                 ..Settings::default()
@@ -176,6 +188,7 @@ impl ChaosSearch<'_> {
             all.passed += round.passed;
             all.failed += round.failed;
             all.skipped += round.skipped;
+            all.unfinished += round.unfinished;
             all.interrupted = round.interrupted;
             if must_stop || cannot_run || all.interrupted || now_us() >= limit_us {
                 break;
@@ -205,16 +218,7 @@ impl ChaosSearch<'_> {
             "v": 1, "kind": "round", "number": number, "seed": seed, "finished": is_finished,
             "no_effect": ineffective, "repro": repeat,
         }));
-        if !is_finished {
-            let cause = if round.interrupted {
-                "an interrupt"
-            } else {
-                "--for"
-            };
-            out.line(&format!(
-                "  chaos/{seed} was cut short by {cause}, and does not count"
-            ));
-        }
+
         for step in &ineffective {
             out.line(&format!("       no effect: {step}"));
         }
@@ -246,6 +250,12 @@ impl ChaosSearch<'_> {
         add("--round", Unit::Time.render(micros(args.round)));
         if let Some(server) = &args.server {
             add("--server", server.clone());
+        }
+        for (node, server) in &args.version_of {
+            add("--version-of", format!("{node}={server}"));
+        }
+        if let Some(tick) = args.tick {
+            add("--tick", Unit::Time.render(micros(tick)));
         }
         if args.net != NetKind::Auto {
             add("--net", args.net.to_string());

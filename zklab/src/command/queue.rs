@@ -142,6 +142,7 @@ mod tests {
                 word: String::new(),
                 server: ServerKind::Zkd(PathBuf::new()),
                 other: None,
+                version_of: Vec::new(),
             },
             net: NetKind::Loopback,
             folder: PathBuf::new(),

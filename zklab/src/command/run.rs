@@ -1,20 +1,21 @@
 //! `zklab run`: runs scenarios, each case in its own lab, and reports the results.
 
+mod accept;
 mod cases;
 mod finds;
 mod kubernetes;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
-use std::thread;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use self::cases::{CaseGenerator, portable_name};
 pub(super) use self::finds::FindLog;
+use self::workers::{SharedQueue, lock};
 use super::queue::{CaseQueue, QueuedCase};
 use super::{Context, interrupt, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
@@ -60,7 +61,7 @@ pub(super) struct RunOptions {
 #[derive(Clone, Debug)]
 pub(super) struct ChaosRound {
     pub(super) repeat_command: String,
-    /// Time on the monotonic clock at which the round is cut short. It then has no result.
+    /// Time on the monotonic clock at which the round is cut short.
     pub(super) end_us: Option<u64>,
 }
 
@@ -170,7 +171,12 @@ fn run_and_report_cases(
         }
     })?;
     if let Some(name) = &args.junit {
-        page::write(name, &page::junit(&entries))?;
+        let missing = count.saturating_sub(entries.len() as u64);
+        let rest = (missing > 0).then(|| page::CaseEntry::without_result(missing));
+        page::write(
+            name,
+            &page::junit(&Vec::from_iter(entries.iter().cloned().chain(rest))),
+        )?;
     }
     let pages = options.html.as_ref().unwrap_or(&home);
     let compared = write_comparisons(context, comparable, pages)?;
@@ -310,13 +316,16 @@ pub(super) fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<
         None => case.folder.join("report.html"),
     };
     let is_kept = options.html.is_some() || options.keep.keeps(has_passed);
+    let is_unfinished = RunDir::open(&case.folder)
+        .and_then(|dir| dir.record())
+        .is_ok_and(|it| it.unfinished);
     Some(page::CaseEntry {
         run,
         report: (is_kept && report.is_file()).then(|| report.display().to_string()),
         cause: (!has_passed)
             .then(|| page::read_root_cause(&case.folder))
             .flatten(),
-        doubt: match options.inconclusive_as {
+        doubt: match options.inconclusive_as.filter(|_| !is_unfinished) {
             None => page::InconclusiveMapping::Skipped,
             Some(InconclusiveAs::Pass) => page::InconclusiveMapping::Passed,
             Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
@@ -521,12 +530,12 @@ pub(super) fn run_queue(
     let mut shown_hint = None;
     loop {
         // Running labs stop when this process exits.
-        if interrupt::is_requested() {
-            summary.interrupted = true;
+        if interrupt::is_requested() && !work.has_records_to_check() {
             work.abort(&results, |line| progress.line(out, line));
             break;
         }
         let (queued, record) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
+            Ok(Err(_)) if interrupt::is_requested() => break work.abort(&results, |_| ()),
             Ok(done) => done?,
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => continue,
@@ -534,6 +543,16 @@ pub(super) fn run_queue(
         let case = &queued.case;
         target_lab::delete_workload_znodes(case);
         lock(&work.running).remove(&case.folder);
+        if record.unfinished {
+            summary.unfinished += 1;
+            progress.line(
+                out,
+                &format!("  UNFINISHED {}  {}", record.label(), record.message),
+            );
+            inspect(&queued);
+            apply_keep_policy(case, &record, options);
+            continue;
+        }
         let has_run = queued.unsupported.is_none();
         let analysis = page::analyze(&record);
         let accepted = options.finds.add(&record, &analysis);
@@ -560,107 +579,12 @@ pub(super) fn run_queue(
         });
         progress.advance(&report::totals(&summary));
     }
-    if options.deadline_us.is_some() && !work.stop.load(Ordering::Relaxed) {
+    summary.interrupted = interrupt::is_requested();
+    if options.deadline_us.is_some() && !summary.interrupted && !work.stop.load(Ordering::Relaxed) {
         summary.left_out = usize::try_from(lock(&work.queue).remaining()).unwrap_or(usize::MAX);
     }
     summary.ms = ms(now_us() - begun);
     Ok(summary)
-}
-
-/// A finished case with its record, or the error that ends the whole invocation.
-type CaseResult = Result<(QueuedCase, RunRecord), LabError>;
-
-/// State that the worker threads share.
-struct SharedQueue {
-    queue: Mutex<CaseQueue>,
-    /// The cases that have started and are not cleaned up yet, by run directory.
-    running: Mutex<BTreeMap<PathBuf, Case>>,
-    /// When set, no more cases are started.
-    stop: AtomicBool,
-    round: Option<ChaosRound>,
-    cluster: Option<Arc<ClusterTarget>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl SharedQueue {
-    /// Starts the worker threads, and returns their state and the receiver of their results.
-    fn start_workers(
-        queue: CaseQueue,
-        options: &RunOptions,
-    ) -> Result<(Arc<Self>, mpsc::Receiver<CaseResult>), LabError> {
-        let work = Arc::new(Self {
-            queue: Mutex::new(queue),
-            running: Mutex::default(),
-            stop: AtomicBool::new(false),
-            round: options.round.clone(),
-            cluster: options.cluster.clone(),
-        });
-        let (sender, results) = mpsc::sync_channel(options.jobs.into());
-        // A worker cannot know whether its find will be accepted.
-        let fail_fast = options.fail_fast && !options.finds.has_signatures();
-        for _ in 0..options.jobs {
-            let (work, sender) = (Arc::clone(&work), sender.clone());
-            thread::Builder::new()
-                .spawn(move || work.run_worker(&sender, fail_fast))
-                .doing(|| "cannot start a thread".to_owned())?;
-        }
-        Ok((work, results))
-    }
-
-    /// Ends the running cases. On a cluster, waits until they have removed what they created.
-    fn abort(&self, results: &mpsc::Receiver<CaseResult>, print: impl Fn(&str)) {
-        self.stop.store(true, Ordering::Relaxed);
-        let Some(cluster) = &self.cluster else {
-            return lock(&self.running).values().for_each(target_lab::abort);
-        };
-        print("cleaning up the cluster; interrupt again to let that continue in the background");
-        cluster.interrupt();
-        for (_, record) in results.iter().flatten() {
-            print(&format!("{}: {}", record.label(), record.message));
-        }
-    }
-
-    /// Runs cases from the queue and sends each result.
-    fn run_worker(&self, sender: &mpsc::SyncSender<CaseResult>, fail_fast: bool) {
-        while !self.stop.load(Ordering::Relaxed) {
-            let next = lock(&self.queue).pop_case_within_deadline(now_us());
-            let Some(next) = next else { break };
-            let done =
-                next.and_then(|queued| Ok(self.run_case(&queued)?.map(|record| (queued, record))));
-            let Some(done) = done.transpose() else { break };
-            let must_stop = done.as_ref().map_or(true, |(_, record)| {
-                fail_fast && !matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive)
-            });
-            self.stop.fetch_or(must_stop, Ordering::Relaxed);
-            if sender.send(done).is_err() {
-                break;
-            }
-        }
-    }
-
-    /// Runs a case. Returns `None` for a round that was cut short.
-    fn run_case(&self, queued: &QueuedCase) -> Result<Option<RunRecord>, LabError> {
-        let case = &queued.case;
-        if let Some(why) = &queued.unsupported {
-            return Ok(Some(skipped_record(case, why, self.cluster.as_deref())));
-        }
-        lock(&self.running).insert(case.folder.clone(), case.clone());
-        let begun = now_us();
-        let record = match (&self.cluster, &self.round) {
-            (Some(cluster), _) => Some(cluster.run(case)?),
-            (None, Some(round)) => case.run_round(
-                &round.repeat_command,
-                round.end_us,
-                target_lab::delete_workload_znodes,
-            )?,
-            (None, None) => Some(crate::scenario::run(case)?),
-        };
-        lock(&self.queue).record_duration(&case.plan, now_us() - begun);
-        Ok(record)
-    }
 }
 
 /// Adds a verdict to the summary. Returns true if it counts as failed. A case that has not run

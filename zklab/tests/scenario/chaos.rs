@@ -13,7 +13,7 @@ fn objects(text: &str, kind: &str) -> Vec<Value> {
 }
 
 #[test]
-fn round_is_cut_short_at_the_limit_and_leaves_nothing() {
+fn round_is_cut_short_at_the_limit_and_reported_as_unfinished() {
     let lab = ScenarioFixture::new();
     // The first limit ends the lab's startup, and the second one its faults.
     std::fs::write(lab.dir().join("mute"), "#!/bin/sh\nexec sleep 600\n").unwrap();
@@ -24,13 +24,19 @@ fn round_is_cut_short_at_the_limit_and_leaves_nothing() {
             "chaos --faults proc --net loopback --round 2s --for 2s --junit j.xml {options}"
         ));
         assert!(code == 4 && text.contains("cut short by --for"), "{text}");
-        assert!(text.contains("0 passed, 0 failed"), "{text}");
+        assert!(
+            text.contains("0 passed, 0 failed, 0 skipped, 1 unfinished"),
+            "{text}"
+        );
         assert_eq!(lab.labs(), [""; 0]);
     }
     lab.run_line("report runs --junit all.xml");
     for file in ["j.xml", "all.xml"] {
         let junit = std::fs::read_to_string(lab.dir().join(file)).unwrap_or_default();
-        assert!(!junit.contains("<testcase"), "{junit}");
+        assert!(
+            junit.contains("<skipped message=\"inconclusive: cut short by --for"),
+            "{junit}"
+        );
     }
 }
 
@@ -68,9 +74,14 @@ fn printed_command_repeats_a_round() {
             case["repro"].as_str().unwrap().to_owned(),
         )
     };
-    let (scenario, command) = run(&format!("{INCONCLUSIVE} --set snapCount=77 --only-round 3"));
+    let (scenario, command) = run(&format!(
+        "{INCONCLUSIVE} --set snapCount=77 --tick 700ms --version-of n1=zkd --only-round 3"
+    ));
     assert!(
-        scenario.contains("seed 000003") && scenario.contains("\"77\""),
+        scenario.contains("seed 000003")
+            && scenario.contains("700ms")
+            && command.contains("n1=zkd")
+            && scenario.contains("\"77\""),
         "{scenario}"
     );
     assert_eq!(
@@ -86,6 +97,8 @@ fn invalid_options_start_nothing() {
         ("--set tickTime=5", "managed by zklab"),
         ("--set initLimit=many", "initLimit=many"),
         ("--observers 26", "at most 25"),
+        ("--tick 2m", "60s"),
+        ("--version-of n6=zkd", "n1 to n5"),
         ("--only-round 2", "--seed"),
         ("--round 10ms", "--round"),
         ("--junit missing/j.xml", "missing/j.xml"),

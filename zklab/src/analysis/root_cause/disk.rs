@@ -91,6 +91,15 @@ impl SavedDisks {
         })
     }
 
+    /// Returns the zxids before and after `zxid` in the logs that skip it, as close as they come.
+    pub(crate) fn gap_around(&self, zxid: Zxid) -> Option<(Zxid, Zxid)> {
+        let pairs = self.states.iter().flat_map(|state| state.zxids.windows(2));
+        let gaps = pairs
+            .map(|pair| (pair[0], pair[1]))
+            .filter(|gap| gap.0 < zxid && zxid < gap.1);
+        gaps.reduce(|a, b| (a.0.max(b.0), a.1.min(b.1)))
+    }
+
     /// Returns the snapshots that a server can have had when it started and loaded the zxid
     /// `loaded`, or all of them for `None`. `truncated_to` holds the zxids of its later TRUNCs.
     /// Returns `None` if such snapshots may have been purged.

@@ -5,6 +5,7 @@
 //! events and decoded packets (`events.ndjson`, `wire.ndjson`), the saved data directories and
 //! server logs, and the clients' history. Where that evidence ends, the cause is unknown.
 
+mod consequences;
 mod disk;
 mod exits;
 mod narrative;
@@ -14,9 +15,12 @@ mod servers;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 
+use self::consequences::MissingTxns;
 use self::disk::SavedDisks;
 pub(crate) use self::disk::TxnPresence;
 pub(crate) use self::narrative::NarrativeStep;
@@ -53,11 +57,29 @@ pub(crate) struct SuspectWrite {
     pub(crate) unacked_outcome_note: &'static str,
 }
 
+/// Kind of a server program.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ServerProduct {
+    #[default]
+    Zkd,
+    Apache,
+}
+
+/// The program that a node ran.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServerRelease {
+    pub(crate) product: ServerProduct,
+    /// The reported version. Empty if it is unknown.
+    pub(crate) version: String,
+}
+
 /// An event at which a server broke a rule, or exited with an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) at_us: u64,
     pub(crate) node: String,
+    pub(crate) server: ServerRelease,
     /// What the server did, such as `committed without a quorum`.
     action: String,
     /// The broken rule and the step of the protocol, such as `ack-not-on-disk/DIFF`. Users keep
@@ -72,6 +94,7 @@ impl Finding {
         Self {
             at_us,
             node: node.to_owned(),
+            server: ServerRelease::default(),
             action: action.to_owned(),
             signature: format!("{rule}/{step}"),
             evidence,
@@ -102,7 +125,9 @@ pub(crate) struct RootCause {
     /// The known causes, worst harm first.
     pub(crate) findings: Vec<Finding>,
     is_worst_harm_explained: bool,
-    /// Where the evidence ends, if the worst harm, a lost commit or an exit has no known cause.
+    /// Whether a server is down after an exit whose cause is among the findings.
+    pub(crate) has_explained_exit: bool,
+    /// Where the evidence ends, if a failed check, a lost commit or an exit has no known cause.
     pub(crate) evidence_end: Option<String>,
     /// Chronological explanation of the violation.
     pub(crate) steps: Vec<NarrativeStep>,
@@ -112,6 +137,12 @@ pub(crate) struct RootCause {
 
 /// A transaction that a harm concerns, and the operation that sent it.
 type AffectedTxn = (Zxid, Option<HistoryEntry>);
+
+/// Transactions whose history may explain a failed check, or an exit.
+struct Harm<'a> {
+    check: Option<&'a CheckResult>,
+    txns: Vec<AffectedTxn>,
+}
 
 /// Input data of the analysis.
 pub(crate) struct Evidence<'a> {
@@ -148,6 +179,25 @@ impl RootCause {
             .filter(|_| self.is_worst_harm_explained)
     }
 
+    /// Returns the text and the signature of each cause. The first belongs to the worst harm, even
+    /// if it is unknown.
+    pub(crate) fn causes(&self) -> Vec<(String, Option<&str>)> {
+        let mut causes = Vec::from_iter(
+            self.findings
+                .iter()
+                .map(|it| (it.text(), Some(&*it.signature))),
+        );
+        if let Some(end) = &self.evidence_end {
+            let at = if self.is_worst_harm_explained {
+                causes.len()
+            } else {
+                0
+            };
+            causes.insert(at, (format!("unknown. {end}"), None));
+        }
+        causes
+    }
+
     pub(crate) fn signatures(&self) -> Vec<String> {
         Vec::from_iter(self.findings.iter().map(|it| it.signature.clone()))
     }
@@ -164,17 +214,40 @@ impl RootCause {
         }
     }
 
-    fn conclude(mut evidence: Evidence<'_>) -> Self {
+    /// Finds the cause of each harm. Returns them, and the transaction that explains the worst.
+    fn trace_harms(evidence: &Evidence<'_>) -> (Self, Option<AffectedTxn>) {
+        let run = &evidence.run_dir.run;
+        let (mut unexplained, mut losses) = (run.failed_checks(), BTreeMap::new());
+        unexplained
+            .retain(|check| check.rule != "session-fifo" || evidence.reordered_request().is_none());
         let mut result = Self::default();
         let (mut followed, mut subject) = (Vec::new(), None);
-        for (is_worst, affected) in evidence.affected_txns() {
+        for Harm {
+            check,
+            txns: affected,
+        } in evidence.harms()
+        {
+            let is_worst = check.is_some() && check == run.root_failed_check();
             let mut found = Vec::new();
             for (zxid, op) in affected {
                 let acked = op
                     .as_ref()
                     .filter(|op| op.outcome == Some(EntryOutcome::Ok));
                 let acked_us = evidence.us_since_lab_start(acked.and_then(|op| op.answered_us));
-                let outcome = rules::follow(&evidence, zxid, acked_us);
+                let outcome = rules::follow(evidence, zxid, acked_us);
+                let lost = outcome
+                    .loss
+                    .as_ref()
+                    .map(|(_, last, epoch)| (*last, Zxid(epoch << 32)));
+                let missing = lost.or_else(|| evidence.disks.gap_around(zxid));
+                losses.extend(
+                    missing.zip(
+                        outcome
+                            .first
+                            .as_ref()
+                            .map(|it| (zxid, it.signature.clone())),
+                    ),
+                );
                 if let Some((text, last, epoch)) = outcome.loss {
                     result.lost.get_or_insert((last, Zxid(epoch << 32)));
                     if outcome.first.is_none() {
@@ -188,18 +261,58 @@ impl RootCause {
                 }
             }
             found.sort_by_key(|(finding, ..)| finding.at_us);
+            unexplained.retain(|other| found.is_empty() || Some(*other) != check);
             for (finding, zxid, op) in found {
                 subject = subject.or(is_worst.then_some((zxid, op)));
-                result.add(finding);
+                result.add(evidence.identify(finding));
             }
         }
+        let subject = subject.or(result.trace_consequences(evidence, losses, &mut unexplained));
         result.is_worst_harm_explained = subject.is_some();
-        result.add_other_harm(&evidence);
+        result.add_other_harm(evidence);
         if !result.is_worst_harm_explained {
             result
                 .evidence_end
                 .get_or_insert_with(|| evidence.describe_end(&followed));
+        } else if let Some(check) = unexplained.first() {
+            result.evidence_end.get_or_insert(format!(
+                "No known cause explains the failed check {}: {}",
+                check.rule, check.message
+            ));
         }
+        (result, subject)
+    }
+
+    /// Removes the checks that failed as a consequence of the `losses`, each of which has a
+    /// transaction and its signature. Returns the transaction that explains the worst harm, if any.
+    fn trace_consequences(
+        &mut self,
+        evidence: &Evidence<'_>,
+        losses: BTreeMap<(Zxid, Zxid), (Zxid, String)>,
+        unexplained: &mut Vec<&CheckResult>,
+    ) -> Option<AffectedTxn> {
+        let mut subject = None;
+        for (between, (zxid, signature)) in losses {
+            let at = self
+                .findings
+                .iter()
+                .position(|it| it.signature == signature);
+            let Some(at) = at.filter(|_| !unexplained.is_empty()) else {
+                continue;
+            };
+            let missing = MissingTxns::read(evidence, between);
+            for check in unexplained.extract_if(.., |check| missing.explains(check)) {
+                if Some(check) == evidence.run_dir.run.root_failed_check() {
+                    self.findings[..=at].rotate_right(1);
+                    subject = Some((zxid, None));
+                }
+            }
+        }
+        subject
+    }
+
+    fn conclude(mut evidence: Evidence<'_>) -> Self {
+        let (result, subject) = Self::trace_harms(&evidence);
         let check = evidence.run_dir.run.root_failed_check();
         let suspect = check.and_then(|check| find_suspect(check, &evidence.witness));
         let suspect = match &subject {
@@ -230,11 +343,15 @@ impl RootCause {
         let mut others = Vec::from_iter(reordered.map(|it| (it, run.rule == "session-fifo")));
         for node in &evidence.nodes {
             match exits::own_error(evidence, node) {
-                Ok(exit) => others.extend(exit.map(|it| (it, run.outcome == RunOutcome::Died))),
+                Ok(exit) => {
+                    self.has_explained_exit |= exit.is_some();
+                    others.extend(exit.map(|it| (it, run.outcome == RunOutcome::Died)));
+                }
                 Err(end) => self.evidence_end = self.evidence_end.take().or(Some(end)),
             }
         }
         for (new, is_worst) in others {
+            let new = evidence.identify(new);
             self.is_worst_harm_explained |= is_worst;
             // An error that names a zxid of the server's earlier finding is its consequence.
             let named = zxids(&new.evidence);
@@ -255,7 +372,8 @@ impl RootCause {
     /// Adds a finding, unless it repeats the event or the signature of an earlier one.
     fn add(&mut self, new: Finding) {
         let is_same = |old: &Finding| {
-            old.signature == new.signature || (old.at_us, &old.node) == (new.at_us, &new.node)
+            (&old.signature, &old.server) == (&new.signature, &new.server)
+                || (old.at_us, &old.node) == (new.at_us, &new.node)
         };
         if !self.findings.iter().any(is_same) {
             self.findings.push(new);
@@ -286,18 +404,46 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Returns the transactions that each harm concerns, worst harm first, and whether they
-    /// concern the worst. The run has saved the messages about all of them.
-    fn affected_txns(&self) -> Vec<(bool, Vec<AffectedTxn>)> {
+    /// Adds the server's release to a finding, and the time at which its server log has the event.
+    fn identify(&self, mut finding: Finding) -> Finding {
+        let (run, mut events) = (&self.run_dir.run, self.run_dir.events.iter());
+        if !events.any(|event| event.node == finding.node && event.src == "zkd")
+            && run.server.contains("Apache")
+        {
+            finding.server.product = ServerProduct::Apache;
+        }
+        finding.server.version = run.servers.get(&finding.node).cloned().unwrap_or_default();
+        if run.lab_start_unix_ms > 0 {
+            let ms = (run.lab_start_unix_ms + finding.at_us / 1000) % 86_400_000;
+            let (hour, minute, second) =
+                (ms / 3_600_000, ms / 60_000 % 60, (ms % 60_000) as f64 / 1e3);
+            finding.evidence += &format!(
+                ". See {}/log at {hour:02}:{minute:02}:{second:06.3} UTC",
+                finding.node
+            );
+        }
+        finding
+    }
+
+    /// Returns the transactions that each harm concerns, worst harm first. The run has saved the
+    /// messages about all of them.
+    fn harms(&self) -> Vec<Harm<'a>> {
         let (run, mut groups) = (&self.run_dir.run, Vec::new());
         if self.run_dir.scope.is_none() {
             return groups;
         }
-        let is_difference = |check: &CheckResult| ["logs", "digest"].contains(&&*check.rule);
+
         let is_traced = |zxid: &Zxid| self.run_dir.flow.iter().any(|it| it.zxid.0 == zxid.0);
-        let mut do_servers_differ = run.outcome == RunOutcome::Died;
-        for check in run.failed_checks() {
-            do_servers_differ |= is_difference(check);
+        let points = self.disks.divergence_points().into_iter().filter(is_traced);
+        let points = Vec::from_iter(points.map(|zxid| (zxid, None)));
+        let mut do_logs_matter = run.outcome == RunOutcome::Died;
+        // No lost transaction explains an error.
+        for check in run
+            .failed_checks()
+            .into_iter()
+            .filter(|check| check.rule != "errors")
+        {
+            do_logs_matter |= ["logs", "digest"].contains(&&*check.rule);
             let txns = witness_of(check).into_iter().filter_map(|line| {
                 // A read concerns the transaction whose result it has returned.
                 let zxid = match line.kind == EntryKind::Op && !line.is_write() {
@@ -306,13 +452,20 @@ impl<'a> Evidence<'a> {
                 };
                 Some((zxid?, line.is_write().then_some(line)))
             });
-            groups.push((groups.is_empty(), txns.collect()));
+            let mut txns = Vec::from_iter(txns);
+            // Trees differ if the logs do, but not in the value that one transaction wrote.
+            if check.rule == "digest" && check.witness.iter().all(|line| line["altered"] != true) {
+                txns.extend(points.clone());
+            }
+            groups.push(Harm {
+                check: Some(check),
+                txns,
+            });
         }
-        if do_servers_differ {
-            let points = self.disks.divergence_points().into_iter().filter(is_traced);
-            let is_worst = run.root_failed_check().is_some_and(is_difference);
-            groups.push((is_worst, points.map(|zxid| (zxid, None)).collect()));
-        }
+        groups.extend(do_logs_matter.then_some(Harm {
+            check: None,
+            txns: points,
+        }));
         groups
     }
 

@@ -474,6 +474,14 @@ fn harm_without_a_cause_stays_unknown_beside_a_known_one() {
         "an acknowledged write was lost"
     );
     assert_eq!(analysis.cause_text(), None);
+    assert!(analysis.causes()[0].0.starts_with("unknown"));
+    // A lesser harm needs a cause too.
+    "reads".clone_into(&mut run.run_dir.run.checks[1].rule);
+    assert!(
+        run.analyze().causes()[1]
+            .0
+            .contains("the failed check reads")
+    );
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::analysis::root_cause::RootCause;
+use super::accept::{self, KnownBug};
+use crate::analysis::root_cause::{Finding, RootCause};
 use crate::error::LabError;
 use crate::report::Printer;
 use crate::scenario::{RunDir, RunRecord, Verdict};
@@ -18,8 +19,7 @@ const UNKNOWN: &str = "unknown cause";
 /// guarantee or an unexpected exit.
 #[derive(Debug, Default)]
 pub(in crate::command) struct FindLog {
-    /// The note of each accepted signature.
-    notes: BTreeMap<String, String>,
+    bugs: Vec<KnownBug>,
     finds: RefCell<Vec<Find>>,
 }
 
@@ -27,7 +27,8 @@ pub(in crate::command) struct FindLog {
 struct Find {
     label: String,
     folder: String,
-    signatures: Vec<String>,
+    /// The signature of each cause, with its note if it is accepted for that server.
+    causes: Vec<(String, Option<String>)>,
     /// A failure of the case that its signatures do not cover.
     other: Option<String>,
     is_accepted: bool,
@@ -40,44 +41,26 @@ impl FindLog {
             return Ok(Self::default());
         };
         let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-        text.and_then(|text| Self::parse(&text)).map_err(|why| {
-            LabError::usage(format!("--accept {}: {why}", file.display())).hint(
-                r#"write one line for each signature, as in "ack-not-on-disk/DIFF" = "a note""#,
-            )
-        })
-    }
-
-    fn parse(text: &str) -> Result<Self, String> {
-        let notes: BTreeMap<String, String> =
-            toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
-        for (signature, note) in &notes {
-            if !signature.contains('/') || signature.contains([' ', '*']) {
-                return Err(format!(
-                    "{signature:?} is not a signature of the form RULE/STEP"
-                ));
-            }
-            if note.trim().is_empty() {
-                return Err(format!("the signature {signature} has no note"));
-            }
-        }
+        let bugs = text.and_then(|text| accept::parse(&text)).map_err(|why| {
+LabError::usage(format!("--accept {}: {why}", file.display())).hint("write a [[bug]] table with note and signatures, and optionally server and releases")
+})?;
         Ok(Self {
-            notes,
+            bugs,
             ..Self::default()
         })
     }
 
     /// Returns true if a find can be accepted at all.
     pub(super) fn has_signatures(&self) -> bool {
-        !self.notes.is_empty()
+        !self.bugs.is_empty()
     }
 
-    /// Returns the notes if there is a cause, and the signature of every cause is accepted.
-    fn notes_for(&self, signatures: &[String]) -> Option<String> {
-        let notes = signatures
+    fn note_for(&self, cause: &Finding) -> Option<String> {
+        let bug = self
+            .bugs
             .iter()
-            .map(|signature| self.notes.get(signature).cloned());
-        let notes = notes.collect::<Option<Vec<_>>>()?;
-        (!notes.is_empty()).then(|| notes.join(" + "))
+            .find(|bug| bug.explains(&cause.signature, &cause.server))?;
+        Some(bug.note.clone())
     }
 
     /// Records a case if it is a find, also in its `run.json`. Returns its note if it is accepted.
@@ -86,18 +69,19 @@ impl FindLog {
             return None;
         }
         let signatures = analysis.signatures();
-        // Limits of `expect` have keys such as `ops_min`. The other expectations, that the steps
-        // succeed and the servers recover, can be missed as a consequence of the find.
-        let is_limit = |what: &str| what.contains('_') && !what.contains(' ');
-        let missed = record
-            .expects
-            .iter()
-            .find(|it| !it.ok && is_limit(&it.what));
+        let causes = Vec::from_iter(
+            analysis
+                .findings
+                .iter()
+                .map(|it| (it.signature.clone(), self.note_for(it))),
+        );
+        let mut missed = record.expects.iter().filter(|it| !it.ok);
+        let missed = missed.find(|it| !(analysis.has_explained_exit && it.is_about_recovery()));
         let failed = record.programs.iter().find(|it| !it.ok);
         let other = (failed.map(|it| format!("failed command `{}`", it.command)))
             .or(missed.map(|it| format!("missed {}", it.what)))
             .or(analysis.evidence_end.as_ref().map(|_| UNKNOWN.to_owned()));
-        let note = self.notes_for(&signatures).filter(|_| other.is_none());
+        let note = join_notes(&causes).filter(|_| other.is_none());
         let mut saved = json!(record);
         (saved["signatures"], saved["accepted"]) = (json!(signatures), json!(note));
         // A failure to write must not lose the verdict.
@@ -106,7 +90,7 @@ impl FindLog {
         self.finds.borrow_mut().push(Find {
             label: record.label(),
             folder: record.folder.clone(),
-            signatures,
+            causes,
             other,
             is_accepted: note.is_some(),
         });
@@ -125,12 +109,12 @@ impl FindLog {
         let finds = self.finds.borrow();
         let mut groups: BTreeMap<(Option<&String>, &str), Vec<&Find>> = BTreeMap::new();
         for find in finds.iter() {
-            let known = find.signatures.iter().map(String::as_str);
-            for signature in known.chain(find.other.as_deref()) {
-                groups
-                    .entry((self.notes.get(signature), signature))
-                    .or_default()
-                    .push(find);
+            let known = find
+                .causes
+                .iter()
+                .map(|(signature, note)| (note.as_ref(), &**signature));
+            for key in known.chain(find.other.as_deref().map(|other| (None, other))) {
+                groups.entry(key).or_default().push(find);
             }
         }
         if !groups.is_empty() {
@@ -139,7 +123,7 @@ impl FindLog {
         for ((note, signature), finds) in groups {
             let labels = Vec::from_iter(finds.iter().map(|find| find.label.as_str()));
             out.json(&json!({
-                "v": 1, "kind": "signature", "signature": finds[0].signatures.iter().find(|it| *it == signature),
+                "v": 1, "kind": "signature", "signature": finds[0].causes.iter().map(|it| &it.0).find(|it| *it == signature),
                 "accepted": note, "cases": labels,
                 "folders": Vec::from_iter(finds.iter().map(|find| &find.folder)),
             }));
@@ -152,45 +136,28 @@ impl FindLog {
     }
 }
 
+/// Returns the notes if there is a cause, and every cause is accepted.
+fn join_notes(causes: &[(String, Option<String>)]) -> Option<String> {
+    let mut notes = causes
+        .iter()
+        .map(|it| it.1.clone())
+        .collect::<Option<Vec<_>>>()?;
+    notes.dedup();
+    (!notes.is_empty()).then(|| notes.join(" + "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn find_is_accepted_only_if_all_of_its_causes_are() {
-        let log = FindLog::parse("'a/DIFF' = 'one'\n'b/SNAP' = 'two'").unwrap();
-        let notes =
-            |text: &str| log.notes_for(&Vec::from_iter(text.split_whitespace().map(str::to_owned)));
-        assert_eq!(notes("a/DIFF b/SNAP").as_deref(), Some("one + two"));
+        let [one, two, new] =
+            [Some("one"), Some("two"), None].map(|note| (String::new(), note.map(str::to_owned)));
         assert_eq!(
-            [notes(""), notes("a/SNAP"), notes("a/DIFF c/DIFF")],
-            [None, None, None]
+            join_notes(&[one.clone(), two]).as_deref(),
+            Some("one + two")
         );
-    }
-
-    #[test]
-    fn invalid_file_is_rejected() {
-        for (text, reason) in [
-            ("'unknown cause' = 'x'", "is not a signature"),
-            ("'a/*' = 'x'", "is not a signature"),
-            ("'a/DIFF' = ' '", "has no note"),
-            ("\n'a/DIFF' = true", "line 2"),
-            ("a/DIFF", "line 1"),
-        ] {
-            let error = FindLog::parse(text).unwrap_err();
-            assert!(error.contains(reason), "{error}");
-        }
-    }
-
-    #[test]
-    fn shipped_file_only_claims_a_resemblance() {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/apache-signatures.toml");
-        let log = FindLog::open(Some(&file)).unwrap();
-        assert!(log.has_signatures());
-        assert!(
-            log.notes
-                .values()
-                .all(|note| note.starts_with("resembles ZOOKEEPER-"))
-        );
+        assert_eq!([join_notes(&[]), join_notes(&[one, new])], [None, None]);
     }
 }

@@ -66,16 +66,16 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
         text += &format!("- {}\n", code(&proof.line()));
     }
     text += "\n## Cause\n\n";
-    for finding in &analysis.findings {
+    for (cause, signature) in analysis.causes() {
+        let signature = signature.map(|it| format!(" Signature: {}", code(it)));
         text += &format!(
-            "{}. Signature: {}\n\n",
-            cell(&finding.text()),
-            code(&finding.signature)
+            "{}.{}\n\n",
+            cell(&capitalize(&cause)),
+            signature.unwrap_or_default()
         );
     }
-    if analysis.findings.is_empty() {
-        let end = analysis.evidence_end.map(|end| format!(" {}.", cell(&end)));
-        text += &format!("Unknown.{}\n\n", end.unwrap_or_default());
+    if analysis.causes().is_empty() {
+        text += "Unknown.\n\n";
     }
     let settings = plan.own.settings.config.iter();
     let settings = String::from_iter(

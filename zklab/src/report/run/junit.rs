@@ -27,19 +27,34 @@ pub struct CaseEntry {
     pub doubt: InconclusiveMapping,
 }
 
-/// How an inconclusive case is reported. This matches the exit code.
+/// How an inconclusive case is reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InconclusiveMapping {
     /// Report the case as skipped.
     #[default]
     Skipped,
-    /// Report the case as passed.
+    /// The case does not affect the exit code. It is still reported as skipped.
     Passed,
     /// Report the case as failed.
     Failed,
 }
 
 impl CaseEntry {
+    /// Returns one entry for the `count` planned cases that were not started, or left no record.
+    pub(crate) fn without_result(count: u64) -> Self {
+        let message = format!("the run ended before {count} of its cases had a result");
+        let run = RunJson {
+            name: "remaining cases".to_owned(),
+            outcome: RunOutcome::Inconclusive,
+            message,
+            ..RunJson::default()
+        };
+        Self {
+            run,
+            ..Self::default()
+        }
+    }
+
     /// Returns the name of the case's suite: the scenario's file, or else its name.
     fn suite(&self) -> &str {
         if self.run.file.is_empty() {
@@ -121,8 +136,10 @@ impl CaseEntry {
                 let why = or(&run.message, &host_stall_text(run));
                 let kind = self.result_name();
                 match self.doubt {
-                    InconclusiveMapping::Skipped => Some(("skipped", "", format!("{kind}: {why}"))),
-                    InconclusiveMapping::Passed => None,
+                    InconclusiveMapping::Skipped | InconclusiveMapping::Passed => {
+                        Some(("skipped", "", format!("{kind}: {why}")))
+                    }
+
                     InconclusiveMapping::Failed => Some(("failure", kind, why)),
                 }
             }
@@ -366,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn inconclusive_case_matches_exit_code() {
+    fn inconclusive_case_is_shown_with_every_exit_code() {
         let counts = |mapping| {
             let mut cases = cases();
             cases.iter_mut().for_each(|case| case.doubt = mapping);
@@ -377,7 +394,7 @@ mod tests {
             )
         };
         assert_eq!(counts(InconclusiveMapping::Skipped), (2, 1));
-        assert_eq!(counts(InconclusiveMapping::Passed), (2, 0));
+        assert_eq!(counts(InconclusiveMapping::Passed), (2, 1));
         assert_eq!(counts(InconclusiveMapping::Failed), (3, 0));
     }
 

@@ -176,16 +176,18 @@ fn failure_details(run_dir: &RunData) -> String {
         text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }
     let analysis = RootCause::of(run_dir, &RunTimeline::of(run_dir));
-    for finding in &analysis.findings {
-        let (cause, signature) = (cell(&finding.text()), code(&finding.signature));
-        text.push_str(&format!("Cause: {cause}. Signature: {signature}\n\n"));
+    for (cause, signature) in analysis.causes() {
+        let signature = signature.map(|it| format!(" Signature: {}", code(it)));
+        text += &format!(
+            "Cause: {}.{}\n\n",
+            cell(&cause),
+            signature.unwrap_or_default()
+        );
     }
     if !run.accepted.is_empty() {
         text.push_str(&format!("Accepted: {}\n\n", cell(&run.accepted)));
     }
-    if let Some(end) = &analysis.evidence_end {
-        text.push_str(&format!("Cause: unknown. {}.\n\n", cell(end)));
-    }
+
     let proofs = witness::of_run(run, &run_dir.load);
     for proof in &proofs {
         text.push_str(&format!("- {}\n", code(&proof.line())));

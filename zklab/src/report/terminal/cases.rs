@@ -72,7 +72,7 @@ pub(crate) fn analyzed_case(
 fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[String]) {
     let paint = out.paint;
     let mut label = record.label();
-    if record.server_word != "zkd" {
+    if record.server_word != "zkd" || !record.version_of.is_empty() {
         label = format!("{label} on {}", record.server);
     }
     match record.verdict {
@@ -150,12 +150,14 @@ fn failed(
         out.line(&format!("  {word} {label}  {headline}"));
         out.line(&format!("       {why}"));
     }
-    for finding in &analysis.findings {
-        out.line(&format!("       cause: {}", finding.text()));
-        out.line(&format!("       signature: {}", finding.signature));
+    for (text, signature) in analysis.causes() {
+        out.line(&format!("       cause: {text}"));
+        if let Some(signature) = signature {
+            out.line(&format!("       signature: {signature}"));
+        }
     }
     // The verdict's message names only the worst failure.
-    if !analysis.findings.is_empty() {
+    if matches!(record.verdict, Verdict::Bug | Verdict::Died) {
         for missed in record.expects.iter().filter(|it| !it.ok) {
             out.line(&format!(
                 "       also: {} {}, expected {}",
@@ -166,9 +168,7 @@ fn failed(
     if let Some(note) = accepted {
         out.line(&format!("       accepted: {note}"));
     }
-    if let Some(end) = &analysis.evidence_end {
-        out.line(&format!("       cause: unknown. {end}"));
-    }
+
     for line in proof {
         out.line(&format!("       {line}"));
     }
@@ -209,7 +209,7 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         .iter()
         .map(|case| case.host_stall_max_ms)
         .fold(0.0, f64::max);
-    let (unsupported, inconclusive) = summary.unsupported_and_inconclusive();
+    let (unsupported, _) = summary.unsupported_and_inconclusive();
     out.json(&json!({
         "v": 1,
         "kind": "summary",
@@ -219,7 +219,8 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         "skipped": summary.skipped,
         "accepted": accepted_count(summary),
         "unsupported": unsupported,
-        "inconclusive": inconclusive,
+        "inconclusive": inconclusive_count(summary),
+        "unfinished": summary.unfinished,
         "left_out": summary.left_out,
         "host_stall_max_ms": stall,
         "ms": summary.ms,
@@ -245,8 +246,24 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
 /// Formats the number of cases with each kind of result.
 pub(crate) fn totals(summary: &Summary) -> String {
     let (unsupported, inconclusive) = summary.unsupported_and_inconclusive();
-    let text = run::format_totals(summary.passed, summary.failed, unsupported, inconclusive);
+    let mut text = run::format_totals(summary.passed, summary.failed, unsupported, inconclusive);
+    let counted = inconclusive_count(summary).saturating_sub(inconclusive);
+    if counted > 0 {
+        text += &format!(" ({counted} of these inconclusive)");
+    }
+    if summary.unfinished > 0 {
+        text += &format!(", {} unfinished", summary.unfinished);
+    }
     text + &run::format_accepted(accepted_count(summary))
+}
+
+/// Returns the number of inconclusive cases, however `--inconclusive-as` counts them.
+fn inconclusive_count(summary: &Summary) -> usize {
+    summary
+        .cases
+        .iter()
+        .filter(|case| case.verdict == Verdict::Inconclusive && !case.is_unsupported())
+        .count()
 }
 
 /// Returns the number of accepted finds, which count as neither passed, failed nor skipped.

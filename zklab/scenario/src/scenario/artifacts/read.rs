@@ -114,6 +114,8 @@ pub struct RunJson {
     pub ms: f64,
     /// Time on the system's monotonic clock to which event times are relative.
     pub lab_start_us: u64,
+    /// The same time in milliseconds since the Unix epoch, or 0 if it is unknown.
+    pub lab_start_unix_ms: u64,
     /// The server under test, such as `zkd 0.1.0`.
     pub server: String,
     /// The server version of each node.
@@ -273,6 +275,7 @@ impl RunJson {
             versions: text_map(value, "versions"),
             machine: text(value, "machine"),
             server_word: text(value, "server_word"),
+            lab_start_unix_ms: count(value, "lab_start_unix_ms"),
             recovery: serde_json::from_value(value["recovery"].clone()).ok(),
             applications: serde_json::from_value(value["applications"].clone()).unwrap_or_default(),
             is_unsupported,

@@ -112,6 +112,8 @@ pub struct CheckResult {
 pub(crate) const EXISTING_LAB_SKIP_REASON: &str = "the lab keeps running";
 /// Reason for skipping the `logs` check on a cluster, where the check does not apply.
 pub(crate) const LOGS_STAY_IN_CLUSTER: &str = "the transaction logs stay in the pods' volumes";
+/// Reason for skipping a rule of the history that applies to none of its operations.
+pub(crate) const NO_CASES: &str = "the history has no case for it";
 /// The `net` value of a run on a cluster.
 pub const KUBERNETES_NETWORK: &str = "kubernetes";
 
@@ -158,8 +160,8 @@ impl CheckResult {
 
     /// Returns true if the check applies to the run but could not be performed.
     pub fn is_incomplete(&self) -> bool {
-        let applies =
-            ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER].contains(&self.message.as_str());
+        let applies = ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER, NO_CASES]
+            .contains(&self.message.as_str());
         self.status() == CheckStatus::Skipped && applies
     }
 }
@@ -168,14 +170,15 @@ impl CheckResult {
 ///
 /// Diverging transaction logs cause wrong responses, partial multis and differing trees, so they
 /// rank first. Otherwise a partial multi is a sufficient explanation. A missing watch event often
-/// only follows from an invalid state, so watches rank last.
+/// only follows from an invalid state, so watches rank low. A repair harms no client.
 #[must_use]
 pub fn root_cause_distance(rule: &str) -> u8 {
     match rule {
-        "logs" => 0,
+        "logs" | "errors" => 0,
         rule if rule == Rule::Multi.name() => 1,
         rule if rule == Rule::Watches.name() => 4,
         "digest" => 3,
+        "repairs" => 5,
         _ => 2,
     }
 }
@@ -242,12 +245,18 @@ pub struct RunRecord {
     pub ms: f64,
     /// Time on the system's monotonic clock to which event times (`t_us`) are relative.
     pub lab_start_us: u64,
+    /// The same time in milliseconds since the Unix epoch, or 0 if it is unknown.
+    #[serde(default)]
+    pub lab_start_unix_ms: u64,
     /// Name and version of the server program.
     pub server: String,
     /// The server version of each node.
     pub servers: BTreeMap<NodeId, String>,
     /// The `--server` value, for reproducing the run.
     pub server_word: String,
+    /// The `--version-of` values, for reproducing the run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub version_of: BTreeMap<NodeId, String>,
     /// The kind of network.
     pub net: String,
     /// Number of voters.
@@ -256,6 +265,9 @@ pub struct RunRecord {
     pub observers: u8,
     /// The verdict.
     pub verdict: Verdict,
+    /// Whether the case was cut short before it showed a failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfinished: bool,
     /// The exit code for the verdict.
     pub exit: u8,
     /// Name of the violated rule, if any.
@@ -389,6 +401,9 @@ pub struct Summary {
     /// Number of cases that were not run because the time budget was used up.
     #[serde(default)]
     pub left_out: usize,
+    /// Number of cases that were cut short without a failure. They are not in `cases`.
+    #[serde(default)]
+    pub unfinished: usize,
     /// Total duration, in milliseconds.
     pub ms: f64,
     /// Whether the invocation was interrupted. `cases` then lists only the completed ones.

@@ -210,11 +210,15 @@ fn render_checks(plan: &Plan) -> String {
     let mut parts: Vec<String> = missing
         .map(|rule| format!("{} = false", rule_key(rule)))
         .collect();
-    if !plan.check.digest {
-        parts.push("digest = false".to_owned());
-    }
-    if !plan.check.logs {
-        parts.push("logs = false".to_owned());
+    let check = &plan.check;
+    for (key, is_on) in [
+        ("digest", check.digest),
+        ("logs", check.logs),
+        ("availability", check.availability),
+        ("errors", check.errors),
+        ("repairs", check.repairs),
+    ] {
+        parts.extend((!is_on).then(|| format!("{key} = false")));
     }
     render_inline_table(&parts)
 }

@@ -11,7 +11,7 @@ use zkd_proto::ids::Zxid;
 use super::executor::Executor;
 use crate::ensemble::select;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::event::HexZxid;
+use crate::event::{HexZxid, LabEvent, LabEventKind};
 use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::probe::readiness;
@@ -74,6 +74,7 @@ impl Executor {
     /// compared.
     pub(crate) async fn converge(self: &Arc<Self>) -> Convergence {
         self.await_limited_takeovers().await;
+        self.decide_outage().await;
         let mut result = Convergence {
             begin_us: Some(self.lab.timeline_now_us()),
             ..Convergence::default()
@@ -86,11 +87,7 @@ impl Executor {
             FinalHeal::Core(nodes) if self.lab.existing.is_none() => {
                 result.nodes_healed_first = Some(self.heal_core(nodes).await)
             }
-            _ => {
-                self.heal_all(&mut result).await;
-                result.time_to_converge_us =
-                    self.wait_converged(None, self.converge_timeout()).await;
-            }
+            _ => self.recover(&mut result).await,
         }
         // The final conditions may pause the applications.
         let owners = self.evaluate_owner_limits(result.begin_us.unwrap_or(0));
@@ -145,9 +142,7 @@ impl Executor {
                 record("all serve", *us, took);
             }
             FinalCondition::HealAll => {
-                self.heal_all(result).await;
-                result.time_to_converge_us =
-                    self.wait_converged(None, self.converge_timeout()).await;
+                self.recover(result).await;
             }
             FinalCondition::DigestEqual(us) => {
                 let healed = result
@@ -160,8 +155,10 @@ impl Executor {
                 let is_unknown = took.is_none()
                     && self.plan.check.digest
                     && self.is_zxid_unobservable(healed).await;
-                if !is_unknown {
-                    record("digest equal", *us, took.filter(|_| !differs));
+                let is_read = !matches!(trees, TreeComparison::Unreadable(_));
+                // With that check, a difference is a violation and not also a missed limit.
+                if !(is_unknown || self.plan.check.digest && (differs || !is_read)) {
+                    record("digest equal", *us, took.filter(|_| is_read && !differs));
                 }
                 result.trees = trees;
             }
@@ -173,8 +170,7 @@ impl Executor {
     /// servers of an existing lab or a cluster keep running.
     async fn reload(self: &Arc<Self>, result: &mut Convergence) {
         if !result.is_fully_healed {
-            self.heal_all(result).await;
-            result.time_to_converge_us = self.wait_converged(None, self.converge_timeout()).await;
+            self.recover(result).await;
         }
         if result.trees == TreeComparison::Unknown {
             result.trees = self.compare_trees(None).await;
@@ -183,6 +179,7 @@ impl Executor {
         // A restart could repair a server, and so hide what went wrong.
         let has_failed = result.is_unrecovered()
             || matches!(result.trees, TreeComparison::Different(..))
+            || self.records().failed_probe.is_some()
             || !self.crashed_nodes().is_empty();
         if has_failed || !is_own {
             return;
@@ -198,11 +195,56 @@ impl Executor {
             .await;
         let took = self.wait_converged(None, self.converge_timeout()).await;
         result.time_to_converge_us = took.and(result.time_to_converge_us);
+        self.probe_converged_servers(result).await;
         result.trees = self.compare_trees(None).await;
     }
 
     fn converge_timeout(&self) -> Duration {
-        self.lab.scale_timeout(CONVERGE_TIMEOUT)
+        let allowed = self.baseline.allowed;
+        self.lab
+            .scale_timeout(CONVERGE_TIMEOUT)
+            .max(Duration::from_micros(
+                allowed.failover_us + allowed.retries_us,
+            ))
+    }
+
+    /// Heals all faults, and waits until every server has been seen to work.
+    async fn recover(self: &Arc<Self>, result: &mut Convergence) {
+        self.heal_all(result).await;
+        result.time_to_converge_us = self.wait_converged(None, self.converge_timeout()).await;
+        let waited_us = self.probe_converged_servers(result).await;
+        result.time_to_converge_us = result.time_to_converge_us.map(|us| us + waited_us);
+    }
+
+    /// Probes the servers if they report that they have converged. Returns how much longer they took.
+    async fn probe_converged_servers(&self, result: &Convergence) -> u64 {
+        let has_faults = self
+            .lab
+            .existing
+            .as_ref()
+            .is_some_and(|lab| lab.had_faults());
+        if !self.plan.check.availability || result.is_unrecovered() || has_faults {
+            return 0;
+        }
+        let events = &self.lab.events;
+        let mut nodes = self.lab.nodes.clone();
+        let is_removal = |event: &&LabEvent| matches!(event.kind, LabEventKind::NodeRemoved { .. });
+        nodes.retain(|id| {
+            events.with(|all| !all.iter().filter(is_removal).any(|it| it.node == Some(*id)))
+        });
+        if self.baseline.config.is_off("leaderServes") {
+            let leader = self
+                .lab
+                .status()
+                .await
+                .ok()
+                .and_then(|status| status.leader);
+            nodes.retain(|id| Some(*id) != leader);
+        }
+        self.probe_servers(&nodes).await.unwrap_or_else(|missed| {
+            self.records().failed_probe = Some(missed);
+            0
+        })
     }
 
     /// Heals all faults, resumes paused nodes and starts stopped ones.
@@ -424,7 +466,7 @@ impl Executor {
     ) -> (TreeComparison, Option<u64>) {
         self.load.stop();
         let (begin, begin_us) = (Instant::now(), self.lab.timeline_now_us());
-        let mut level_after_us = None;
+        let (mut level_after_us, mut failure) = (None, TreeComparison::Unknown);
         loop {
             // The time that the servers take to respond does not count against them.
             let elapsed_us = self.lab.timeline_now_us() - begin_us;
@@ -439,8 +481,14 @@ impl Executor {
                 level_after_us = level_after_us.or((is_complete && is_level).then_some(elapsed_us));
                 match self.compare(&status).await {
                     Some(TreeComparison::Equal(..)) if !is_complete => {}
+                    Some(error @ TreeComparison::Unreadable(_)) => failure = error,
                     Some(trees) => {
                         self.sample(&all);
+                        if matches!(trees, TreeComparison::Different(..)) {
+                            self.records()
+                                .different_trees
+                                .get_or_insert_with(|| trees.clone());
+                        }
                         return (trees, level_after_us.or(Some(elapsed_us)));
                     }
                     None if begin.elapsed() > PAUSE_APPS_AFTER => self.pause_apps(&status).await,
@@ -452,7 +500,7 @@ impl Executor {
                 None => self.has_timed_out(begin_us, timeout),
             };
             if has_timed_out {
-                return (TreeComparison::Unknown, level_after_us);
+                return (failure, level_after_us);
             }
             sleep(POLL_INTERVAL).await;
         }

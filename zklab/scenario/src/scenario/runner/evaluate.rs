@@ -7,6 +7,7 @@ use std::path::Path;
 use super::effect::{self, IneffectiveSteps, RunEvidence};
 use super::executor::Executor;
 use super::host_monitor::HostReading;
+use super::liveness::LivenessResult;
 use super::{Case, Execution, apps};
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::id::NodeId;
@@ -18,7 +19,7 @@ use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::record::{
-    CheckResult, CheckStatus, LoadRecord, ProgramResult, RunRecord, Verdict,
+    CheckResult, CheckStatus, LoadRecord, NO_CASES, ProgramResult, RunRecord, Verdict,
 };
 use crate::scenario::artifacts::recovery::{Recovery, convergence_period};
 use crate::scenario::spec::action;
@@ -48,7 +49,7 @@ pub(super) fn evaluate(
     run_dir: &RunDir,
     record: &mut RunRecord,
     execution: &Execution,
-    log_check: Option<CheckResult>,
+    data_checks: Vec<CheckResult>,
     events: &[LabEvent],
     (host, oom_kills): (HostReading, u64),
 ) {
@@ -61,29 +62,32 @@ pub(super) fn evaluate(
         server_log: &server_log,
     };
     let mut ineffective = record_steps(record, executor, &evidence);
-    if execution.is_interrupted {
-        record.verdict = Verdict::Interrupted;
-        "the run was interrupted before the checks".clone_into(&mut record.message);
-        return;
-    }
     let history = run_dir.file("history.ndjson");
-    record.checks = verdict::check_history(&history, &case.plan.check, is_zkd(case, events));
-    if case.plan.check.digest {
-        let digest = verdict::digest_check(&execution.convergence.trees);
-        record.checks.push(digest);
+    record.checks = run_checks(case, execution, &history, events);
+    record.checks.extend(data_checks);
+    let liveness =
+        executor.evaluate_liveness(&history, record.lab_start_us, case.has_only_workload());
+    if execution.is_interrupted {
+        return evaluate_unfinished(record, executor, liveness, events);
     }
-    record.checks.extend(log_check);
     // The reload is a check, so its restart and election are not part of the measurements.
     let reload_us = execution.convergence.reload_us.unwrap_or(u64::MAX);
     let measured = Vec::from_iter(events.iter().filter(|one| one.t_us < reload_us).cloned());
     record.recovery = Some(recovery(execution, &measured));
     record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
+    record.load.p99_ms = record.load.p99_ms.max(crate::clock::ms(liveness.p99_us));
     let sessions_lost = apply_canaries(record, run_dir, &history);
-    record.expects = expectations(case, execution, &record.load, sessions_lost, &measured);
-    let gap = why_random_faults_missed(case, &ineffective);
-    ineffective
-        .required_step_descriptions
-        .extend(gap.map(str::to_owned));
+    record.expects = expectations(
+        case,
+        execution,
+        &record.load,
+        sessions_lost,
+        &measured,
+        &liveness,
+    );
+    let gap = why_random_faults_missed(case, &ineffective).map(str::to_owned);
+    let gaps = &mut ineffective.required_step_descriptions;
+    gaps.extend(gap.into_iter().chain(liveness.undecided));
     let refusing = exits::nodes_refusing_corrupt_data(events);
     let lost_quorum = lost_quorum(case, &refusing);
     let programs = executor.records().programs.clone();
@@ -104,13 +108,69 @@ pub(super) fn evaluate(
     };
     (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
     if record.verdict == Verdict::Pass {
-        record.message = omissions(
-            record,
-            executor,
-            &refusing,
-            ineffective.optional_attempt_count,
-        );
+        let optional = ineffective.optional_attempt_count;
+        record.message = omissions(record, executor, &refusing, optional, liveness.note);
     }
+    blame_exhaustion(record, executor, events, oom_kills);
+}
+
+/// Checks the history and the data trees.
+fn run_checks(
+    case: &Case,
+    execution: &Execution,
+    history: &Path,
+    events: &[LabEvent],
+) -> Vec<CheckResult> {
+    let config = &execution.executor.baseline.config;
+    let mut checks =
+        verdict::check_history(history, &case.plan.check, is_zkd(case, events), config);
+    let trees = execution.executor.records().different_trees.clone();
+    checks.extend(
+        case.plan
+            .check
+            .digest
+            .then(|| match (trees, execution.is_interrupted) {
+                (None, true) => verdict::skipped("digest", "the run was cut short"),
+                (trees, _) => {
+                    verdict::digest_check(trees.as_ref().unwrap_or(&execution.convergence.trees))
+                }
+            }),
+    );
+    checks
+}
+
+/// Gives a case that was cut short the verdict for the failures until then, or else `Interrupted`.
+fn evaluate_unfinished(
+    record: &mut RunRecord,
+    executor: &Executor,
+    liveness: LivenessResult,
+    events: &[LabEvent],
+) {
+    record.expects = liveness.missed;
+    let inputs = VerdictInputs {
+        checks: &record.checks,
+        expects: &record.expects,
+        program_failed: false,
+        is_unrecovered: false,
+        unexpected_exit: exits::unexpected_exit(events, &|node| executor.lab.server_log(node)),
+        inconclusive_reason: None,
+        ineffective: &[],
+        ops_ok: 0,
+    };
+    (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
+    match record.verdict {
+        Verdict::Inconclusive => record.verdict = Verdict::Interrupted,
+        _ => record.message += " (the run was then cut short)",
+    }
+}
+
+/// Changes the verdict if the host ran out of a resource.
+fn blame_exhaustion(
+    record: &mut RunRecord,
+    executor: &Executor,
+    events: &[LabEvent],
+    oom_kills: u64,
+) {
     let may_be_host_fault = !matches!(record.verdict, Verdict::Pass | Verdict::Bug);
     let dirs = record
         .servers
@@ -130,7 +190,7 @@ fn recovery(execution: &Execution, events: &[LabEvent]) -> Recovery {
     let (converged, equal_trees) = match convergence.trees {
         TreeComparison::Equal(_, count) => (have_caught_up, Some(count)),
         TreeComparison::Different(..) => (Some(false), None),
-        TreeComparison::Unknown => (have_caught_up, None),
+        TreeComparison::Unknown | TreeComparison::Unreadable(_) => (have_caught_up, None),
     };
     let samples = &executor.records().samples;
     Recovery::new(events, samples, executor.begin_us, converged, equal_trees)
@@ -279,6 +339,7 @@ fn omissions(
     executor: &Executor,
     refusing: &[NodeId],
     optional: usize,
+    note: Option<String>,
 ) -> String {
     let samples = &executor.records().samples;
     let last_sample = samples.last().map(|sample| sample.t_us);
@@ -327,7 +388,17 @@ fn omissions(
         .checks
         .iter()
         .filter(|check| check.status() == CheckStatus::Skipped);
-    notes.extend(skipped.map(|check| format!("{} not checked: {}", check.rule, check.message)));
+    let (empty, skipped): (Vec<_>, Vec<_>) = skipped.partition(|check| check.message == NO_CASES);
+    if !empty.is_empty() {
+        let rules = Vec::from_iter(empty.iter().map(|check| &*check.rule)).join(", ");
+        notes.push(format!("the history has no case for {rules}"));
+    }
+    notes.extend(note);
+    notes.extend(
+        skipped
+            .iter()
+            .map(|check| format!("{} not checked: {}", check.rule, check.message)),
+    );
     notes.join("; ")
 }
 
@@ -352,10 +423,18 @@ fn expectations(
     load: &LoadRecord,
     sessions_lost: u64,
     events: &[LabEvent],
+    liveness: &LivenessResult,
 ) -> Vec<ExpectationResult> {
     let executor = &execution.executor;
     let us = |ms: f64| (ms * 1000.0).round() as u64;
-    let recovery_us = last_recovery(execution, events).map_or(0, |it| it.end - it.start);
+    // The servers' status does not count while their clients still wait.
+    let recovery_us = last_recovery(execution, events).map_or(0, |period| {
+        let waits = liveness
+            .write_waits
+            .iter()
+            .filter(|wait| wait.start <= period.end);
+        waits.map(|wait| wait.end).fold(period.end, u64::max) - period.start
+    });
     let final_wait_us = execution.convergence.time_to_converge_us;
     let measured = Measurements {
         longest_write_gap_us: us(load.longest_gap_ms),
@@ -363,11 +442,13 @@ fn expectations(
         sessions_lost,
         epoch_bumps: verdict::count_new_epochs(events, executor.begin_us),
         time_to_converge_us: final_wait_us.map(|us| us.max(recovery_us)),
-        quorum_regain_time_us: verdict::longest_quorum_regain_us(events, executor.begin_us),
+        quorum_regain_time_us: verdict::longest_quorum_regain_us(events, executor.begin_us)
+            .map(|us| us.max(liveness.quorum_wait_us)),
         ops_ok: load.ok,
     };
     let expect = case.plan.expect.for_server(case.servers.has_apache());
     let mut results = expect::evaluate(&expect, &measured);
+    results.extend(liveness.missed.clone());
     results.extend(execution.convergence.conditions.clone());
     results.extend(implicit_expectations(execution));
     results.extend(

@@ -14,6 +14,7 @@ use super::effect::{ObservedEffect, StepAttempt, StepSummary};
 use super::existing_lab::{ScopedRequest, heal_request};
 use super::host_monitor::{HostMonitor, RunQueueTimes};
 use super::lab::Lab;
+use super::liveness::Baseline;
 use super::message;
 use super::program::{self, ProgramRunner};
 use crate::ensemble::status::Status;
@@ -28,8 +29,11 @@ use crate::scenario::plan::to_toml::render_condition;
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::action;
 use crate::scenario::spec::condition::{ObservedLab, WhenCondition};
-use crate::scenario::spec::expect::Expectations;
+use crate::scenario::spec::expect::{ExpectationResult, Expectations};
 use crate::scenario::verdict::exits;
+use crate::scenario::verdict::health::LinkImpact;
+use crate::scenario::verdict::outages::Outage;
+use crate::scenario::verdict::tree_diff::TreeComparison;
 use crate::supervisor::protocol::Request;
 
 /// How long a step is retried after a transient failure, such as having no leader to kill.
@@ -49,6 +53,7 @@ pub(crate) struct Executor {
     pub(crate) lab: Lab,
     pub(crate) plan: Plan,
     pub(crate) load: LoadHandle,
+    pub(super) baseline: Baseline,
     /// Launcher of the user's programs.
     pub(crate) programs: ProgramRunner,
     /// When the steps started, in microseconds on the event timeline.
@@ -93,6 +98,14 @@ pub(crate) struct ExecutionRecords {
     pub(super) takeovers: Vec<Takeover>,
     /// The id of the network fault that each step has injected, by step id.
     fault_ids: HashMap<String, String>,
+    /// The effect of these faults, by fault id.
+    pub(super) link_impacts: HashMap<String, LinkImpact>,
+    /// An outage that has already failed the case.
+    pub(super) outage: Option<Outage>,
+    /// A request that a server failed although it reported to be serving.
+    pub(super) failed_probe: Option<ExpectationResult>,
+    /// The first difference between the data trees.
+    pub(super) different_trees: Option<TreeComparison>,
     /// When the last timed fault heals, in microseconds on the event timeline.
     last_heal_us: u64,
 }
@@ -103,6 +116,7 @@ impl Executor {
         Self {
             begin_us: lab.timeline_now_us(),
             last_node: plan.last_node(),
+            baseline: Baseline::read(&lab, &plan),
             lab,
             plan,
             load,
@@ -365,7 +379,7 @@ impl Executor {
         }
     }
 
-    /// Waits for a trigger. Fails after a timeout, or as soon as the exit of a server has decided
+    /// Waits for a trigger. Fails after a timeout, or as soon as an exit or an outage has decided
     /// the verdict.
     async fn limit_wait<T>(
         &self,
@@ -375,12 +389,21 @@ impl Executor {
     ) -> Result<T, String> {
         let begin_us = self.lab.timeline_now_us();
         let left_us = (round.begin_us + round.length_us).saturating_sub(begin_us);
-        let timeout = Duration::from_micros(left_us) + self.lab.scale_timeout(TRIGGER_TIMEOUT);
+        let failover = Duration::from_micros(self.baseline.allowed.failover_us);
+        let timeout = Duration::from_micros(left_us)
+            + self
+                .lab
+                .scale_timeout(TRIGGER_TIMEOUT)
+                .max(failover * 4 / 3);
         let mut trigger = std::pin::pin!(trigger);
         loop {
             if let Ok(result) = tokio::time::timeout(SAMPLE_INTERVAL, &mut trigger).await {
                 return Ok(result);
-            } else if self.has_timed_out(begin_us, timeout) {
+            } else if self.records().outage.is_some() {
+                return Err(format!(
+                    "stopped waiting for {what}, because the writes have failed"
+                ));
+            } else if self.has_timed_out(begin_us, timeout) && !self.is_outage_undecided() {
                 return Err(format!("timed out waiting for {what}"));
             } else if let Some(node) = self.crashed_nodes().first() {
                 return Err(format!(
@@ -477,6 +500,9 @@ impl Executor {
                     let mut notes = self.records();
                     notes.last_heal_us = notes.last_heal_us.max(heal_us);
                     let fault = summary.fault_id.clone();
+                    notes
+                        .link_impacts
+                        .extend(fault.clone().zip(self.baseline.impact_of(&parsed.request)));
                     notes
                         .fault_ids
                         .extend(fault.map(|id| (step.id.clone(), id)));

@@ -94,6 +94,11 @@ impl ExistingLab {
         })
     }
 
+    /// Returns true if a fault was active, or a node did not serve, before the run.
+    pub(super) fn had_faults(&self) -> bool {
+        !self.preexisting_fault_ids.is_empty() || !self.impaired_nodes.is_empty()
+    }
+
     /// Overrides the scenario's node counts, network and link profile to match this lab.
     pub fn adapt_scenario(&self, scenario: &mut Scenario) {
         // Ids can have gaps if nodes were removed.
@@ -125,7 +130,10 @@ impl ExistingLab {
     /// Returns the lab's kind of server, which selects the expectations. The paths in it are empty.
     #[must_use]
     pub fn servers(&self) -> ServerSelection {
-        let (word, server) = if self.server.starts_with("zkd") {
+        let (word, server) = if !self
+            .server
+            .contains(ServerKind::Apache(String::new()).name())
+        {
             ("zkd", ServerKind::Zkd(PathBuf::new()))
         } else {
             ("apache", ServerKind::Apache(String::new()))
@@ -134,6 +142,7 @@ impl ExistingLab {
             word: word.to_owned(),
             server,
             other: None,
+            version_of: Vec::new(),
         }
     }
 

@@ -169,13 +169,6 @@ impl Lab {
         })
     }
 
-    /// Returns the name of a lab that was created for the case.
-    pub(super) fn own_name(&self) -> Option<String> {
-        self.keepalive_connection
-            .as_ref()
-            .map(|_| self.name.clone())
-    }
-
     /// Adapts a timeout that suits local processes to this lab.
     pub(crate) fn scale_timeout(&self, timeout: Duration) -> Duration {
         let cluster = self.cluster.as_ref();

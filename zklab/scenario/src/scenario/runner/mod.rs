@@ -5,6 +5,7 @@ pub mod application_faults;
 mod apps;
 mod availability;
 pub(crate) mod converge;
+mod data_checks;
 mod effect;
 mod evaluate;
 pub(crate) mod executor;
@@ -13,12 +14,14 @@ pub mod host_monitor;
 mod initial_leader;
 pub mod kubernetes;
 pub(crate) mod lab;
+mod liveness;
 pub(crate) mod message;
 mod owners;
 pub mod program;
 mod reconnects;
 mod relay;
 mod round;
+mod servers;
 pub mod service;
 mod takeovers;
 pub mod test_options;
@@ -31,8 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use serde_json::Value;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::converge::Convergence;
@@ -42,18 +44,17 @@ use self::host_monitor::{HostMonitor, HostReading, describe_host};
 use self::lab::Lab;
 use self::program::ProgramRunner;
 use self::round::RoundOptions;
+pub use self::servers::ServerSelection;
 use self::test_options::TestOptions;
 use self::user_command::{ScratchDir, UserCommand, shell_join};
 use super::artifacts::applications::ApplicationRecord;
-use super::artifacts::record::{
-    CheckResult, EXISTING_LAB_SKIP_REASON, LoadRecord, RunRecord, Verdict,
-};
+use super::artifacts::record::{LoadRecord, RunRecord, Verdict};
 use super::artifacts::timestamp;
 use super::artifacts::{RunDir, copy_tree};
 use super::plan::Plan;
 use super::spec::builtin;
+use super::verdict::resource_exhaustion;
 use super::verdict::tree_diff::TreeComparison;
-use super::verdict::{self, exits, resource_exhaustion};
 use crate::clock::{ms, now_us};
 use crate::disk::InterceptMode;
 use crate::error::{ErrorContext, Exit, LabError};
@@ -62,9 +63,8 @@ use crate::fault::LinkProfile;
 use crate::id::NodeId;
 use crate::load::{self, LoadHandle, LoadSummary, OpMix};
 use crate::net::NetKind;
-use crate::node::ServerKind;
 use crate::supervisor::lab_dir::DataLocation;
-use crate::supervisor::protocol::{FailureMode, Fault, LabInfo, Request, UpRequest};
+use crate::supervisor::protocol::{LabInfo, Request, UpRequest};
 use crate::traffic::experience::FaultPeriods;
 use crate::traffic::summary::SUMMARY_FILE;
 
@@ -82,47 +82,6 @@ const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Shortest host stall that is added to the events, in microseconds.
 const STALL_EVENT_MIN_US: u64 = 20_000;
-
-/// The server programs that the nodes of a case run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerSelection {
-    /// The `--server` value: `zkd`, `apache`, `mixed` or a path.
-    pub word: String,
-    /// The program that the nodes run by default.
-    pub server: ServerKind,
-    /// In a mixed ensemble, the program that the even-numbered nodes run.
-    pub other: Option<ServerKind>,
-}
-
-impl ServerSelection {
-    /// Locates the servers for a `--server` value. The default is the zkd next to this program.
-    ///
-    /// # Errors
-    /// Fails if a server is not found.
-    pub fn find(word: Option<&str>) -> Result<Self, LabError> {
-        let word = word.unwrap_or("zkd");
-        let (server, other) = match word {
-            "zkd" => (ServerKind::find(None)?, None),
-            "mixed" => (
-                ServerKind::find(None)?,
-                Some(ServerKind::find(Some("apache"))?),
-            ),
-            path => (ServerKind::find(Some(path))?, None),
-        };
-        Ok(Self {
-            word: word.to_owned(),
-            server,
-            other,
-        })
-    }
-
-    /// Returns true if any node runs Apache ZooKeeper.
-    #[must_use]
-    pub fn has_apache(&self) -> bool {
-        let all = [Some(&self.server), self.other.as_ref()];
-        all.into_iter().flatten().any(|kind| !kind.has_feed())
-    }
-}
 
 /// One run of a scenario with one seed, and the environment that it runs in.
 #[derive(Clone, Debug)]
@@ -152,6 +111,21 @@ impl Case {
             // Ignore the error: a lab that does not respond has already stopped.
             let _ = existing.restore();
         }
+    }
+
+    /// Returns true if the case runs a command of the user, which can do anything to the servers.
+    fn runs_commands(&self) -> bool {
+        self.subject.is_some()
+            || self
+                .plan
+                .steps
+                .iter()
+                .any(|step| step.exec_command().is_some())
+    }
+
+    /// Returns true if nothing but the steps and the workload acts on the servers.
+    fn has_only_workload(&self) -> bool {
+        !self.runs_commands() && self.on.is_none() && self.plan.own.apps.is_empty()
     }
 
     /// Returns the inconclusive record for a case that this host cannot run.
@@ -199,7 +173,7 @@ struct Execution {
     executor: Arc<Executor>,
     convergence: Convergence,
     load: Result<LoadSummary, LabError>,
-    /// Whether the user interrupted the run, in which case nothing is checked.
+    /// Whether the run was cut short, so that it has no final state.
     is_interrupted: bool,
 }
 
@@ -258,20 +232,25 @@ fn run_within(
             record.lab_start_us = lab.start_us;
             record.server.clone_from(&lab.server);
             record.net = lab.net.to_string();
-            runtime.block_on(round.limit(
-                lab.own_name(),
-                run_on_lab(
-                    case,
-                    &options.cloned().unwrap_or_default(),
-                    &scratch,
-                    lab,
-                    &run_dir,
-                    &mut record,
-                    || meter.reading_since(mark),
-                ),
-            ))?;
+            record.lab_start_unix_ms = timestamp::to_unix_ms(lab.start_us);
+            let options = (&options.cloned().unwrap_or_default(), round);
+            let host = || meter.reading_since(mark);
+            let result = runtime.block_on(run_on_lab(
+                case,
+                options,
+                &scratch,
+                lab,
+                &run_dir,
+                &mut record,
+                host,
+            ));
+            // A step that was cut short may still be waiting for a lab that keeps running.
+            runtime.shutdown_background();
+            result?;
         }
-        Err(failure) if round.is_over() => return Err(failure),
+        Err(failure) if round.is_over() && failure.exit != Exit::NodeDied => {
+            record.verdict = Verdict::Interrupted
+        }
         // The supervisor validates the user's lab options.
         Err(failure) if failure.exit == Exit::Usage && options.is_some() => return Err(failure),
         Err(failure) => {
@@ -282,6 +261,7 @@ fn run_within(
             record_host_load(&mut record, meter.reading_since(mark));
         }
     }
+    round.explain_early_end(&mut record);
     record.exit = record.verdict.exit().code();
     record.ms = ms(now_us() - start_us);
     run_dir.write_json("run.json", &record)?;
@@ -302,6 +282,13 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
         let even = (2..=plan.total_nodes()).step_by(2);
         even.map(|number| (NodeId(number), other.clone()))
     });
+    // `shrink` removes nodes.
+    let chosen = case
+        .servers
+        .version_of
+        .iter()
+        .filter(|it| it.0.0 <= plan.total_nodes());
+    let others = others.chain(chosen.map(|(node, _, server)| (*node, server.clone())));
     let startup_timeout = if case.servers.has_apache() {
         APACHE_STARTUP_TIMEOUT
     } else {
@@ -362,6 +349,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         started: timestamp::utc_timestamp(),
         ms: 0.0,
         lab_start_us: start_us,
+        lab_start_unix_ms: 0,
         // A lab that starts replaces this with the name and version that its servers report.
         server: match case.servers.word.strip_prefix("apache:") {
             Some(release) => format!("{} {release}", case.servers.server.name()),
@@ -369,6 +357,13 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         },
         servers: BTreeMap::new(),
         server_word: case.servers.word.clone(),
+        version_of: case
+            .servers
+            .version_of
+            .iter()
+            .map(|(node, word, _)| (*node, word.clone()))
+            .collect(),
+        unfinished: false,
         net: case.net.to_string(),
         nodes: plan.nodes,
         observers: plan.observers,
@@ -403,7 +398,7 @@ fn record_host_load(record: &mut RunRecord, host: HostReading) {
 /// Executes the plan on a started lab, checks and saves the results, and stops the lab.
 async fn run_on_lab(
     case: &Case,
-    options: &TestOptions,
+    (options, round): (&TestOptions, &RoundOptions),
     scratch: &ScratchDir,
     lab: Lab,
     run_dir: &RunDir,
@@ -417,7 +412,7 @@ async fn run_on_lab(
     let info: LabInfo = lab.call(Request::Info).await?;
     relay::allow_pausing_programs(&lab, &info).await?;
     let monitor = relay::TrafficMonitor::start(&lab, &info);
-    let execution = match execute(case, options, scratch, lab, &info, run_dir).await {
+    let execution = match execute(case, (options, round), scratch, lab, &info, run_dir).await {
         Ok(played) => played,
         Err((stage, failure)) => {
             tear_down(stage).await?;
@@ -446,16 +441,10 @@ async fn run_on_lab(
     }
     // The next check kills the servers, which would fill the applications' output with errors.
     apps::save_logs_and_record_crashes(stage, &info, run_dir, &events)?;
-    let log_check = if case.plan.check.logs && !execution.is_interrupted {
-        Some(kill_servers_and_compare_logs(&stage.lab, &nodes, run_dir, &events).await)
-    } else {
-        None
-    };
+    let checks = data_checks::run(case, &execution, &nodes, &events).await;
     let machine = (reading, oom_kills);
     record.applications = apps::record(stage, case, options, &info, &events);
-    evaluate::evaluate(
-        case, run_dir, record, &execution, log_check, &events, machine,
-    );
+    evaluate::evaluate(case, run_dir, record, &execution, checks, &events, machine);
     if options.rotation.is_some() {
         record.faults += application_faults::count_lost_responses(&record.story);
     }
@@ -476,34 +465,6 @@ async fn run_on_lab(
         }
     }
     tear_down(execution.executor).await
-}
-
-/// Kills all servers and compares their transaction logs.
-async fn kill_servers_and_compare_logs(
-    lab: &Lab,
-    nodes: &[NodeId],
-    run_dir: &RunDir,
-    events: &[LabEvent],
-) -> CheckResult {
-    if lab.existing.is_some() {
-        return verdict::skipped("logs", EXISTING_LAB_SKIP_REASON);
-    }
-    let kill = Fault::Kill {
-        nodes: vec!["all".to_owned()],
-        signal: nix::sys::signal::Signal::SIGKILL as i32,
-        restart_after_ms: None,
-        lose_unsynced: false,
-        torn: false,
-        death: FailureMode::Process,
-        wait: false,
-    };
-    if let Err(failure) = lab.call::<Value>(Request::Fault(kill)).await {
-        return verdict::skipped("logs", &failure.cause);
-    }
-    let data_dir = |node: &NodeId| (*node, lab.node_dir(*node).join("data"));
-    let dirs: Vec<_> = nodes.iter().map(data_dir).collect();
-    let corrupted = exits::corrupted_nodes(events);
-    verdict::check_logs(&dirs, &corrupted, &run_dir.file("history.ndjson"))
 }
 
 /// Stops the lab and kills the processes that step programs left running.
@@ -580,13 +541,14 @@ async fn server_versions(lab: &Lab) -> BTreeMap<NodeId, String> {
 /// Fails if the user's command cannot be started.
 async fn execute(
     case: &Case,
-    options: &TestOptions,
+    (options, round): (&TestOptions, &RoundOptions),
     scratch: &ScratchDir,
     lab: Lab,
     info: &LabInfo,
     run_dir: &RunDir,
 ) -> Result<Execution, (Arc<Executor>, LabError)> {
-    let elected = initial_leader::elect(&lab, case.plan.own.leader).await;
+    let election = initial_leader::elect(&lab, case.plan.own.leader);
+    let elected = round.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(&lab, &case.plan).await;
     // Like servers in production, those of a new lab have long since written their first files.
     let has_new_disks = lab.existing.is_none() && case.plan.intercept_mode() != InterceptMode::No;
@@ -596,14 +558,17 @@ async fn execute(
     }
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
-    wait_for_setup(&handle, load.as_ref()).await;
-    wait_for_first_writes(&handle, load.as_ref()).await;
+    round.limit(wait_for_setup(&handle, load.as_ref())).await;
+    let first_writes = wait_for_first_writes(&handle, load.as_ref());
+    round.limit(first_writes).await;
     let canaries = availability::start_canaries(&case.plan, info, &handle).await;
     let mut programs = ProgramRunner::new(info, run_dir.path());
     scratch.pass_to_programs(&mut programs);
     let mut stage = Executor::new(lab, case.plan.clone(), handle, programs);
     stage.limits = case.plan.expect.for_server(case.servers.has_apache());
     stage.follow_owners().await;
+    let addresses = relay::workload_addresses(case, info).unwrap_or_default();
+    stage.baseline.addresses = stage.lab.nodes.iter().copied().zip(addresses).collect();
     let stage = Arc::new(stage);
     stage.record_failed_key("lab.leader", elected);
     stage.record_failed_key("lab.apps", started);
@@ -611,7 +576,7 @@ async fn execute(
     let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
     let outcome = match &case.subject {
         None => {
-            stage.run_plan().await;
+            round.limit(stage.run_plan()).await;
             Ok(None)
         }
         Some(subject) => user_command::run_with_faults(&stage, subject, options, info, run_dir)
@@ -619,20 +584,8 @@ async fn execute(
             .map(Some),
     };
     let is_interrupted = matches!(&outcome, Ok(Some(told)) if told.is_interrupted);
-    let (ending, load) = if is_interrupted || outcome.is_err() {
-        stage.restore_existing_lab().await;
-        let interrupted = LabError::new(Exit::Interrupted, "interrupted");
-        (
-            Convergence::default(),
-            Err(load.map_or_else(
-                |failure| failure,
-                |load| {
-                    load.abort();
-                    interrupted
-                },
-            )),
-        )
-    } else {
+    let load_task = load.as_ref().ok().map(JoinHandle::abort_handle);
+    let finish = async {
         let convergence = stage.converge().await;
         stage.load.stop();
         let measured = availability::measure(&stage, canaries, &convergence, run_dir).await;
@@ -642,6 +595,13 @@ async fn execute(
             options.service.verify(&stage).await;
         }
         stop_load_and_compare_trees(case, &stage, load, convergence).await
+    };
+    let finish = (!is_interrupted && outcome.is_ok()).then_some(finish);
+    let finished = async { round.limit(finish?).await }.await;
+    let is_interrupted = finished.is_none();
+    let (ending, load) = match finished {
+        Some(finished) => finished,
+        None => abort_load(&stage, load_task).await,
     };
     sampler.abort();
     // Wait until the aborted task has released its reference to the executor.
@@ -657,6 +617,21 @@ async fn execute(
         load,
         is_interrupted,
     })
+}
+
+/// Ends the workload at once, waits until its history is complete, and restores an existing lab.
+async fn abort_load(
+    executor: &Executor,
+    load: Option<AbortHandle>,
+) -> (Convergence, Result<LoadSummary, LabError>) {
+    executor.load.stop();
+    load.iter().for_each(AbortHandle::abort);
+    executor.load.wait_until_recorded().await;
+    executor.restore_existing_lab().await;
+    (
+        Convergence::default(),
+        Err(LabError::new(Exit::Interrupted, "interrupted")),
+    )
 }
 
 /// Heals all faults, stops the workload and compares the data trees.

@@ -1,64 +1,61 @@
-//! Runs a case as a round of `zklab chaos`, which a deadline can cut short.
+//! Runs a case that an interrupt, or the time limit of `zklab chaos`, can cut short.
 
 use std::time::Duration;
 
-use serde_json::Value;
-
 use super::{Case, run_within};
 use crate::clock::now_us;
-use crate::error::{Exit, LabError};
-use crate::scenario::artifacts::record::RunRecord;
-use crate::supervisor::client::Connection;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{Request, UpRequest};
+use crate::error::LabError;
+use crate::scenario::artifacts::record::{RunRecord, Verdict};
+use crate::supervisor::protocol::UpRequest;
 
-/// Differences between a round and another case. The default has none.
+/// Interval at which a running case checks whether it must end.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What ends a case early, and how it is repeated. The default runs a case to its end.
 #[derive(Debug, Default)]
 pub(super) struct RoundOptions {
-    /// The command that repeats the round.
     repeat_command: Option<String>,
     /// Deadline on the monotonic clock.
     deadline_us: Option<u64>,
+    is_interrupted: Option<fn() -> bool>,
 }
 
 impl Case {
-    /// Runs the case like [`super::run`], and records the command that repeats it. At the deadline
-    /// on the monotonic clock, stops or restores the lab, deletes the run directory after passing
-    /// the case to `on_cut`, and returns `None`.
+    /// Runs the case like [`super::run`], until the deadline on the monotonic clock or an interrupt.
+    /// What a case has recorded until then is checked. If that shows no failure, its verdict is
+    /// `Interrupted`, or `Inconclusive` after the deadline.
     ///
     /// # Errors
     /// Fails like [`super::run`].
     pub fn run_round(
         &self,
-        repeat_command: &str,
+        repeat_command: Option<String>,
         deadline_us: Option<u64>,
-        on_cut: impl FnOnce(&Self),
-    ) -> Result<Option<RunRecord>, LabError> {
-        let round = RoundOptions {
-            repeat_command: Some(repeat_command.to_owned()),
-            deadline_us,
-        };
-        match run_within(self, None, &round) {
-            Err(_) if round.is_over() => {
-                self.clean_up();
-                on_cut(self);
-                // Ignore the error: reports list what is left as an interrupted run.
-                let _ = std::fs::remove_dir_all(&self.folder);
-                Ok(None)
-            }
-            result => result.map(Some),
-        }
+        is_interrupted: fn() -> bool,
+    ) -> Result<RunRecord, LabError> {
+        let is_interrupted = Some(is_interrupted);
+        run_within(
+            self,
+            None,
+            &RoundOptions {
+                repeat_command,
+                deadline_us,
+                is_interrupted,
+            },
+        )
     }
 }
 
 impl RoundOptions {
-    fn time_left(&self) -> Option<Duration> {
-        let left_us = self.deadline_us?.saturating_sub(now_us());
-        Some(Duration::from_micros(left_us))
+    fn is_past_deadline(&self) -> bool {
+        self.deadline_us.is_some_and(|us| now_us() >= us)
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.time_left().is_some_and(|left| left.is_zero())
+        self.is_past_deadline()
+            || self
+                .is_interrupted
+                .is_some_and(|is_interrupted| is_interrupted())
     }
 
     /// Stores the round's command in its record, and ends the lab's startup at the deadline.
@@ -73,24 +70,27 @@ impl RoundOptions {
         }
     }
 
-    /// Awaits `run` until the deadline. Then stops the lab named `own_lab`, and fails.
-    pub(super) async fn limit(
-        &self,
-        own_lab: Option<String>,
-        run: impl Future<Output = Result<(), LabError>>,
-    ) -> Result<(), LabError> {
-        let Some(left) = self.time_left() else {
-            return run.await;
-        };
-        let mut run = std::pin::pin!(run);
-        if let Ok(result) = tokio::time::timeout(left, &mut run).await {
-            return result;
+    /// Awaits `work`. Returns `None` if the case must end first.
+    pub(super) async fn limit<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = std::pin::pin!(work);
+        while !self.is_over() {
+            if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
+                return Some(result);
+            }
         }
-        if let Some(name) = own_lab {
-            let mut connection = Connection::open(&RuntimeDir::open()?, &name)?;
-            connection.call::<Value>(&Request::Down { keep_data: false }, |_| true)?;
-            connection.wait_for_supervisor_exit();
+        None
+    }
+
+    /// Gives the reason in the record of a case that ended early without a failure.
+    pub(super) fn explain_early_end(&self, record: &mut RunRecord) {
+        if record.verdict != Verdict::Interrupted {
+            return;
         }
-        Err(LabError::new(Exit::Interrupted, "the round was cut short"))
+        let mut cause = "an interrupt";
+        if self.is_past_deadline() {
+            (record.verdict, cause) = (Verdict::Inconclusive, "--for");
+        }
+        record.unfinished = true;
+        record.message = format!("cut short by {cause}, without a failure until then");
     }
 }

@@ -75,7 +75,7 @@ fn zxids(checks: &[CheckResult]) -> Vec<HexZxid> {
 }
 
 /// Returns the node and time of every process exit.
-fn node_exits(events: &[LabEvent]) -> Vec<(NodeId, u64)> {
+pub(super) fn node_exits(events: &[LabEvent]) -> Vec<(NodeId, u64)> {
     let is_exit = |event: &&LabEvent| matches!(event.kind, LabEventKind::NodeExited { .. });
     let exits = events.iter().filter(is_exit);
     exits

@@ -107,6 +107,8 @@ pub struct ChaosRounds {
     /// The cases of each episode of a round, in order.
     decks: Vec<CaseDeck>,
     drawn_rounds: u64,
+    /// The user's `tickTime`, in microseconds.
+    tick_us: Option<u64>,
 }
 
 /// One round in this many injects random faults.
@@ -148,7 +150,20 @@ impl ChaosRounds {
             base,
             prng: Prng::new(seed),
             drawn_rounds: 0,
+            tick_us: None,
         })
+    }
+
+    /// Sets the `tickTime` of all rounds, and scales the time that they have to recover.
+    pub fn set_tick(&mut self, tick_us: u64) {
+        let limit_us =
+            RECOVERY_LIMIT_US.max(RECOVERY_LIMIT_US / self.base.lab.tick.largest() * tick_us);
+        for condition in &mut self.base.finale.then {
+            if let FinalCondition::CoreServes(us) | FinalCondition::DigestEqual(us) = condition {
+                *us = limit_us;
+            }
+        }
+        self.tick_us = Some(tick_us);
     }
 
     /// Says which interruptions remain, if the settings hide the messages between servers.
@@ -186,6 +201,9 @@ impl ChaosRounds {
         settings.extend(self.settings.clone());
         scenario.lab.own.settings.config = settings.into_iter().collect();
         scenario.finale.then.push(FinalCondition::Reload);
+        if let Some(tick_us) = self.tick_us {
+            scenario.lab.tick = AmountDistribution::fixed(tick_us);
+        }
         scenario
     }
 

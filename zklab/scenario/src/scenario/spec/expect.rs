@@ -154,6 +154,12 @@ pub struct EnabledChecks {
     pub digest: bool,
     /// Whether to check that the transaction logs agree.
     pub logs: bool,
+    /// Whether to check that a healthy majority serves its clients.
+    pub(crate) availability: bool,
+    /// Whether to check that every error has an explanation.
+    pub(crate) errors: bool,
+    /// Whether to check that no server had to repair its data.
+    pub(crate) repairs: bool,
 }
 
 impl Default for EnabledChecks {
@@ -162,6 +168,9 @@ impl Default for EnabledChecks {
             rules: Rule::ALL.to_vec(),
             digest: true,
             logs: true,
+            availability: true,
+            errors: true,
+            repairs: true,
         }
     }
 }
@@ -182,7 +191,14 @@ pub(crate) fn parse_checks(value: Option<Value<'_>>) -> Result<EnabledChecks, La
         return Ok(checks);
     };
     let names: Vec<String> = Rule::ALL.into_iter().map(rule_key).collect();
-    let others = ["sessions", "digest", "logs"];
+    let others = [
+        "sessions",
+        "digest",
+        "logs",
+        "availability",
+        "errors",
+        "repairs",
+    ];
     let keys: Vec<&str> = names.iter().map(String::as_str).chain(others).collect();
     let section = value.section("check", &keys)?;
     for entry in section.entries() {
@@ -196,6 +212,9 @@ pub(crate) fn parse_checks(value: Option<Value<'_>>) -> Result<EnabledChecks, La
         match entry.key() {
             "digest" => checks.digest = is_on,
             "logs" => checks.logs = is_on,
+            "availability" => checks.availability = is_on,
+            "errors" => checks.errors = is_on,
+            "repairs" => checks.repairs = is_on,
             key => {
                 let key = if key == "sessions" {
                     "session_fifo"
@@ -287,6 +306,25 @@ impl ExpectationResult {
     /// Returns true if the expectation is about a user's program, and not about the ensemble.
     pub(crate) fn is_about_program(&self) -> bool {
         self.wanted == Self::PROGRAM_SUCCESS
+    }
+
+    /// Returns true if the expectation is that a step succeeds or that the servers recover. A
+    /// server's exit makes a case miss these too.
+    pub fn is_about_recovery(&self) -> bool {
+        let is_limit = self
+            .what
+            .split(' ')
+            .next()
+            .is_some_and(|key| KEYS.contains(&key));
+        let is_recovery = matches!(
+            self.timing,
+            Timing::Unmeasured
+                | Timing::Duration {
+                    during: Period::Convergence,
+                    ..
+                }
+        );
+        is_recovery && !is_limit && !self.is_about_program()
     }
 
     /// Returns true if the expectation is about the command of `zklab test`.

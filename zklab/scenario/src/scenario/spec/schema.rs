@@ -58,6 +58,8 @@ pub fn schema() -> Value {
     with_apache["apache"] = table(expect);
     let mut check = json!({
         "sessions": { "type": "boolean" }, "logs": { "type": "boolean" },
+        "availability": { "type": "boolean" }, "errors": { "type": "boolean" },
+        "repairs": { "type": "boolean" },
         "digest": { "enum": [true, false, "every-zxid"] },
     });
     for rule in Rule::ALL {

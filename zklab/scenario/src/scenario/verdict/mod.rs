@@ -1,7 +1,13 @@
 //! Computes the verdict from the checks, the expectations and the host's condition.
 
+pub(crate) mod client_experience;
+pub(crate) mod errors;
 pub(crate) mod exits;
+pub(crate) mod health;
+pub(crate) mod outages;
+pub(crate) mod repairs;
 pub(crate) mod resource_exhaustion;
+pub(crate) mod server_config;
 pub(crate) mod slow_host;
 pub(crate) mod tree_diff;
 
@@ -11,11 +17,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use self::server_config::ServerConfig;
 use self::tree_diff::TreeComparison;
 use super::artifacts::read::harm_rank;
-use super::artifacts::record::{CheckResult, CheckStatus, Verdict};
+use super::artifacts::record::{CheckResult, CheckStatus, NO_CASES, Verdict};
 use super::spec::expect::{EnabledChecks, ExpectationResult};
-use crate::check::logs::{self, LoggedTxn, LogsVerdict};
+use crate::check::logs::{self, LoggedTxn, LogsVerdict, SyncRecord};
 use crate::check::{self, Rule};
 use crate::clock::{ms, now_us};
 use crate::event::{LabEvent, LabEventKind};
@@ -28,26 +35,43 @@ pub(super) fn check_history(
     file: &Path,
     checks: &EnabledChecks,
     promises_fresh_sync: Option<bool>,
+    config: &ServerConfig,
 ) -> Vec<CheckResult> {
     let start_us = now_us();
-    let skipped = |why: &str| {
+    let skip_all = |why: &str| {
         let rules = checks.rules.iter();
         rules.map(|rule| skipped(rule.name(), why)).collect()
     };
     let mut history = match History::open(file) {
-        Ok(history) if history.ops.is_empty() => return skipped("there were no operations"),
+        Ok(history) if history.ops.is_empty() => return skip_all("there were no operations"),
         Ok(history) => history,
-        Err(failure) => return skipped(&failure.cause),
+        Err(failure) => return skip_all(&failure.cause),
     };
     history.promises_fresh_sync = promises_fresh_sync;
     check::hide_local_session_close_zxids(&mut history);
     let verdict = check::check_history(&history, &checks.rules);
     let took = ms(now_us() - start_us);
-    let lines = witnesses(file, &verdict);
+    let (error, error_ids) = errors::first_unexplained(&history, config).unzip();
+    let error_ids = error_ids.unwrap_or_default();
+    let cited = verdict
+        .violations
+        .iter()
+        .flat_map(|violation| &violation.witness);
+    let lines = witnesses(file, &Vec::from_iter(cited.chain(&error_ids).copied()));
+    let errors = checks.errors.then(|| CheckResult {
+        witness: error_ids
+            .iter()
+            .filter_map(|id| lines.get(id).cloned())
+            .collect(),
+        ..performed(errors::RULE, history.ops.len(), error)
+    });
     verdict
         .rules
         .iter()
         .map(|result| {
+            if result.cases == 0 && result.broken == 0 {
+                return skipped(result.rule.name(), NO_CASES);
+            }
             let mut found = verdict.violations.iter().filter(|v| v.rule == result.rule);
             let first = found.next();
             let mut notes = verdict.notes.iter().filter(|_| result.rule == Rule::Sync);
@@ -65,16 +89,12 @@ pub(super) fn check_history(
                     .collect(),
             }
         })
+        .chain(errors)
         .collect()
 }
 
-/// Returns the history lines that the violations cite as witnesses, by operation id.
-fn witnesses(file: &Path, verdict: &check::Verdict) -> BTreeMap<u32, Value> {
-    let wanted: Vec<u32> = verdict
-        .violations
-        .iter()
-        .flat_map(|violation| violation.witness.clone())
-        .collect();
+/// Returns the history lines of the operations with these ids.
+fn witnesses(file: &Path, wanted: &[u32]) -> BTreeMap<u32, Value> {
     let mut lines = BTreeMap::new();
     let Ok(open) = std::fs::File::open(file) else {
         return lines;
@@ -106,6 +126,15 @@ pub(super) fn skipped(rule: &str, why: &str) -> CheckResult {
     }
 }
 
+/// Returns the result of a check that examined `count` cases.
+pub(super) fn performed(rule: &str, count: usize, violation: Option<String>) -> CheckResult {
+    CheckResult {
+        verdict: CheckStatus::pass_if(violation.is_none()).name().to_owned(),
+        count: count as u64,
+        ..skipped(rule, &violation.unwrap_or_default())
+    }
+}
+
 /// Converts the comparison of the data trees to the result of the `digest` check.
 pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
     let check = |verdict: CheckStatus, count: usize, message: String| CheckResult {
@@ -119,6 +148,7 @@ pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
             "digest",
             "the data trees could not all be read at the same zxid",
         ),
+        TreeComparison::Unreadable(why) => skipped("digest", why),
         TreeComparison::Equal(zxid, count) => {
             check(CheckStatus::Pass, *count, format!("equal at {zxid}"))
         }
@@ -135,14 +165,14 @@ pub(super) fn digest_check(trees: &TreeComparison) -> CheckResult {
 /// Compares the transaction logs in the nodes' data directories. An unreadable log makes the check
 /// incomplete, unless a fault has `corrupted` that node's data. The other logs are still compared.
 pub(super) fn check_logs(
-    dirs: &[(NodeId, PathBuf)],
+    dirs: &[(NodeId, PathBuf, SyncRecord)],
     corrupted: &[NodeId],
     history: &Path,
 ) -> CheckResult {
     let compare = |without: &[NodeId]| {
-        let dirs = dirs.iter().filter(|(node, _)| !without.contains(node));
-        let dirs: Vec<_> = dirs.map(|(node, dir)| (node.to_string(), dir)).collect();
-        let found = logs::compare(&dirs).map_err(|failure| failure.cause)?;
+        let dirs = dirs.iter().filter(|(node, ..)| !without.contains(node));
+        let dirs = dirs.map(|(node, dir, syncs)| (node.to_string(), dir.as_path(), *syncs));
+        let found = logs::compare_observed(dirs).map_err(|failure| failure.cause)?;
         if found.dirs.iter().all(|log| log.count == 0) {
             return Err("no transaction was found".to_owned());
         }
@@ -151,7 +181,7 @@ pub(super) fn check_logs(
     if let Ok(found) = compare(&[]) {
         return logs_check(Ok(found), history);
     }
-    let errors = dirs.iter().filter_map(|(node, dir)| {
+    let errors = dirs.iter().filter_map(|(node, dir, _)| {
         let error = logs::read(&node.to_string(), dir, |_| false).err()?;
         Some((*node, error.cause))
     });
@@ -392,7 +422,11 @@ mod tests {
     #[test]
     fn logs_that_cannot_be_read_are_not_checked() {
         let dir = tempfile::tempdir().unwrap();
-        let dirs = [(NodeId(1), dir.path().to_owned())];
+        let syncs = SyncRecord {
+            last_snap: None,
+            has_rejoined: true,
+        };
+        let dirs = [(NodeId(1), dir.path().to_owned(), syncs)];
         assert!(check_logs(&dirs, &[], dir.path()).is_incomplete());
     }
 

@@ -21,9 +21,11 @@ const READ_ATTEMPTS: usize = 5;
 /// Result of comparing the servers' data trees.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TreeComparison {
-    /// A tree could not be read, or the servers never all served at the same zxid.
+    /// The servers never all served at the same zxid.
     #[default]
     Unknown,
+    /// A tree could not be read, with this error.
+    Unreadable(String),
     /// The trees of this many nodes are equal at this zxid.
     Equal(HexZxid, usize),
     /// The trees differ at this zxid. Holds each node's digest and the first differing znodes.
@@ -35,7 +37,7 @@ pub(crate) enum TreeComparison {
 /// would show up as differences.
 pub(crate) async fn find_differences(status: &Status, root: &str) -> Vec<Value> {
     for _ in 0..READ_ATTEMPTS {
-        let trees = read_trees(status, root).await;
+        let trees = read_trees(status, root).await.unwrap_or_default();
         if all_read_at_same_zxid(&trees) {
             return first_difference_lines(&trees);
         }
@@ -52,9 +54,12 @@ fn all_read_at_same_zxid(trees: &[(String, TreeCopy)]) -> bool {
 }
 
 /// Compares the trees by reading `root` and its descendants, for ensembles in which some servers
-/// (Apache's) report no digest. Returns `None` if a tree cannot be read or is still changing.
+/// (Apache's) report no digest. Returns `None` if a tree is still changing.
 pub(crate) async fn compare_by_reading(status: &Status, root: &str) -> Option<TreeComparison> {
-    compare_read_trees(read_trees(status, root).await)
+    match read_trees(status, root).await {
+        Ok(trees) => compare_read_trees(trees),
+        Err(why) => Some(TreeComparison::Unreadable(why)),
+    }
 }
 
 fn compare_read_trees(mut trees: Vec<(String, TreeCopy)>) -> Option<TreeComparison> {
@@ -79,7 +84,7 @@ fn compare_read_trees(mut trees: Vec<(String, TreeCopy)>) -> Option<TreeComparis
 
 /// Reads the tree of each serving node, with the node's name. Nodes with the most common digest
 /// come first.
-async fn read_trees(status: &Status, root: &str) -> Vec<(String, TreeCopy)> {
+async fn read_trees(status: &Status, root: &str) -> Result<Vec<(String, TreeCopy)>, String> {
     let serving = status
         .nodes
         .iter()
@@ -91,13 +96,19 @@ async fn read_trees(status: &Status, root: &str) -> Vec<(String, TreeCopy)> {
         node.digest.as_ref().map(|digest| digest.value.clone())
     });
     let addresses: Vec<SocketAddr> = nodes.iter().map(|(_, address)| *address).collect();
-    let Ok(mut readers) = TreeReaders::open(&addresses, REQUEST_TIMEOUT).await else {
-        return Vec::new();
+    let describe = |(index, error): (usize, _)| {
+        format!(
+            "failed to read the data tree of {}: {error}",
+            nodes[index].0.id
+        )
     };
+    // Only a lab's own servers are read completely, and only they may get its password.
+    let readers = TreeReaders::open_as(&addresses, REQUEST_TIMEOUT, root == "/").await;
+    let mut readers = readers.map_err(describe)?;
     let trees = readers.read_subtree(root).await;
     readers.close().await;
     let names = nodes.iter().map(|(node, _)| node.id.to_string());
-    names.zip(trees.unwrap_or_default()).collect()
+    Ok(names.zip(trees.map_err(describe)?).collect())
 }
 
 /// Sorts the nodes with the most common digest to the front.
@@ -109,28 +120,54 @@ fn sort_majority_first<T>(nodes: &mut [T], digest: impl Fn(&T) -> Option<String>
     nodes.sort_by_key(|node| std::cmp::Reverse(counts.get(&digest(node)).copied()));
 }
 
+/// Finds a znode to which the same transaction has given different data. A missing transaction
+/// cannot cause that, so it must not hide behind an earlier difference.
+fn first_altered(tree: &TreeCopy, reference: &TreeCopy) -> Option<(String, Difference)> {
+    tree.znodes.iter().find_map(|(path, one)| {
+        let two = reference
+            .znodes
+            .get(path)
+            .filter(|_| !path.starts_with("/zookeeper/"))?;
+        (one.stat.mzxid == two.stat.mzxid && one.data != two.data)
+            .then(|| (path.clone(), Difference::Data))
+    })
+}
+
 fn first_difference_lines(trees: &[(String, TreeCopy)]) -> Vec<Value> {
     let Some(((most, reference), others)) = trees.split_first() else {
         return Vec::new();
     };
     let found = others.iter().filter_map(|(name, tree)| {
-        let (path, what) = tree.first_difference(reference)?;
+        let altered = first_altered(tree, reference);
+        let is_altered = altered.is_some();
+        let (path, what) = altered.or_else(|| tree.first_difference(reference))?;
         let (description, is_creation_field) = match what {
             Difference::OnlyFirst(_) => (format!("exists on {name} but not on {most}"), false),
             Difference::OnlySecond(_) => (format!("exists on {most} but not on {name}"), false),
-            Difference::Data => (format!("its data on {name} differs from that on {most}"), false),
+            Difference::Data => (
+                format!("its data on {name} differs from that on {most}"),
+                false,
+            ),
             Difference::Stat(number, here, there) => (
                 format!("its {number} is {here:#x} on {name} and {there:#x} on {most}"),
                 matches!(number, "ctime" | "czxid"),
             ),
         };
-        let znode = tree.znodes.get(&path).or_else(|| reference.znodes.get(&path))?;
+        let znode = tree
+            .znodes
+            .get(&path)
+            .or_else(|| reference.znodes.get(&path))?;
         let zxid = if is_creation_field {
             znode.stat.czxid
         } else {
             znode.stat.mzxid
         };
-        Some(json!({"k": "znode", "node": name, "than": most, "path": path, "differs": description, "z": zxid.to_string()}))
+        let mut line = json!({"k": "znode", "node": name, "than": most, "path": path,
+            "differs": description, "z": zxid.to_string()});
+        if is_altered {
+            line["altered"] = true.into();
+        }
+        Some(line)
     });
     found.collect()
 }

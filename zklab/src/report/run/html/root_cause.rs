@@ -18,13 +18,18 @@ pub(super) fn findings(page: &mut Markup, analysis: &RootCause) {
     }
     page.element("h3", &[], "Cause");
     page.open("ul", &[("class", &"findings")]);
-    for finding in &analysis.findings {
+    for (cause, signature) in analysis.causes() {
+        let Some(signature) = signature else {
+            page.element(
+                "li",
+                &[],
+                crate::analysis::rule_text::capitalize(&cause) + ".",
+            );
+            continue;
+        };
         page.open("li", &[("class", &"wrong")]);
-        page.text(format!("{}. Signature: ", finding.text()));
-        page.element("code", &[], &finding.signature).close("li");
-    }
-    if let Some(end) = &analysis.evidence_end {
-        page.element("li", &[], format!("Unknown. {end}."));
+        page.text(format!("{cause}. Signature: "));
+        page.element("code", &[], signature).close("li");
     }
     page.close("ul");
 }

@@ -372,7 +372,7 @@ fn record_outcome(
         run_dir,
         record,
         &execution,
-        logs,
+        Vec::from_iter(logs),
         events,
         (host, u64::MAX),
     );

@@ -267,6 +267,7 @@ impl ClusterTarget {
             word: word.to_owned(),
             server,
             other: None,
+            version_of: Vec::new(),
         }
     }
 

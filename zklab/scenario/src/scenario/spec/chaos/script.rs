@@ -1,7 +1,8 @@
 //! Builds a sequence of scenario steps, in which each step waits for the one before it.
 //!
 //! All steps are optional. A server may recover in another way than planned, and a step that then
-//! has no effect reduces the coverage but is no failure.
+//! has no effect reduces the coverage but is no failure. Whether the ensemble had to serve in that
+//! time is decided from the faults, as for every scenario.
 
 use crate::fault::amount::AmountDistribution;
 use crate::scenario::spec::UnresolvedStep;

@@ -1,0 +1,379 @@
+//! Collects the evidence that the ensemble works, during a run and from its history.
+
+use std::collections::HashMap;
+use std::io::BufReader;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::executor::Executor;
+use super::lab::Lab;
+use crate::event::LabEventKind;
+use crate::fault::LinkChange;
+use crate::fault::PartitionStyle;
+use crate::id::NodeId;
+use crate::load::{self, OpMix};
+use crate::observe::stall::LostTime;
+use crate::probe::session::SessionError;
+use crate::scenario::plan::Plan;
+use crate::scenario::spec::action;
+use crate::scenario::spec::expect::{ExpectationResult, Period, Timing};
+use crate::scenario::verdict::client_experience::{ClientExperience, Silence};
+use crate::scenario::verdict::errors;
+use crate::scenario::verdict::health::{self, LinkImpact};
+use crate::scenario::verdict::outages::{Outage, OutageRules, seconds};
+use crate::scenario::verdict::server_config::{Allowance, ServerConfig};
+use crate::supervisor::protocol::{Fault, NetworkRequest};
+
+/// Interval between two checks of an outage, and between two attempts to probe a server.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Mean intervals between writes after which a client has sent one, except with the chance e^-20.
+const IDLE_INTERVALS: f64 = 20.0;
+
+/// The state of a lab before the steps.
+#[derive(Debug, Default)]
+pub(crate) struct Baseline {
+    pub(super) config: ServerConfig,
+    pub(super) allowed: Allowance,
+    /// The length of each server log of an existing lab.
+    pub(super) log_lengths: HashMap<NodeId, usize>,
+    /// The addresses at which the workload reaches the nodes.
+    pub(super) addresses: Vec<(NodeId, SocketAddr)>,
+}
+
+/// What the clients experienced, compared with what the faults explain.
+#[derive(Debug, Default)]
+pub(super) struct LivenessResult {
+    pub(super) missed: Vec<ExpectationResult>,
+    /// An outage that the evidence does not decide.
+    pub(super) undecided: Option<String>,
+    /// What a passed case has left out.
+    pub(super) note: Option<String>,
+    pub(super) p99_us: u64,
+    /// The periods in which the clients waited for any write to complete.
+    pub(super) write_waits: Vec<Range<u64>>,
+    /// The longest of these waits while there was a healthy majority.
+    pub(super) quorum_wait_us: u64,
+}
+
+impl Baseline {
+    pub(super) fn read(lab: &Lab, plan: &Plan) -> Self {
+        let file = |id: &NodeId| std::fs::read_to_string(lab.node_dir(*id).join("zoo.cfg")).ok();
+        let mut texts = Vec::from_iter(std::env::var(crate::node::SERVER_JVMFLAGS));
+        texts.extend(plan.own.settings.env.iter().map(|(_, value)| value.clone()));
+        texts.extend(plan.own.settings.jvm.clone());
+        texts.extend(lab.nodes.iter().find_map(file));
+        let config = ServerConfig::parse(&texts.join("\n"));
+        let earlier = lab.nodes.iter().filter(|_| lab.existing.is_some());
+        Self {
+            allowed: config.allowance(plan.session_timeout_us, lab.nodes.len()),
+            config,
+            log_lengths: earlier.map(|id| (*id, lab.server_log(*id).len())).collect(),
+            addresses: Vec::new(),
+        }
+    }
+
+    /// Returns the effect of a step's network fault, unless it only degrades its links.
+    pub(super) fn impact_of(&self, fault: &Fault) -> Option<LinkImpact> {
+        match fault {
+            Fault::Network(NetworkRequest::Partition(request)) => {
+                let is_partial = matches!(request.words.first()?.as_str(), "flap" | "firewall");
+                (!is_partial && request.style != PartitionStyle::Slow).then_some(LinkImpact::Cut)
+            }
+            Fault::Network(NetworkRequest::LinkSet {
+                change,
+                profile: None,
+                trace: None,
+                ..
+            }) => {
+                // A round trip must fit into the third of a timeout that a ping has.
+                let is_short = change.delay_us? < self.allowed.shortest_timeout_us / 6;
+                let others = LinkChange {
+                    delay_us: None,
+                    ..*change
+                };
+                (is_short && others.is_empty()).then_some(LinkImpact::ShortDelay)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns an unmet expectation in which the host's lost time has already been allowed for.
+fn missed(what: &str, got: String, wanted: String) -> ExpectationResult {
+    let timing = Timing::Duration {
+        during: Period::Workload,
+        limit_us: 0,
+        got_us: None,
+    };
+    ExpectationResult {
+        what: what.to_owned(),
+        wanted,
+        got,
+        ok: false,
+        timing,
+    }
+}
+
+impl Executor {
+    /// Returns why the lab cannot tell when the writes had to succeed, if it cannot.
+    fn why_outages_are_unknown(&self) -> Option<&'static str> {
+        if self.lab.cluster.is_some() {
+            Some("the pods can have faults that the lab does not see")
+        } else if self
+            .lab
+            .existing
+            .as_ref()
+            .is_some_and(|lab| lab.had_faults())
+        {
+            Some("the lab had faults before the run")
+        } else if self
+            .plan
+            .canaries
+            .as_ref()
+            .is_some_and(|it| it.burst.is_some())
+        {
+            Some("the burst overloads the servers")
+        } else {
+            self.idle_us()
+                .is_none()
+                .then_some("the workload has no writes")
+        }
+    }
+
+    fn request_interval_us(&self) -> u64 {
+        u64::from(self.plan.clients) * 1_000_000 / u64::from(self.plan.rate.max(1))
+    }
+
+    /// Returns the longest time for which a client may not send a write, if it sends any.
+    fn idle_us(&self) -> Option<u64> {
+        let share = OpMix::parse(&self.plan.mix).ok()?.write_share();
+        (share > 0.0).then(|| (self.request_interval_us() as f64 / share * IDLE_INTERVALS) as u64)
+    }
+
+    fn outage_rules(&self) -> OutageRules {
+        let roles = self
+            .lab
+            .nodes
+            .iter()
+            .map(|id| (*id, self.baseline.config.role_of(*id)));
+        let impacts = self.records().link_impacts.clone();
+        let mut lost = Vec::from(self.lost_time());
+        let (mut allowed, idle_us) = (self.baseline.allowed, self.idle_us().unwrap_or(0));
+        allowed.failover_us += idle_us;
+        allowed.outage_us += idle_us;
+        self.lab.events.with(|events| {
+            lost.push(LostTime::new(events.iter().filter_map(
+                |event| match event.kind {
+                    LabEventKind::HostStall { ms } => Some((event.t_us, ms * 1000)),
+                    _ => None,
+                },
+            )));
+            let periods = health::periods(&roles.collect(), events, &impacts, self.begin_us);
+            OutageRules {
+                periods,
+                allowed,
+                lost,
+            }
+        })
+    }
+
+    /// Returns true if a healthy majority has not written for longer than a failover, and may still
+    /// do so in time. A wait must not end then, because the next step could hide the outage.
+    pub(super) fn is_outage_undecided(&self) -> bool {
+        let Some(since_us) = self.load.last_write_response_us() else {
+            return false;
+        };
+        let during = self.lab.to_timeline_us(since_us)..self.lab.timeline_now_us();
+        let is_checked = self.plan.check.availability && self.why_outages_are_unknown().is_none();
+        if !is_checked || self.load.is_stopped() || self.records().outage.is_some() {
+            return false;
+        }
+        let silence = Silence {
+            client: None,
+            during,
+            servers: None,
+        };
+        let outage = self.outage_rules().outages_in(&silence).pop();
+        let Some(outage) = outage.filter(|it| !it.is_truncated) else {
+            return false;
+        };
+        if outage.is_too_long() {
+            self.records().outage = Some(outage);
+            return false;
+        }
+        !self.has_timed_out(
+            outage.during.start,
+            Duration::from_micros(2 * outage.limit_us),
+        )
+    }
+
+    /// Waits until the writes resume, or until it is certain that they should have.
+    pub(super) async fn decide_outage(&self) {
+        while self.is_outage_undecided() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Verifies that each of `nodes` responds to every kind of request, whatever its status says.
+    /// Returns the time that was spent on failed attempts.
+    pub(super) async fn probe_servers(&self, nodes: &[NodeId]) -> Result<u64, ExpectationResult> {
+        let Baseline {
+            config,
+            allowed,
+            addresses,
+            ..
+        } = &self.baseline;
+        let timeout = Duration::from_micros(allowed.outage_us);
+        let mut wasted_us = 0;
+        for (node, address) in addresses.iter().filter(|(id, _)| nodes.contains(id)) {
+            let begin_us = self.lab.timeline_now_us();
+            let mut attempt_us = begin_us;
+            while let Err((request, error)) = load::probe_requests(*address, timeout / 2).await {
+                let is_final = match error {
+                    SessionError::Refused(code) if errors::is_configured(code, config) => break,
+                    SessionError::Refused(code) => !errors::is_session_error(code),
+                    _ if config.limits_connections() || self.excused_nodes().contains(node) => {
+                        break;
+                    }
+                    _ => false,
+                };
+                if is_final || self.has_timed_out(begin_us, timeout) {
+                    let got = format!("failed on {node} after the heal ({request}: {error})");
+                    return Err(missed("requests", got, "a correct response".to_owned()));
+                }
+                sleep(POLL_INTERVAL).await;
+                attempt_us = self.lab.timeline_now_us();
+            }
+            wasted_us += attempt_us - begin_us;
+        }
+        Ok(wasted_us)
+    }
+
+    /// Evaluates the history. Unless `is_alone`, other programs may have disturbed the servers.
+    pub(super) fn evaluate_liveness(
+        &self,
+        history: &Path,
+        lab_start_us: u64,
+        is_alone: bool,
+    ) -> LivenessResult {
+        let mut result = LivenessResult {
+            missed: Vec::from_iter(self.records().failed_probe.clone()),
+            ..LivenessResult::default()
+        };
+        let (Ok(file), Some(stop_us), true) = (
+            std::fs::File::open(history),
+            self.load.stopped_us(),
+            self.load.is_setup_done(),
+        ) else {
+            return result;
+        };
+        let during = self.begin_us..self.lab.to_timeline_us(stop_us);
+        let mut clients = ClientExperience::read(
+            BufReader::new(file),
+            &self.lab.nodes,
+            lab_start_us,
+            during.clone(),
+        );
+        clients
+            .interruptions
+            .retain(|(at_us, _)| during.contains(at_us));
+        let rules = self.outage_rules();
+        result.p99_us = clients.p99_us(self.request_interval_us());
+        if let Some(why) = self.why_outages_are_unknown() {
+            result.note = self
+                .plan
+                .check
+                .availability
+                .then(|| format!("outages not checked: {why}"));
+            return result;
+        }
+        result.write_waits = clients.write_waits().collect();
+        let waits = result
+            .write_waits
+            .iter()
+            .map(|wait| rules.longest_with_majority_us(wait));
+        result.quorum_wait_us = waits.max().unwrap_or(0);
+        if self.plan.check.availability {
+            self.evaluate_silences(&clients, &rules, &mut result);
+            // An oversized request ends its connection.
+            if is_alone
+                && !self.baseline.config.limits_connections()
+                && !self.baseline.config.is_on("jute.maxbuffer")
+            {
+                self.evaluate_interruptions(&clients, &rules, &mut result);
+            }
+        }
+        result
+    }
+
+    fn evaluate_silences(
+        &self,
+        clients: &ClientExperience,
+        rules: &OutageRules,
+        result: &mut LivenessResult,
+    ) {
+        let mut outages = Vec::from_iter(
+            clients
+                .common_silences()
+                .flat_map(|it| rules.outages_in(&it)),
+        );
+        let is_open = |it: &&Outage| it.is_truncated && it.net_us > rules.allowed.outage_us;
+        result.undecided = outages.iter().find(is_open).map(|it| {
+            format!(
+                "writes {}, and the faults changed before the limit of {}",
+                it.description,
+                seconds(it.limit_us)
+            )
+        });
+        outages.extend(self.records().outage.clone());
+        if !self.baseline.config.limits_connections() {
+            let silences = clients.client_silences(rules.allowed.outage_us);
+            outages.extend(silences.iter().flat_map(|it| rules.outages_in(it)));
+        }
+        result
+            .missed
+            .extend(outages.into_iter().find(Outage::is_too_long).map(|it| {
+                let wanted = format!(
+                    "a response within the {} that the configuration allows",
+                    seconds(it.limit_us)
+                );
+                missed("writes", it.description, wanted)
+            }));
+    }
+
+    fn evaluate_interruptions(
+        &self,
+        clients: &ClientExperience,
+        rules: &OutageRules,
+        result: &mut LivenessResult,
+    ) {
+        let schedule = self.records().schedule.clone();
+        let steps = schedule
+            .iter()
+            .filter(|line| !line.do_.starts_with(action::WAIT));
+        let steps_us = Vec::from_iter(steps.map(|line| line.t_us));
+        let open = clients
+            .interruptions
+            .iter()
+            .filter(|it| !rules.is_near_fault(it.0, &steps_us));
+        let (stalled, unexplained): (Vec<_>, Vec<_>) =
+            open.partition(|it| rules.is_near_stall(it.0));
+        result.note = stalled
+            .first()
+            .map(|(_, text)| format!("{text} after a host stall"));
+        result
+            .missed
+            .extend(unexplained.first().map(|(at_us, text)| {
+                let got = format!(
+                    "{} without a fault (first at {}: {text})",
+                    unexplained.len(),
+                    seconds(*at_us)
+                );
+                missed("interruptions", got, "none".to_owned())
+            }));
+    }
+}

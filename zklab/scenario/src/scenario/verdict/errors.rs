@@ -1,0 +1,149 @@
+//! The `errors` check: a server skips no request, and returns only errors that the request, the
+//! state of its session or a setting explains.
+
+use std::collections::HashMap;
+
+use zkd_proto::error::ErrorCode;
+
+use super::server_config::ServerConfig;
+use crate::history::{History, Op, OpKind, Outcome};
+use crate::probe::session::SessionError;
+
+/// Name of the check.
+pub(crate) const RULE: &str = "errors";
+/// The code that Apache ZooKeeper returns for a request on a connection that it is closing.
+const CONNECTION_LOSS: i32 = -4;
+
+/// Returns true if the error concerns the session, and not the request. Whether a fault explains it
+/// depends on its time.
+pub(crate) fn is_session_error(code: i32) -> bool {
+    use ErrorCode::{SessionExpired, SessionMoved, UnknownSession};
+    code == CONNECTION_LOSS
+        || matches!(
+            ErrorCode::from_code(code),
+            Some(SessionExpired | SessionMoved | UnknownSession)
+        )
+}
+
+/// Returns true if a setting makes the servers reject valid requests with this error.
+pub(crate) fn is_configured(code: i32, config: &ServerConfig) -> bool {
+    config.is_on(match ErrorCode::from_code(code) {
+        Some(ErrorCode::ThrottledOp) => "throttled_op_wait_time",
+        Some(ErrorCode::QuotaExceeded) => "enforceQuota",
+        Some(ErrorCode::EphemeralOnLocalSession) => "localSessionsEnabled",
+        Some(ErrorCode::BadArguments) => "jute.maxbuffer",
+        _ => return false,
+    })
+}
+
+/// Returns true if the request can fail in this way. The other checks compare that with the state.
+fn is_possible(history: &History, op: &Op, code: i32) -> bool {
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::NoNode) => op.kind.is_read() || op.kind.is_write(),
+        Some(ErrorCode::NodeExists) => op.kind == OpKind::Create && !op.sequential,
+        Some(ErrorCode::BadVersion) => {
+            op.expected >= 0 || history.parts_of(op).iter().any(|part| part.expected >= 0)
+        }
+        // A mixed ensemble can include releases before 3.6.
+        Some(ErrorCode::Unimplemented) => matches!(
+            op.kind,
+            OpKind::Persistent | OpKind::Recursive | OpKind::Rewatch
+        ),
+        _ => is_session_error(code),
+    }
+}
+
+/// Describes the first unexplained error, and returns the ids of the operations that show it.
+pub(super) fn first_unexplained(
+    history: &History,
+    config: &ServerConfig,
+) -> Option<(String, Vec<u32>)> {
+    let mut wrong = history.ops.iter().filter_map(|op| match op.outcome {
+        Outcome::Failed(code)
+            if !is_possible(history, op, code) && !is_configured(code, config) =>
+        {
+            Some((op, code))
+        }
+        _ => None,
+    });
+    let Some((op, code)) = wrong.next() else {
+        return first_skipped(history);
+    };
+    let text = format!(
+        "{} for a valid {} request, which no fault or setting explains ({} such errors in all)",
+        SessionError::Refused(code),
+        op.kind.as_str(),
+        wrong.count() + 1
+    );
+    Some((text, vec![op.id]))
+}
+
+/// Finds a request without a response, although a later one on its connection succeeded. Only the
+/// built-in clients record their connections.
+fn first_skipped(history: &History) -> Option<(String, Vec<u32>)> {
+    let ops = || {
+        history
+            .ops
+            .iter()
+            .filter(|op| Some(op.client) <= history.own_clients)
+    };
+    let succeeded = ops().filter(|op| op.outcome == Outcome::Ok);
+    let last: HashMap<_, _> = succeeded.map(|op| ((op.session, op.conn), op)).collect();
+    ops().filter(|op| !op.has_response()).find_map(|op| {
+        let later = last
+            .get(&(op.session, op.conn))
+            .filter(|later| later.xid > op.xid)?;
+        let text = format!(
+            "a {} request got no response, although a later request on its connection did",
+            op.kind.as_str()
+        );
+        Some((text, vec![op.id, later.id]))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{HistoryLine, OpLine};
+
+    fn fails(outcomes: &[(u32, Outcome)], expected: i32, settings: &str) -> bool {
+        let mut history = History::default();
+        history.own_clients = Some(1);
+        for (&(conn, outcome), xid) in outcomes.iter().zip(1..) {
+            let op = OpLine {
+                id: 1,
+                conn,
+                xid,
+                outcome,
+                expected,
+                ..OpLine::new(OpKind::Set)
+            };
+            history.push(&HistoryLine::Op(op)).unwrap();
+        }
+        first_unexplained(&history, &ServerConfig::parse(settings)).is_some()
+    }
+
+    #[test]
+    fn every_error_code_needs_an_explanation() {
+        let allowed = |expected, settings| {
+            Vec::from_iter(
+                (1..200).filter(|code| !fails(&[(1, Outcome::Failed(-code))], expected, settings)),
+            )
+        };
+        assert_eq!(allowed(-1, "enforceQuota=false"), [4, 12, 101, 112, 118]);
+        assert_eq!(
+            allowed(3, "enforceQuota=true"),
+            [4, 12, 101, 103, 112, 118, 125]
+        );
+    }
+
+    #[test]
+    fn only_the_last_requests_of_a_connection_may_lack_a_response() {
+        assert!(fails(&[(1, Outcome::Unknown), (1, Outcome::Ok)], -1, ""));
+        assert!(!fails(
+            &[(1, Outcome::Ok), (1, Outcome::Unknown), (2, Outcome::Ok)],
+            -1,
+            ""
+        ));
+    }
+}
