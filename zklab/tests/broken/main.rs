@@ -1,0 +1,226 @@
+//! Runs the lab on servers that each have one defect, which it must catch, and on the same servers
+//! without it. `cases.toml` has the scenarios, and `server.py` the defects.
+
+#[path = "../fixture/mod.rs"]
+mod fixture;
+
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use libtest_mimic::{Arguments, Trial};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use fixture::{LabFixture, expect_exit};
+
+const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/broken/server.py");
+const MEMBER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/election/member");
+
+fn main() -> ExitCode {
+    fn trial(name: &str, test: impl FnOnce() + Send + 'static) -> Trial {
+        Trial::test(name, || {
+            test();
+            Ok(())
+        })
+    }
+    let mut trials = vec![
+        trial("every_check_has_a_defect", every_check_has_a_defect),
+        trial("interrupt_keeps_a_failure", interrupt_keeps_a_failure),
+        trial("time_limit_keeps_a_failure", time_limit_keeps_a_failure),
+        trial(
+            "unreadable_tree_gives_its_error",
+            unreadable_tree_gives_its_error,
+        ),
+    ];
+    for defect in cases()
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|it| *it != "default")
+    {
+        let name = defect.clone();
+        trials.push(trial(defect, move || catches(&name)));
+    }
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+fn cases() -> Value {
+    toml::from_str(include_str!("cases.toml")).unwrap()
+}
+
+/// Returns the default scenario with the keys of `case`.
+fn scenario(case: &Value) -> Value {
+    let mut scenario = cases()["default"].take();
+    for (key, value) in case.as_object().unwrap() {
+        match (key.as_str(), value.as_object()) {
+            ("catches" | "message", _) => {}
+            (_, Some(table)) => table
+                .iter()
+                .for_each(|(name, it)| scenario[key][name] = it.clone()),
+            (_, None) => scenario[key] = value.clone(),
+        }
+    }
+    scenario
+}
+
+/// Writes the scenario to `case.json`, and returns a command for a server with this defect.
+fn command(lab: &LabFixture, args: &str, defect: &str, case: &Value) -> Command {
+    let scenario = scenario(case);
+    std::fs::write(lab.dir.path().join("case.json"), scenario.to_string()).unwrap();
+    let programs = Path::new(env!("CARGO_BIN_EXE_zklab")).parent().unwrap();
+    let mut command = lab.command(args);
+    command
+        .args(["--server", SERVER])
+        .current_dir(lab.dir.path())
+        .envs([("DEFECT", defect), ("MEMBER", MEMBER)])
+        .env(
+            "HAS_PROXY",
+            (scenario["lab"]["net"] == "loopback").to_string(),
+        )
+        .env(
+            "PATH",
+            format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()),
+        );
+    command
+}
+
+/// Runs a case, and returns its `run.json` and its output. Repeats it if the host is to blame.
+fn run(defect: &str, case: &Value) -> (Value, String) {
+    let mut text = String::new();
+    for _ in 0..5 {
+        let lab = LabFixture::new();
+        let output = command(&lab, "run case.json --seed 1", defect, case)
+            .output()
+            .unwrap();
+        text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let saved = std::fs::read_to_string(lab.dir.path().join("runs/last/run.json"));
+        let record: Value = saved.expect(&text).parse().unwrap();
+        assert_eq!(record["exit"], output.status.code().unwrap(), "{text}");
+        let message = record["message"].as_str().unwrap();
+        if !message.contains("host stall") && !message.contains("waited for a CPU") {
+            return (record, text);
+        }
+    }
+    panic!("the host is too busy for this test:\n{text}");
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn catches(defect: &str) {
+    let case = &cases()[defect];
+    let (record, text) = run(defect, case);
+    let checks = list(&record["checks"]).filter(|it| it["verdict"] == "fail");
+    let limits = list(&record["expects"]).filter(|it| it["ok"] == false);
+    let names = checks
+        .map(|it| &it["rule"])
+        .chain(limits.map(|it| &it["what"]));
+    let failed = Vec::from_iter(names.filter_map(|name| name.as_str()?.split(' ').next()));
+    for name in list(&case["catches"]) {
+        assert!(
+            failed.contains(&name.as_str().unwrap()),
+            "{name} is not in {failed:?}\n{text}"
+        );
+    }
+    assert!(record["exit"] == 1 || record["exit"] == 3, "{text}");
+    assert!(
+        text.contains(case["message"].as_str().unwrap_or_default()),
+        "{text}"
+    );
+    let (control, text) = run("none", case);
+    assert_eq!(control["verdict"], "pass", "without the defect:\n{text}");
+}
+
+fn every_check_has_a_defect() {
+    let schema: Value = LabFixture::new()
+        .expect(0, "scenario schema")
+        .parse()
+        .unwrap();
+    let keys = |table: &str| {
+        schema["properties"][table]["properties"]
+            .as_object()
+            .unwrap()
+            .keys()
+    };
+    let (record, _) = run("none", &json!({"load": {"canaries": ["4s"]}}));
+    let mut names = Vec::from_iter(keys("expect").filter(|key| *key != "apache").cloned());
+    names.extend(keys("check").map(|key| key.replace('_', "-")));
+    names.extend(list(&record["checks"]).map(|it| it["rule"].as_str().unwrap().to_owned()));
+    let cases = cases();
+    let caught = Vec::from_iter(
+        cases
+            .as_object()
+            .unwrap()
+            .values()
+            .flat_map(|it| list(&it["catches"])),
+    );
+    for name in &names {
+        let results = match name.as_str() {
+            "sessions" => vec!["session-fifo"],
+            "availability" => vec!["writes", "requests", "interruptions"],
+            other => vec![other],
+        };
+        for result in results {
+            assert!(
+                caught.contains(&&json!(result)),
+                "add a defect that {result} catches to cases.toml"
+            );
+        }
+    }
+}
+
+fn interrupt_keeps_a_failure() {
+    let case = json!({"duration": "10m", "load": {"via": "both"},
+        "step": [{"when": {"writes": 150}, "exec": "touch ready"}]});
+    for (defect, element) in [
+        ("fails-multis", "<failure type=\"errors\""),
+        ("none", "<error type=\"interrupted\""),
+    ] {
+        let lab = LabFixture::new();
+        let mut command = command(&lab, "run case.json --count 3 --junit j.xml", defect, &case);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        while !lab.dir.path().join("ready").exists() {
+            assert_eq!(child.try_wait().unwrap(), None);
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM).unwrap();
+        expect_exit(130, defect, &child.wait_with_output().unwrap());
+        let junit = std::fs::read_to_string(lab.dir.path().join("j.xml")).unwrap();
+        assert!(
+            junit.contains(element) && junit.contains("before 2 of its cases"),
+            "{junit}"
+        );
+    }
+}
+
+fn time_limit_keeps_a_failure() {
+    let (lab, args) = (
+        LabFixture::new(),
+        "--json chaos -n 1 --faults proc --net loopback --round 8s --for 8s",
+    );
+    let output = command(&lab, args, "fails-multis", &json!({}))
+        .output()
+        .unwrap();
+    let text = expect_exit(1, args, &output);
+    let case: Value = text.lines().next().unwrap().parse().unwrap();
+    let folder = lab.dir.path().join(case["folder"].as_str().unwrap());
+    assert!(
+        text.contains("then cut short") && folder.join("n1/data").is_dir(),
+        "{text}"
+    );
+}
+
+fn unreadable_tree_gives_its_error() {
+    let protect = r#"zkd cli -server "$ZK_HOSTS" create /private x digest:app:secret:cdrwa"#;
+    let case = json!({"lab": {"nodes": 2}, "step": [{"exec": protect}]});
+    let (record, text) = run("hides-root", &case);
+    assert!(
+        record["exit"] == 4 && text.contains("the server returned NoAuth"),
+        "{text}"
+    );
+    let (record, text) = run("no-digest", &case);
+    assert_eq!(record["verdict"], "pass", "{text}");
+}
