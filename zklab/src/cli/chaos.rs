@@ -166,11 +166,14 @@ pub struct ShrinkArgs {
 /// Subcommand of `zklab scenario`.
 #[derive(Debug, Subcommand)]
 pub enum ScenarioCommand {
-    /// Create a scenario file from a commented template
+    /// Create a scenario file from a commented template, or from the running lab
     New {
         /// The file to create; it must not exist
         #[arg(value_name = "FILE")]
         file: PathBuf,
+        /// Write the running lab's options and its faults so far, with idle time shortened
+        #[arg(long)]
+        from_lab: bool,
     },
     /// Validate scenarios without running them
     Check {

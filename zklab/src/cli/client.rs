@@ -16,9 +16,11 @@ set PATH DATA [--version N]\n  \
 create PATH [DATA] [--sequential] [--container] [--ttl DURATION]\n  \
 delete PATH [--version N | --recursive]\n  \
 stat PATH\n\n\
+Every other command and option of `zkd cli` works too, with the output of zkCli.sh.\n\
+`zklab cli help` lists them.\n\n\
 Examples:\n  \
 zklab cli ls /\n  \
-zklab cli n2 get /a\n  \
+zklab cli n2 get -s /a\n  \
 zklab cli leader set /a hello\n  \
 zklab cli n1                    a shell with one session, for watches and ephemeral znodes")]
 pub struct CliArgs {

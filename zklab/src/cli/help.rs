@@ -4,31 +4,20 @@ use std::fmt::Write;
 
 use clap::builder::Styles;
 use clap::builder::styling::Style;
-use clap::error::{ContextKind, ContextValue};
 use clap::{Command, CommandFactory};
 
 use super::Cli;
-use crate::fault::registry::TABLE;
 
 /// Headings and their commands. Commands that are in no group are listed last.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     (
-        "Labs",
-        &[
-            "demo", "up", "down", "ls", "status", "wait", "watch", "env", "add", "rm",
-        ],
+        "First steps",
+        &["up", "status", "kill-leader", "watch", "down"],
     ),
+    ("Labs", &["demo", "ls", "wait", "env", "add", "rm"]),
     (
         "Process faults",
-        &[
-            "kill-leader",
-            "kill",
-            "stop",
-            "start",
-            "restart",
-            "pause",
-            "resume",
-        ],
+        &["kill", "stop", "start", "restart", "pause", "resume"],
     ),
     (
         "Network, disk and clock faults",
@@ -54,14 +43,13 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "pause-client",
             "route",
             "rewind",
-            "rules",
             "sessions",
             "trace",
         ],
     ),
     (
         "Inspection",
-        &["cli", "logs", "events", "digest", "pcap", "exec", "shell"],
+        &["cli", "logs", "events", "digest", "pcap", "exec"],
     ),
     (
         "Testing",
@@ -82,24 +70,6 @@ pub fn command_with_grouped_help() -> Command {
     let command = Cli::command();
     let template = template(&command);
     command.help_template(template)
-}
-
-/// Adds the right command to the error for a kind of partition that was used as a command. Only a
-/// scenario step may omit `partition`.
-pub(crate) fn suggest_partition(mut error: clap::Error) -> clap::Error {
-    let Some(ContextValue::String(verb)) = error.get(ContextKind::InvalidSubcommand) else {
-        return error;
-    };
-    let mut verbs = TABLE.iter().map(|row| row.verbs);
-    if verbs.any(|verbs| verbs[0] == "partition" && verbs[1..].contains(&verb.as_str())) {
-        let tip = format!("{verb} is a kind of partition; use 'zklab partition {verb} …'");
-        error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(
-            ContextKind::Suggested,
-            ContextValue::StyledStrs(vec![tip.into()]),
-        );
-    }
-    error
 }
 
 fn template(command: &Command) -> String {
@@ -163,21 +133,14 @@ mod tests {
         for known in command.get_subcommands() {
             let begin = format!("  {} ", known.get_name());
             let lines = help.lines().filter(|line| line.starts_with(&begin));
-            assert_eq!(lines.count(), 1, "{begin:?} in {help}");
+            assert_eq!(
+                lines.count(),
+                usize::from(!known.is_hide_set()),
+                "{begin:?} in {help}"
+            );
         }
         for line in help.lines() {
             assert!(line.chars().count() <= 80, "{line:?}");
         }
-    }
-
-    #[test]
-    fn kind_of_partition_as_a_command_gets_the_right_command() {
-        let error = |line: &str| {
-            let parsed = command_with_grouped_help().try_get_matches_from(line.split(' '));
-            suggest_partition(parsed.unwrap_err()).to_string()
-        };
-        assert!(error("zklab isolate n2 --for 1s").contains("zklab partition isolate"));
-        assert!(error("zklab -q halves").contains("zklab partition halves"));
-        assert!(!error("zklab stauts").contains("partition"));
     }
 }

@@ -6,6 +6,9 @@ pub mod client;
 pub mod digest;
 pub mod export;
 pub(crate) mod external;
+#[cfg(test)]
+mod grammar_tests;
+pub(crate) mod guide;
 mod help;
 pub(crate) mod kubernetes;
 pub mod lab;
@@ -13,6 +16,7 @@ pub mod message;
 pub mod network;
 pub mod nodes;
 pub mod observe;
+pub(crate) mod parse;
 pub mod pcap;
 pub mod relay;
 pub mod report;
@@ -28,7 +32,6 @@ pub use self::client::{CliArgs, ClientCli, ClientCommand};
 pub use self::digest::DigestArgs;
 pub use self::export::ExportCommand;
 pub use self::help::command_with_grouped_help;
-pub(crate) use self::help::suggest_partition;
 pub use self::lab::{DownArgs, StatusArgs, UpArgs};
 pub use self::message::MessageFaultArgs;
 pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs, ShellArgs};
@@ -162,7 +165,7 @@ pub enum Command {
     Logs(LogsArgs),
     /// Print the lab's events: elections, faults, state changes
     Events(EventsArgs),
-    /// Run a client command: ls, get, set, create, delete, stat
+    /// Run a command of zkCli, or open its shell: zklab cli ls /
     #[command(override_usage = "zklab cli [OPTIONS] [NODE] <COMMAND> …")]
     Cli(CliArgs),
     /// Limit the bandwidth of links: zklab throttle leader 64kbit
@@ -173,7 +176,7 @@ pub enum Command {
         #[command(subcommand)]
         command: LinkCommand,
     },
-    /// Partition the network
+    /// Partition the network; also: zklab isolate leader
     Partition(PartitionArgs),
     /// Drop a message between servers and block its connection
     Drop(MessageFaultArgs),
@@ -189,6 +192,7 @@ pub enum Command {
     /// Run a program that uses a node's links
     Exec(ExecArgs),
     /// Open a shell that uses a node's links
+    #[command(hide = true)]
     Shell(ShellArgs),
     /// Run a workload and record its history
     Load(LoadArgs),

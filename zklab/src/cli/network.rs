@@ -55,7 +55,7 @@ pub struct LinkSetArgs {
     /// Vary the delay by up to this much, up or down; packets stay in order unless --reorder is set
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub jitter: Option<Duration>,
-    /// Loss probability, such as 1%
+    /// Loss probability, such as 1%; a plain 1 means 100%
     #[arg(long, value_parser = change::parse_probability, value_name = "PROBABILITY")]
     pub loss: Option<f64>,
     /// Mean length of a loss burst, in packets; at least one packet is delivered between two bursts
@@ -133,7 +133,8 @@ pub struct ThrottleArgs {
     \n  one-way 'A>B'   block traffic from A to B\
     \n  cut A:B         block traffic between A and B; `cut web:apps` cuts web off from its peers\
     \n  firewall NODE   block new quorum and election connections to this node\
-    \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times")]
+    \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times\
+    \n\nisolate, cut, one-way, firewall and flap also work without the word `partition`.")]
 pub struct PartitionArgs {
     /// The kind of partition, followed by its nodes or roles
     #[arg(required = true, value_name = "KIND")]
@@ -171,7 +172,7 @@ pub struct HealArgs {
     #[arg(value_name = "FAULT", conflicts_with = "core")]
     pub what: Option<String>,
     /// Heal only these nodes and the links between them
-    #[arg(long, value_delimiter = ',', value_name = "NODES")]
+    #[arg(long, value_delimiter = ',', num_args = 1.., value_name = "NODES")]
     pub core: Vec<String>,
     /// Wait until every voter is serving
     #[arg(long)]

@@ -139,6 +139,9 @@ pub struct DiskArgs {
     #[arg(long, value_name = "FILE", value_parser = ["log", "snapshot"])]
     #[arg(conflicts_with_all = ["slow_fsync", "fail_fsync", "full", "for_"])]
     pub bitflip: Option<String>,
+    /// Make all written data durable, as Linux does after 35 s
+    #[arg(long, conflicts_with_all = ["slow_fsync", "fail_fsync", "full", "bitflip", "for_"])]
+    pub(crate) write_back: bool,
     /// With --fail-fsync: fail only every Nth fsync
     #[arg(long, default_value_t = 1, value_name = "N", requires = "fail_fsync")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]

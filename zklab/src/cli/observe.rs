@@ -18,7 +18,8 @@ use crate::load::ClientKind;
     Examples:\
     \n  zklab wait --for 10s\
     \n  zklab wait n1,n2\
-    \n  zklab wait --all"
+    \n  zklab wait --all\
+    \n  zklab wait 5s          only sleeps, like that step of a scenario"
 )]
 pub struct WaitArgs {
     /// Wait for each of these nodes: n1 n2 …, or roles such as followers

@@ -63,6 +63,7 @@ pub enum RelayCommand {
     /// Make servers reject clients as after a restore from backup
     Rewind(ClientSelectionArgs),
     /// List the request faults and how often each has fired
+    #[command(hide = true)]
     Rules,
     /// List the client sessions and their ephemeral znodes
     Sessions,

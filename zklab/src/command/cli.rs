@@ -1,8 +1,10 @@
-//! `zklab cli`: sends client requests to the ensemble, using the third-party `zookeeper-client`
-//! crate. Without a request, it runs the shell of `zkd cli`.
+//! `zklab cli`: runs `zkd cli` on the lab's servers.
+//!
+//! The forms in [`ClientCli`] have a released output and JSON fields that differ from zkCli's, and
+//! need no zkd. This file runs those itself, with the third-party `zookeeper-client` crate.
 
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use clap::Parser;
@@ -11,7 +13,7 @@ use zkd_proto::ids::Zxid;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, Stat};
 
 use super::{Context, delete_all};
-use crate::cli::{CliArgs, ClientCli, ClientCommand};
+use crate::cli::{CliArgs, ClientCli, ClientCommand, guide};
 use crate::ensemble::select;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::node::ServerKind;
@@ -29,11 +31,13 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
         .is_some_and(|first| select::split(first).all(select::is_node_selector));
     let node = has_node.then(|| arguments.remove(0));
     if arguments.is_empty() {
-        return Err(open_shell(&find_servers(context, node)?.1));
+        let error = zkd_cli(&find_servers(context, node)?.1)?.exec();
+        return Err(error).doing(|| "failed to run `zkd cli`".to_owned());
     }
     let inner = match ClientCli::try_parse_from(&arguments) {
         Ok(inner) => inner,
-        Err(error) => error.exit(),
+        Err(help) if !help.use_stderr() && arguments[0] != "help" => help.exit(),
+        Err(_) => return forward(context, node, arguments),
     };
     context.out.json |= inner.json;
     let (info, cluster) = find_servers(context, node)?;
@@ -70,15 +74,72 @@ fn find_servers(context: &Context, node: Option<String>) -> Result<(LabInfo, Str
     Ok((info, cluster))
 }
 
-/// Replaces this process with `zkd cli`. Returns only if that fails.
-fn open_shell(cluster: &str) -> LabError {
+fn zkd_cli(cluster: &str) -> Result<Command, LabError> {
     let Ok(ServerKind::Zkd(zkd)) = ServerKind::find(None) else {
-        return LabError::usage("the shell needs zkd, next to zklab or on the PATH")
-            .hint("install zkd, or give a command, such as `zklab cli ls /`");
+        return Err(
+            LabError::usage("this needs zkd, next to zklab or on the PATH")
+                .hint("install zkd, or use a command that `zklab cli --help` lists"),
+        );
     };
-    let error = Command::new(&zkd).args(["cli", "-server", cluster]).exec();
-    let cause = format!("failed to run {}: {error}", zkd.display());
-    LabError::new(Exit::Environment, cause)
+    let mut command = Command::new(zkd);
+    command.arg("cli");
+    if !cluster.is_empty() {
+        command.args(["-server", cluster]);
+    }
+    Ok(command)
+}
+
+/// Runs a command in `zkd cli`, and converts its exit code to zklab's.
+fn forward(
+    context: &mut Context,
+    node: Option<String>,
+    mut arguments: Vec<String>,
+) -> Result<Exit, LabError> {
+    let mut options = arguments.iter().take_while(|word| *word != "--");
+    if let Some(at) = options.position(|word| word == "--json") {
+        arguments.remove(at);
+        context.out.json = true;
+    }
+    let has_server = arguments
+        .iter()
+        .any(|word| word == "-server" || word == "--server");
+    let is_help = arguments.first().is_some_and(|word| word == "help");
+    let cluster = match node {
+        None if has_server || is_help => String::new(),
+        node => find_servers(context, node)?.1,
+    };
+    let out = &context.out;
+    let mut command = zkd_cli(&cluster)?;
+    command
+        .args(&arguments)
+        .stdin(Stdio::inherit())
+        .stderr(Stdio::inherit());
+    if !out.json && !out.quiet {
+        command.stdout(Stdio::inherit());
+    }
+    let output = command
+        .output()
+        .doing(|| "failed to run `zkd cli`".to_owned())?;
+    let exit = match output.status.code() {
+        Some(0) => Exit::Ok,
+        Some(2 | 127) => Exit::Usage,
+        // For zklab, exit code 1 would mean a bug in the server.
+        _ => Exit::Missed,
+    };
+    let text = String::from_utf8_lossy(&output.stdout);
+    out.json(&json!({ "v": 1, "cmd": "cli", "output": text, "exit": exit.code() }));
+    let needs_session = |word: &String| {
+        ["-e", "--ephemeral", "-w", "--watch", "addWatch", "addauth"].contains(&word.as_str())
+    };
+    if exit == Exit::Usage {
+        out.stderr_line(&guide::format_examples("cli"));
+    } else if exit == Exit::Ok && !is_help && arguments.iter().any(needs_session) {
+        out.stderr_line(
+            "note: the session has ended, with its ephemeral znodes, watches and credentials; \
+             `zklab cli` without a command keeps one open",
+        );
+    }
+    Ok(exit)
 }
 
 async fn close(client: Client) {

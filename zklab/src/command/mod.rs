@@ -41,14 +41,14 @@ mod up;
 mod wait;
 mod watch;
 
+use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
-use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
 
 use crate::bench::baseline;
-use crate::cli::{Cli, Color, Command, NodesArgs, command_with_grouped_help, suggest_partition};
+use crate::cli::parse::{Invocation, ParseError, parse};
+use crate::cli::{Color, Command, NodesArgs, guide};
 use crate::clock::now_us;
 use crate::ensemble::select;
 use crate::ensemble::status::Status;
@@ -181,16 +181,21 @@ pub fn main() -> ExitCode {
     if let Some(exit) = complete::handle_request() {
         return exit;
     }
-    let mut command = command_with_grouped_help();
-    let parsed = command.try_get_matches_from_mut(std::env::args_os());
-    let mut is_named = false;
-    let parsed = parsed.and_then(|matches| {
-        is_named = matches.value_source("lab") == Some(ValueSource::CommandLine);
-        Cli::from_arg_matches(&matches)
-    });
-    let cli = match parsed {
-        Ok(cli) => cli,
-        Err(error) => suggest_partition(error.format(&mut command)).exit(),
+    let has_app = |lab: &str, name: &str| {
+        let info = call_supervisor::<LabInfo>(lab, &Request::Info);
+        info.is_ok_and(|info| info.apps.iter().any(|app| app.name == name))
+    };
+    let Invocation {
+        cli,
+        is_lab_explicit,
+        action,
+    } = match parse(&Vec::from_iter(std::env::args_os()), has_app) {
+        Ok(invocation) => invocation,
+        Err(ParseError::Help(help)) => help.exit(),
+        Err(ParseError::Usage(text)) => {
+            let _ = write!(std::io::stderr(), "{text}");
+            return ExitCode::from(Exit::Usage.code());
+        }
     };
     let color = match cli.global.color {
         Color::Auto => None,
@@ -207,7 +212,7 @@ pub fn main() -> ExitCode {
     let mut context = Context {
         started_us: asked_us,
         lab: cli.global.lab,
-        is_lab_explicit: is_named,
+        is_lab_explicit,
         out,
     };
     let done = dispatch(&mut context, cli.command);
@@ -220,6 +225,10 @@ pub fn main() -> ExitCode {
         });
     let exit = done.unwrap_or_else(|failure| {
         context.out.error(&failure);
+        let names_command = failure.hint.is_some_and(|hint| hint.contains("zklab "));
+        if let Some(verb) = action.filter(|_| failure.exit == Exit::Usage && !names_command) {
+            context.out.stderr_line(&guide::format_examples(&verb));
+        }
         failure.exit
     });
     ExitCode::from(exit.code())

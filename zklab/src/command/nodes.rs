@@ -1,12 +1,14 @@
 //! Commands that act on nodes: `kill`, `start`, `stop`, `restart`, `pause`, `resume`, `disk` and
 //! `clock`.
 
-use nix::sys::signal::Signal;
+use serde::Deserialize;
 
 use super::Context;
 use super::up::millis;
 use crate::cli::{ClockArgs, DiskArgs, KillArgs, PauseArgs, RestartArgs, StopArgs};
-use crate::error::{Exit, LabError, closest_match};
+use crate::error::{Exit, LabError};
+use crate::event::FaultDetails;
+use crate::fault::syntax::fatal_signal;
 use crate::node::ServerKind;
 use crate::report::terminal::ensemble;
 use crate::report::terminal::progress::Progress;
@@ -16,12 +18,21 @@ use crate::supervisor::protocol::{
     ActionReport, ClockRequest, DiskRequest, Fault, ProgressMessage, Request,
 };
 
+/// The supervisor's response to an action on nodes.
+#[derive(Deserialize)]
+struct ActionResponse {
+    #[serde(flatten)]
+    report: ActionReport,
+    #[serde(default)]
+    injected: Vec<FaultDetails>,
+}
+
 /// Sends the request to the supervisor and prints the result for each node.
 pub(super) fn execute(context: &Context, request: &Request) -> Result<Exit, LabError> {
     let out = &context.out;
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let mut has_printed = false;
-    let report: Option<ActionReport> = {
+    let report: Option<ActionResponse> = {
         let progress = Progress::start(out, "working");
         connection.call(request, |message| {
             if let InterimMessage::News(ProgressMessage::Act(act)) = message {
@@ -31,10 +42,10 @@ pub(super) fn execute(context: &Context, request: &Request) -> Result<Exit, LabE
             true
         })?
     };
-    let Some(report) = report else {
+    let Some(ActionResponse { report, injected }) = report else {
         return Ok(Exit::Interrupted);
     };
-    ensemble::print_actions(out, &report, has_printed);
+    ensemble::print_actions_and_faults(out, &report, &injected, has_printed);
     Ok(report.exit)
 }
 
@@ -62,7 +73,7 @@ pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, LabError> 
 
 pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Disk(DiskRequest {
-        write_back: false,
+        write_back: args.write_back,
         nodes: context.targets(args.nodes)?,
         slow_fsync_ms: args.slow_fsync.map_or(0, millis),
         fail_every: args.fail_fsync.map_or(0, |_| args.every),
@@ -89,29 +100,6 @@ pub(super) fn clock(context: &Context, args: ClockArgs) -> Result<Exit, LabError
     execute(context, &request)
 }
 
-/// Parses the name of a signal that terminates a process, with or without the `SIG` prefix.
-fn fatal_signal(name: &str) -> Result<Signal, LabError> {
-    const FATAL: [&str; 7] = ["KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS"];
-    let upper = name.to_uppercase();
-    let bare = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let signal = FATAL
-        .contains(&bare)
-        .then(|| format!("SIG{bare}").parse().ok())
-        .flatten();
-    signal.ok_or_else(|| {
-        let guess = closest_match(bare, FATAL)
-            .map(|word| format!("; did you mean {word}?"))
-            .unwrap_or_default();
-        LabError::usage(format!(
-            "{name:?} is not a signal that terminates a server{guess}"
-        ))
-        .hint(format!(
-            "one of {}; to suspend a node, use `zklab pause`",
-            FATAL.join(" ")
-        ))
-    })
-}
-
 pub(super) fn pause(context: &Context, args: PauseArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Pause {
         nodes: context.targets(args.nodes)?,
@@ -133,17 +121,4 @@ pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, LabE
         server,
     });
     execute(context, &request)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn accepts_only_fatal_signals() {
-        assert_eq!(fatal_signal("term"), Ok(Signal::SIGTERM));
-        assert_eq!(fatal_signal("SIGKILL"), Ok(Signal::SIGKILL));
-        let failure = fatal_signal("STOP").unwrap_err();
-        assert!(failure.hint.unwrap().contains("pause"));
-    }
 }

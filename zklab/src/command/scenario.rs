@@ -7,20 +7,28 @@ use serde_json::json;
 use tabled::builder::Builder;
 use tabled::settings::Style;
 
-use super::Context;
+use super::{Context, events};
 use crate::cli::ScenarioCommand;
 use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::fault::description::server_argument;
+use crate::node::ServerKind;
+use crate::scenario::from_lab::{self, RecordedScenario};
 use crate::scenario::spec::discover::{self, scenarios};
 use crate::scenario::spec::schema::{TEMPLATE, schema};
 use crate::scenario::{Plan, Scenario, shell_path};
-use crate::supervisor::protocol::HexSeed;
+use crate::supervisor::command_log::CommandsReport;
+use crate::supervisor::protocol::{HexSeed, Request};
 
 /// Number of seeds for which `scenario check` builds a plan.
 const SEEDS_TO_CHECK: u64 = 100;
 
 pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, LabError> {
     match command {
-        ScenarioCommand::New { file } => create_scenario_file(context, &file),
+        ScenarioCommand::New {
+            file,
+            from_lab: true,
+        } => save_lab(context, &file),
+        ScenarioCommand::New { file, .. } => save_template(context, &file),
         ScenarioCommand::Check { files } => {
             for scenario in scenarios(&files, None)? {
                 check(context, &scenario)?;
@@ -47,15 +55,62 @@ pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, L
     }
 }
 
-fn create_scenario_file(context: &Context, file: &Path) -> Result<Exit, LabError> {
+fn create_file(file: &Path, text: &str) -> Result<(), LabError> {
     let name = file.display().to_string();
     let made = std::fs::File::create_new(file);
     let mut made = made.map_err(|error| {
         LabError::usage(format!("cannot create {name}: {error}"))
             .hint("existing files are never overwritten")
     })?;
-    made.write_all(TEMPLATE.as_bytes())
-        .doing(|| format!("cannot write {name}"))?;
+    made.write_all(text.as_bytes())
+        .doing(|| format!("cannot write {name}"))
+}
+
+fn save_lab(context: &Context, file: &Path) -> Result<Exit, LabError> {
+    let report: CommandsReport = context.request_supervisor(&Request::Commands)?;
+    let RecordedScenario {
+        text,
+        actions,
+        mut notes,
+    } = from_lab::record(&report, &events::fetch_all(context)?);
+    let name = file.display().to_string();
+    let mut run = format!(
+        "zklab run {} --seed {}",
+        shell_path(file),
+        HexSeed(report.up.seed)
+    );
+    if ServerKind::find(None).ok().as_ref() != Some(&report.up.server) {
+        run += &format!(
+            " --server {}",
+            shell_path(server_argument(&report.up.server))
+        );
+        notes.push("a scenario does not name its server, so keep --server".to_owned());
+    }
+    let text = format!("# Run with: {}\n{text}", run.replace(char::is_control, "?"));
+    Scenario::parse(&name, &text).map_err(|error| {
+        LabError::usage(format!(
+            "cannot save the lab as a TOML scenario: {}",
+            error.cause
+        ))
+    })?;
+    create_file(file, &text)?;
+    context.out.json(&json!({"v": 1, "cmd": "scenario new", "file": name, "actions": actions, "notes": notes, "run": run}));
+    let plural = if actions == 1 { "" } else { "s" };
+    context.out.line(&format!(
+        "created {name} with {actions} action{plural}; run it with `{run}`"
+    ));
+    context
+        .out
+        .line("note: a standard workload replaces the requests and the data of your own clients");
+    for note in notes {
+        context.out.line(&format!("note: {note}"));
+    }
+    Ok(Exit::Ok)
+}
+
+fn save_template(context: &Context, file: &Path) -> Result<Exit, LabError> {
+    create_file(file, TEMPLATE)?;
+    let name = file.display().to_string();
     context
         .out
         .json(&json!({"v": 1, "cmd": "scenario new", "file": name}));

@@ -33,6 +33,20 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, LabError> {
+    if let [word] = &args.nodes[..]
+        && let Ok(length) = crate::clock::duration(word)
+    {
+        context.out.line(&format!(
+            "sleeping for {word}; `zklab wait --timeout {word}` waits for a quorum instead"
+        ));
+        thread::sleep(length);
+        context.out.json(&json!({"v": 1, "cmd": "wait", "lab": context.lab, "for": "time", "nodes": [], "ms": length.as_secs_f64() * 1e3}));
+        return Ok(Exit::Ok);
+    }
+    wait_until_serving(context, args)
+}
+
+fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabError> {
     let begun_us = now_us();
     let deadline = Instant::now() + args.for_;
     let runtime = tokio::runtime::Builder::new_current_thread()

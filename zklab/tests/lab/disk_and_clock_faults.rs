@@ -31,7 +31,7 @@ fn clock_skew_persists_across_restarts_until_healed() {
     assert!((clock_offset(&lab, "/b") - HOUR_MS).abs() < TOLERANCE_MS);
     lab.expect(0, "restart all --rolling");
     assert!((clock_offset(&lab, "/c") - HOUR_MS).abs() < TOLERANCE_MS);
-    assert!(lab.expect(0, "status").contains("clock +1h"));
+    assert!(lab.expect(0, "status").contains("clock all jump +1h (n1)"));
     let healed = lab.expect(0, "heal clock --wait");
     assert!(healed.contains("3/3 voters serving"), "{healed}");
     assert!(clock_offset(&lab, "/d").abs() < TOLERANCE_MS);

@@ -24,4 +24,5 @@ mod takeovers;
 mod targets;
 mod testing_api;
 mod user_programs;
+mod vocabulary;
 mod watch;

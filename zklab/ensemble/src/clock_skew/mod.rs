@@ -132,7 +132,7 @@ pub fn parse_jump(text: &str) -> Result<i64, String> {
 }
 
 /// Formats a signed duration in the largest unit that divides it, such as `+1h` or `-90s`.
-fn format_signed(us: i64) -> String {
+pub(crate) fn format_signed(us: i64) -> String {
     const UNITS: [(i64, &str); 4] = [
         (3_600_000_000, "h"),
         (60_000_000, "m"),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use zkd_proto::prng::Prng;
 
 use super::Ensemble;
+use super::action_scope::ActionScope;
 use super::target::Target;
 use crate::clock::now_us;
 use crate::clock_skew::Skew;
@@ -122,6 +123,9 @@ pub(super) struct FaultRegistry {
     active: Vec<Fault>,
     /// The effects of the active faults that have a single target, by fault id.
     effects: BTreeMap<String, FaultEffect>,
+    /// For each active `drop` or `hold` fault, the ends of the connections that it blocks, and since
+    /// when.
+    blocked_connections: Vec<(String, [NodeId; 2], u64)>,
     /// The lab's seed.
     seed: u64,
     /// Number of seeds drawn for each node.
@@ -159,7 +163,7 @@ impl Ensemble {
     /// Registers the fault as active on all its nodes and links since `at_us` (system clock).
     pub fn register_active_fault(&self, at_us: u64, mut fault: Fault) {
         fault.at_us = at_us;
-        self.emit_fault_event(at_us, &fault, true);
+        self.emit_injection(at_us, &fault);
         self.registry().active.push(fault);
     }
 
@@ -240,7 +244,7 @@ impl Ensemble {
 
     /// Records an instantaneous fault, as a start event and an end event with the same time.
     pub fn record_instant_fault(&self, at_us: u64, fault: &Fault) {
-        self.emit_fault_event(at_us, fault, true);
+        self.emit_injection(at_us, fault);
         self.emit_fault_event(at_us, fault, false);
     }
 
@@ -260,9 +264,15 @@ impl Ensemble {
             let mut registry = self.registry();
             let index = registry.active.iter().position(|fault| fault.id == id)?;
             registry.effects.remove(id);
+            registry
+                .blocked_connections
+                .retain(|(fault, ..)| fault != id);
             registry.active.remove(index)
         };
         fault.fault.push_str(note);
+        if let Some(scope) = ActionScope::current() {
+            scope.changes().healed_ids.push(fault.id.clone());
+        }
         self.emit_fault_event(at_us, &fault, false);
         Some(fault)
     }
@@ -324,15 +334,51 @@ impl Ensemble {
         }
     }
 
-    fn emit_fault_event(&self, at_us: u64, fault: &Fault, is_on: bool) {
-        let note = FaultDetails {
+    /// Records that a fault blocks the quorum connection between two nodes from `at_us` on.
+    pub(crate) fn record_blocked_connection(&self, id: &str, ends: [NodeId; 2], at_us: u64) {
+        let blocked = &mut self.registry().blocked_connections;
+        blocked.retain(|(fault, known, _)| fault != id || *known != ends);
+        blocked.push((id.to_owned(), ends, at_us));
+    }
+
+    /// Returns the id of a fault that has blocked a connection between two nodes after `since_us`.
+    pub(super) fn fault_blocking_connection(
+        &self,
+        nodes: [NodeId; 2],
+        since_us: u64,
+    ) -> Option<String> {
+        let registry = self.registry();
+        let mut blocked = registry.blocked_connections.iter();
+        let found = blocked.find(|(_, ends, at_us)| {
+            *at_us > since_us && ends.iter().all(|end| nodes.contains(end))
+        });
+        found.map(|(id, ..)| id.clone())
+    }
+
+    /// Emits the first event of a fault, and attributes the fault to the current action.
+    fn emit_injection(&self, at_us: u64, fault: &Fault) {
+        self.emit_fault_event(at_us, fault, true);
+        if let Some(scope) = ActionScope::current() {
+            scope
+                .changes()
+                .injected
+                .push(self.fault_details(at_us, fault));
+        }
+    }
+
+    fn fault_details(&self, at_us: u64, fault: &Fault) -> FaultDetails {
+        FaultDetails {
             id: fault.id.clone(),
             fault: fault.fault.clone(),
             what: fault.what,
             nodes: fault.nodes.clone(),
             links: fault.links.clone(),
             effective_us: self.journal.since_start(at_us),
-        };
+        }
+    }
+
+    fn emit_fault_event(&self, at_us: u64, fault: &Fault, is_on: bool) {
+        let note = self.fault_details(at_us, fault);
         let node = match fault.nodes[..] {
             [node] => Some(node),
             _ => None,

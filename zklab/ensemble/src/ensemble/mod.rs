@@ -5,12 +5,14 @@
 //! event. The lab uses these cached states for its own timing. The status shown to the user comes
 //! from new probes instead (`ensemble::status`).
 
+pub(crate) mod action_scope;
 pub mod apps;
 pub mod epochs;
 pub mod event_log;
 pub mod faults;
 mod members;
 pub mod poll;
+mod quorum;
 mod relay;
 pub mod select;
 pub mod status;

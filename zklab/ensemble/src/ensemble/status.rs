@@ -9,7 +9,7 @@ use zkd_proto::ids::Zxid;
 
 use super::apps::AppStatus;
 use super::faults::Fault;
-use super::{Ensemble, ReportedState};
+use super::{Ensemble, ReportedState, quorum};
 use crate::clock::now_us;
 use crate::event::{FaultKind, HexZxid, Role};
 use crate::id::NodeId;
@@ -157,7 +157,7 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// Whether a leader is serving with a quorum.
     pub quorum: bool,
-    /// Number of voters that are serving.
+    /// Number of voters that follow the leader and can reach it, including the leader.
     pub have: usize,
     /// Number of voters needed for a quorum.
     pub need: usize,
@@ -237,13 +237,11 @@ pub async fn probe_all_nodes(lab: &Ensemble) -> Status {
         .collect();
     let leader = find_leader_and_mark_stale(&mut nodes);
     fill_lag(&mut nodes, leader);
-    let leader = nodes.iter().find(|node| Some(node.id) == leader);
-    let have = nodes
-        .iter()
-        .filter(|n| n.state == NodeState::Serving && n.membership == VotingRole::Voter)
-        .filter(|n| !n.is_leader() || Some(n.id) == leader.map(|leader| leader.id))
-        .count();
     let need = lab.quorum_size();
+    let obstacle =
+        |node: &NodeStatus, leader: &NodeStatus| quorum::find_obstacle(lab, node, leader);
+    let have = quorum::count_and_mark(&mut nodes, leader, need, obstacle);
+    let leader = nodes.iter().find(|node| Some(node.id) == leader);
     Status {
         v: 1,
         cmd: "status".to_owned(),

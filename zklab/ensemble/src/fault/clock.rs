@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::action::{ActionReport, NodeAction, build_action_report, select_nodes};
+use super::description::describe;
 use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
@@ -88,7 +89,8 @@ pub async fn skew_or_restore_clocks(
         }
         let mut text = "wall clock restored".to_owned();
         if !request.reset {
-            let fault = lab.new_fault(FaultKind::Clock, format!("wall clock {skew} on {id}"));
+            let description = describe(&Request::Clock(request.clone()), &[id]);
+            let fault = lab.new_fault(FaultKind::Clock, description);
             let effect = FaultEffect {
                 skew: Some(skew),
                 ..FaultEffect::new(Target::Node(id), is_timed)

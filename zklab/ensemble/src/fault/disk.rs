@@ -17,7 +17,7 @@ use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };
-use super::{HealTimer, Request};
+use super::{HealTimer, Request, description};
 use crate::clock::now_us;
 use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk};
 use crate::ensemble::Ensemble;
@@ -135,10 +135,10 @@ fn require_interception(lab: &Ensemble, mode: InterceptMode) -> Result<(), LabEr
 /// Flips a bit in one file of each selected node. The nodes must be down.
 async fn flip_bits(
     lab: &Arc<Ensemble>,
-    selectors: &[String],
+    request: &DiskRequest,
     flip: FlipTarget,
 ) -> Result<ActionReport, LabError> {
-    let (nodes, _) = select_nodes(lab, selectors).await?;
+    let (nodes, _) = select_nodes(lab, &request.nodes).await?;
     if let Some(id) = nodes
         .iter()
         .find(|id| lab.reported_state(**id).process.is_some())
@@ -167,7 +167,10 @@ async fn flip_bits(
         if let Some(disk) = lab.disk(id)? {
             disk.mark_all_durable().doing(context)?;
         }
-        let fault = lab.new_fault(FaultKind::Disk, describe_bit_flip(id, &flipped));
+        let fault = lab.new_fault(
+            FaultKind::Disk,
+            format!("{}: {flipped}", describe(request, id)),
+        );
         lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
         acts.push(NodeAction {
             id,
@@ -210,7 +213,7 @@ pub async fn inject_disk_fault(
     request: &DiskRequest,
 ) -> Result<ActionReport, LabError> {
     if let Some(flip) = request.bitflip {
-        return flip_bits(lab, &request.nodes, flip).await;
+        return flip_bits(lab, request, flip).await;
     }
     if request.write_back {
         return write_back(lab, &request.nodes).await;
@@ -234,7 +237,7 @@ pub async fn inject_disk_fault(
             InterceptMode::Syncs
         },
     )?;
-    let text = describe(config);
+    let text = brief(config);
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
     for id in &nodes {
         disk_of(lab, *id)?;
@@ -248,7 +251,7 @@ pub async fn inject_disk_fault(
                 lab.mark_fault_healed(now_us(), &earlier);
             }
         }
-        let fault = lab.new_fault(FaultKind::Disk, format!("{text} on {id}"));
+        let fault = lab.new_fault(FaultKind::Disk, describe(request, id));
         let effect = FaultEffect {
             disk: Some(config),
             ..FaultEffect::new(Target::Node(id), is_timed)
@@ -329,7 +332,7 @@ impl DiskEffect {
     fn from_description(text: &str) -> Self {
         if text.starts_with("power cut") {
             Self::PowerCut
-        } else if text.starts_with("bit flip") {
+        } else if text.starts_with("bit flip") || text.contains(" bitflip ") {
             Self::BitFlip
         } else {
             Self::FaultyIo {
@@ -344,21 +347,11 @@ fn describe_power_cut(id: NodeId, loss: &impl Display) -> String {
     format!("power cut of {id}: {loss}")
 }
 
-fn describe_bit_flip(id: NodeId, bit: &impl Display) -> String {
-    format!("bit flip on {id}: {bit}")
+fn describe(request: &DiskRequest, id: NodeId) -> String {
+    description::describe(&Request::Disk(request.clone()), &[id])
 }
 
-/// Describes a disk fault that Chaos Mesh injects.
-pub fn describe_cluster_fault(disk: &DiskRequest) -> String {
-    let effects = [
-        (disk.slow_fsync_ms > 0).then(|| format!("fsync slower by {} ms", disk.slow_fsync_ms)),
-        (disk.fail_every > 0).then(|| format!("1 in {} fsyncs fails", disk.fail_every)),
-        disk.full.then(|| "disk full".to_owned()),
-    ];
-    Vec::from_iter(effects.into_iter().flatten()).join(", ")
-}
-
-fn describe(config: DiskFaultConfig) -> String {
+fn brief(config: DiskFaultConfig) -> String {
     let slow =
         (!config.slow.is_zero()).then(|| format!("slow-fsync {} ms", config.slow.as_millis()));
     let fails = match config.fail_every {
@@ -485,7 +478,7 @@ mod tests {
             DiskEffect::PowerCut
         );
         assert_eq!(
-            effect(describe_bit_flip(node, &detail)),
+            effect(format!("bit flip on {node}: {detail}")),
             DiskEffect::BitFlip
         );
         for (fail_every, full) in [(0, false), (0, true), (1, false), (25, false), (25, true)] {
@@ -498,7 +491,7 @@ mod tests {
                 fail_every,
                 full,
             };
-            assert_eq!(effect(describe(config)), expected);
+            assert_eq!(effect(brief(config)), expected);
             let request = DiskRequest {
                 write_back: false,
                 nodes: Vec::new(),
@@ -508,7 +501,10 @@ mod tests {
                 bitflip: None,
                 for_ms: None,
             };
-            assert_eq!(effect(describe_cluster_fault(&request)), expected);
+            assert_eq!(effect(describe(&request, node)), expected);
+            let bitflip = Some(FlipTarget::Log);
+            let flip = describe(&DiskRequest { bitflip, ..request }, node);
+            assert_eq!(effect(flip), DiskEffect::BitFlip);
         }
     }
 }

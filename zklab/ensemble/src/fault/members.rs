@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Request;
 use super::registry::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, validate_node,
+    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, take_server, validate_node,
 };
 use crate::node::{ServerKind, VotingRole};
 
@@ -44,14 +44,20 @@ pub fn is_add_step(action: &str) -> bool {
 }
 
 fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseError> {
+    let mut words = words.to_vec();
+    let server = if words[0] == "add" {
+        take_server(&mut words)?
+    } else {
+        None
+    };
     let add = |membership| {
         Request::Add(AddRequest {
             membership,
-            server: None,
+            server,
             timeout_ms: ADDED_NODE_SERVE_TIMEOUT_MS,
         })
     };
-    let request = match words {
+    let request = match &words[..] {
         ["add"] => add(VotingRole::Voter),
         ["add", "observer"] => add(VotingRole::Observer),
         ["rm", node] => {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::description::describe;
 use super::heal::{self, HealReport, HealScope};
 use super::links::selector::{SelectorResolver, link_names};
 use super::network::emulator;
@@ -38,9 +39,6 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     chaos: "",
     step: |words, options, count| parse_step(words[0], &words[1..], options, count),
 };
-
-/// Maximum number of senders or receivers listed in a fault's description.
-const NODES_LISTED_MAX: usize = 3;
 
 /// End of the description in the `fault.off` event of a rule that intercepted no message.
 const NEVER_MATCHED_SUFFIX: &str = ": never matched";
@@ -273,6 +271,10 @@ pub fn record_interception(
         )
     };
     let (fault, text, catch) = update;
+    // Votes use a connection of their own.
+    if note.vote.is_none() {
+        lab.record_blocked_connection(&fault, [note.from, note.to], observed.at_us);
+    }
     lab.set_fault_description(observed.at_us, &fault, &describe_match(&text, &catch));
     rules.match_count.send_modify(|count| *count += 1);
 }
@@ -361,7 +363,8 @@ pub async fn install_drop_or_hold_rule(
     } else {
         FaultKind::Drop
     };
-    let text = describe(request, &filter);
+    let hit = selected_nodes(selection, &filter);
+    let text = describe(&Request::Withhold(request.clone()), &hit);
     let pairs = filter
         .from
         .iter()
@@ -484,38 +487,17 @@ fn command_name(hold: bool) -> &'static str {
     if hold { "hold" } else { "drop" }
 }
 
-/// Describes the fault, such as `hold ACKEPOCH from n2 to n4, starting at match 3`.
-fn describe(request: &DropOrHoldRequest, filter: &MessageFilter) -> String {
-    let selection = &request.message;
-    let mut text = format!("{} {}", command_name(request.hold), filter.name);
-    let side = |prefix: &str, selectors: &[String], slots: &[usize]| {
-        if selectors.is_empty() {
-            return String::new();
-        }
-        let names: Vec<String> = slots
-            .iter()
-            .take(NODES_LISTED_MAX)
-            .map(|place| NodeId::from_index(*place).to_string())
-            .collect();
-        let more = if slots.len() > NODES_LISTED_MAX {
-            " …"
-        } else {
-            ""
-        };
-        format!(" {prefix} {}{more}", names.join(" "))
-    };
-    text.push_str(&side("from", &selection.from, &filter.from));
-    text.push_str(&side("to", &selection.to, &filter.to));
-    if let Some(zxid) = selection.zxid {
-        text.push_str(&format!(" with zxid {zxid}"));
-    }
-    if selection.nth > 1 {
-        text.push_str(&format!(", starting at match {}", selection.nth));
-    }
-    if selection.count > 1 {
-        text.push_str(&format!(", {} messages", selection.count));
-    }
-    text
+/// Returns the senders and then the receivers that the request selects explicitly.
+fn selected_nodes(selection: &MessageSelection, filter: &MessageFilter) -> Vec<NodeId> {
+    let sides = [(&selection.from, &filter.from), (&selection.to, &filter.to)];
+    let named = sides
+        .into_iter()
+        .filter(|(selectors, _)| !selectors.is_empty());
+    named
+        .flat_map(|(_, slots)| slots)
+        .copied()
+        .map(NodeId::from_index)
+        .collect()
 }
 
 /// Removes the fault's rule and releases held messages. Returns when this took effect.

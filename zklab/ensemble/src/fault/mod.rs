@@ -8,6 +8,7 @@ pub mod action;
 pub mod amount;
 pub mod client;
 pub mod clock;
+pub mod description;
 pub mod disk;
 pub mod heal;
 pub mod links;
@@ -19,6 +20,7 @@ pub mod partition;
 pub mod process;
 pub mod registry;
 pub(crate) mod signal;
+pub mod syntax;
 pub mod takeover;
 
 use std::sync::Arc;

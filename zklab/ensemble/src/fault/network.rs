@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::amount::Unit;
+use super::description::describe;
 use super::heal::{self, HealReport, HealScope};
 use super::links::active::{FaultLayer, HealOutcome, LinkEffect};
 use super::links::applications::check_coverage;
@@ -52,8 +53,9 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 };
 
 /// Names of the link settings that a step accepts.
-const LINK_KEYS: [&str; 10] = [
+const LINK_KEYS: [&str; 11] = [
     "delay", "jitter", "loss", "burst", "dup", "reorder", "corrupt", "rate", "queue", "profile",
+    "trace",
 ];
 
 /// Request to change or show the state of the network.
@@ -229,15 +231,15 @@ pub async fn inject_link_fault(
     let resolver = SelectorResolver::new(ensemble, selectors).await;
     let links = resolver.all_links(selectors)?;
     let nodes = endpoint_nodes(ensemble, &links);
-    let mut what = format!("link set {}", selectors.join(" "));
-    if let [node] = nodes[..]
-        && !what.contains(&node.to_string())
-    {
-        what += &format!(" ({node})");
-    }
-    if spec.profile.is_some() || spec.trace.is_some() {
-        what += &format!(" ({})", spec.brief());
-    }
+    let request = Request::Network(NetworkRequest::LinkSet {
+        links: selectors.to_vec(),
+        change: spec.change,
+        profile: spec.profile.clone(),
+        trace: spec.trace.clone(),
+        for_ms: duration.for_ms,
+        wait: duration.wait,
+    });
+    let what = describe(&request, &nodes);
     let fault = ensemble
         .new_fault(FaultKind::Link, what)
         .brief(spec.brief())
@@ -573,7 +575,9 @@ fn parse_step(
             lasts_us: 0,
         });
     }
-    let first = words.iter().position(|word| LINK_KEYS.contains(word));
+    let first = words
+        .iter()
+        .position(|word| LINK_KEYS.contains(word) && !(*word == "trace" && options.has_app(word)));
     let (links, settings) = words.split_at(first.unwrap_or(words.len()));
     let links = validate_links(links, options, node_count)?;
     if links.is_empty() {
@@ -589,8 +593,15 @@ fn parse_step(
         }
         settings => (None, settings),
     };
+    let (trace, settings) = match settings {
+        ["trace", file, rest @ ..] => {
+            let found = LinkSettingsTrace::open(file.as_ref());
+            (Some(found.map_err(StepParseError::from_lab_error)?), rest)
+        }
+        settings => (None, settings),
+    };
     let change = parse_link_change(settings)?;
-    if change.is_empty() && profile.is_none() {
+    if change.is_empty() && profile.is_none() && trace.is_none() {
         return Err(StepParseError::new("\"link\" needs at least one setting")
             .hint("link n1:n2 delay 20ms loss 1%"));
     }
@@ -599,7 +610,7 @@ fn parse_step(
             links,
             change,
             profile,
-            trace: None,
+            trace,
             for_ms: options.for_us.map(us_to_ms_ceil),
             wait: false,
         }),

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use zkd_proto::prng::Prng;
 
 use super::amount::Unit;
+use super::description::{action_of, describe};
 use super::links::active::{FaultLayer, LinkEffect};
 use super::links::applications::describe_remaining_links;
 use super::links::partition::{self, LATER_NODE, LinkEnds};
@@ -23,8 +24,8 @@ use super::registry::{
     validate_nodes,
 };
 use super::{FaultContext, Request};
-use crate::ensemble::Ensemble;
 use crate::ensemble::target::Target;
+use crate::ensemble::{Ensemble, select};
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
@@ -119,21 +120,22 @@ pub async fn partition(
         // These block the quorum and election ports, which only servers use.
         (plan.links).retain(|(from, to)| *from.max(to) < FIRST_NON_NODE_ENDPOINT);
     }
-    let blocks_clients =
-        request.clients == ClientScope::Include && plan.isolated_servers().count() > 0;
-    if plan.links.is_empty() && !blocks_clients {
-        let mut report = fault_report(ensemble, "partition", plan.description, Vec::new());
-        report.done = request.style.past_tense().to_owned();
-        report.exit = Exit::Missed;
-        return Ok(report);
-    }
     let nodes: Vec<NodeId> = if plan.isolated_slots.is_empty() {
         endpoint_nodes(ensemble, &plan.links)
     } else {
         plan.isolated_servers().collect()
     };
+    let description = plan.describe(ensemble, request, &nodes);
+    let blocks_clients =
+        request.clients == ClientScope::Include && plan.isolated_servers().count() > 0;
+    if plan.links.is_empty() && !blocks_clients {
+        let mut report = fault_report(ensemble, "partition", description, Vec::new());
+        report.done = request.style.past_tense().to_owned();
+        report.exit = Exit::Missed;
+        return Ok(report);
+    }
     let fault = ensemble
-        .new_fault(FaultKind::Partition, plan.description.clone())
+        .new_fault(FaultKind::Partition, description)
         .brief(plan.brief)
         .on_nodes(nodes)
         .on_links(link_names(ensemble, &plan.links));
@@ -166,7 +168,7 @@ pub async fn partition(
     let mut report = inject(lab, "partition", fault, layer, duration).await?;
     report.done = request.style.past_tense().to_owned();
     let remaining = describe_remaining_links(ensemble, &plan.isolated_slots, &plan.links);
-    report.notes.extend(remaining);
+    report.notes.extend(remaining.into_iter().chain(plan.note));
     Ok(report)
 }
 
@@ -238,8 +240,6 @@ async fn toggle_until_healed(lab: Arc<FaultContext>, id: String, period_ms: u64,
 /// A partition whose nodes and links have been resolved, before it is injected.
 #[derive(Debug)]
 struct PartitionPlan {
-    /// Human-readable description, with the chosen nodes.
-    description: String,
     /// Short label for the affected nodes, such as `isolated`.
     brief: &'static str,
     /// Network slots of the isolated side; empty if the partition has no two sides.
@@ -248,9 +248,23 @@ struct PartitionPlan {
     links: Vec<LinkEnds>,
     /// The links to block for a node that is added later.
     later_links: Vec<LinkEnds>,
+    /// Explanation of how the arguments were read.
+    note: Option<String>,
 }
 
 impl PartitionPlan {
+    /// Returns the fault's description, with the isolated side or else with `nodes`.
+    fn describe(&self, lab: &Ensemble, request: &PartitionRequest, nodes: &[NodeId]) -> String {
+        let isolated = Vec::from_iter(self.isolated_slots.iter().map(|slot| lab.slot_name(*slot)));
+        let lists_nodes = select::split(&request.words).all(|name| name.parse::<NodeId>().is_ok());
+        let request = Request::Network(NetworkRequest::Partition(request.clone()));
+        match isolated[..] {
+            _ if lists_nodes => action_of(&request).unwrap_or_default(),
+            [] => describe(&request, nodes),
+            _ => describe(&request, &isolated),
+        }
+    }
+
     /// Returns the servers on the isolated side.
     fn isolated_servers(&self) -> impl Iterator<Item = NodeId> {
         let targets = self.isolated_slots.iter().copied().map(Target::from_slot);
@@ -258,7 +272,7 @@ impl PartitionPlan {
     }
 }
 
-/// Resolves a partition kind and its arguments to a description, an isolated group and links.
+/// Resolves a partition kind and its arguments to an isolated group and links.
 async fn resolve_partition(
     lab: &FaultContext,
     words: &[String],
@@ -276,12 +290,11 @@ async fn resolve_partition(
         _ => Vec::new(),
     };
     let names = SelectorResolver::new(ensemble, &selectors).await;
-    let what = words.join(" ");
     let without_sides = |brief, later_links, links| PartitionPlan {
-        description: what.clone(),
         brief,
         isolated_slots: Vec::new(),
         later_links,
+        note: None,
         links,
     };
     let on_links = |brief, link| {
@@ -328,13 +341,12 @@ async fn resolve_partition(
         }
         _ => return Err(unknown_kind(words)),
     };
-    Ok(isolation_plan(ensemble, &what, brief, &[group], clients))
+    Ok(isolation_plan(ensemble, brief, &[group], clients))
 }
 
 /// Returns the plan that cuts each group off from all other nodes, including those added later.
 fn isolation_plan(
     lab: &Ensemble,
-    what: &str,
     brief: &'static str,
     groups: &[Vec<usize>],
     clients: ClientScope,
@@ -355,13 +367,12 @@ fn isolation_plan(
         let apps = Vec::from_iter(apps.filter(|app| isolated_slots.contains(app)));
         links.extend(between(&apps, &[HOST_CLIENTS_ENDPOINT]));
     }
-    let names: Vec<String> = isolated_slots.iter().map(|n| lab.slot_name(*n)).collect();
     PartitionPlan {
-        description: format!("{what} ({})", names.join(" ")),
         brief,
         links,
         later_links: between(&isolated_slots, &[LATER_NODE]),
         isolated_slots,
+        note: None,
     }
 }
 
@@ -390,28 +401,30 @@ async fn groups_plan(
         }
         groups.push(group);
     }
-    groups.push(partition::complement(&lab.slots(), &groups.concat()));
+    let rest = partition::complement(&lab.slots(), &groups.concat());
+    let note = (groups.len() > 1 && !rest.is_empty()).then(|| {
+        let names = Vec::from_iter(rest.iter().map(|slot| lab.slot_name(*slot))).join(",");
+        format!("each argument is one side, and {names} is another; `cut A:B` cuts a single link")
+    });
+    groups.push(rest);
     groups.sort_by_key(Vec::len);
     let largest = groups.pop().unwrap_or_default();
-    let what = format!("partition {}", words.join(" "));
-    let mut plan = isolation_plan(lab, &what, "cut off", &groups, clients);
+    let mut plan = isolation_plan(lab, "cut off", &groups, clients);
     // Applications and `clients` may be listed in the largest group too.
     let mut others = between(&plan.isolated_slots, &largest);
     others.retain(|link| !plan.links.contains(link));
     plan.links.extend(others);
-    plan.description = what;
-    Ok(plan)
+    Ok(PartitionPlan { note, ..plan })
 }
 
 /// Returns the plan that blocks new connections from all other servers to `group`.
 fn firewall_plan(lab: &Ensemble, group: Vec<usize>) -> PartitionPlan {
-    let names: Vec<String> = group.iter().map(|slot| lab.slot_name(*slot)).collect();
     PartitionPlan {
-        description: format!("{FIREWALL} {}", names.join(",")),
         brief: FIREWALL,
         links: one_way(&lab.slots(), &group),
         later_links: one_way(&[LATER_NODE], &group),
         isolated_slots: group,
+        note: None,
     }
 }
 
@@ -447,8 +460,10 @@ fn unknown_kind(words: &[String]) -> LabError {
         .copied()
         .chain(["one-way", "cut", FLAP, FIREWALL]);
     let guess = closest_match(kind, all)
-        .filter(|word| *word != kind)
-        .map(|word| format!("; did you mean {word}?"))
+        .map(|word| match word == kind {
+            true => format!("; {kind} takes other arguments"),
+            false => format!("; did you mean {word}?"),
+        })
         .unwrap_or_default();
     LabError::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
         .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, firewall NODE, flap NODE|A:B, or groups such as n1,n2 n3,n4,n5")
@@ -515,10 +530,7 @@ fn parse_step(
         for_ms: options.for_us.map(us_to_ms_ceil),
         wait: false,
     };
-    check_options(&request).map_err(|failure| StepParseError {
-        cause: failure.cause,
-        hint: failure.hint,
-    })?;
+    check_options(&request).map_err(StepParseError::from_lab_error)?;
     Ok(ParsedStep {
         request: Request::Network(NetworkRequest::Partition(request)),
         needs: RequiredLabFeatures::emulated_links_only(),
@@ -544,7 +556,9 @@ fn validate_arguments(
         ("one-way", [link]) if link.contains('>') => {
             drop(validate_links(rest, options, node_count)?)
         }
-        ("cut", [link]) if link.contains(':') => drop(validate_links(rest, options, node_count)?),
+        ("cut", [link]) if link.contains([':', '>']) => {
+            drop(validate_links(rest, options, node_count)?)
+        }
         ("flap", [link]) => drop(validate_links(&[*link], options, node_count)?),
         ("flap", _) => {
             return Err(

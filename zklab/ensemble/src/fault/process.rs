@@ -16,9 +16,10 @@ use super::disk::PowerCutOptions;
 use super::network::FaultDuration;
 use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, take_flag,
-    us_to_ms_ceil, validate_nodes_or_apps,
+    take_server, us_to_ms_ceil, validate_nodes_or_apps,
 };
 use super::signal::{self, Termination};
+use super::syntax::{fatal_signal, take_last_value};
 use super::{FaultContext, HealTimer, Request};
 use crate::clock::{ms, now_us};
 use crate::disk::InterceptMode;
@@ -35,7 +36,15 @@ pub use crate::compat::in_fault_process::*;
 /// Entry of the process faults in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["kill", "stop", "start", "restart", "pause", "resume"],
-    how: &["as", "rolling", "hard", "lose-unsynced", "torn"],
+    how: &[
+        "as",
+        "rolling",
+        "hard",
+        "lose-unsynced",
+        "torn",
+        "signal",
+        "server",
+    ],
     random: Some("process"),
     sort: Some("proc"),
     chaos: r#"  { kind = "process", do = ["kill", "pause"], weight = 3, max_down = "minority" },
@@ -346,6 +355,11 @@ fn parse_step(
 ) -> Result<ParsedStep, StepParseError> {
     let mut rest = rest.to_vec();
     let is_restart = verb == "restart";
+    let (server, signal) = match verb {
+        "restart" if !options.has_app("server") => (take_server(&mut rest)?, None),
+        "kill" if !options.has_app("signal") => (None, take_last_value(&mut rest, "signal")),
+        _ => (None, None),
+    };
     let rolling = is_restart && take_flag(&mut rest, "rolling");
     let hard = is_restart && take_flag(&mut rest, "hard");
     let (lose_unsynced, torn) = if verb == "kill" {
@@ -353,25 +367,15 @@ fn parse_step(
     } else {
         (false, false)
     };
-    let mut mode = options.as_.as_deref();
-    if let [.., "as", value] = rest[..] {
-        if verb != "kill" {
-            return Err(StepParseError::new(format!(
-                "{verb:?} does not accept \"as\""
-            )));
-        }
-        mode = Some(value);
-        rest.truncate(rest.len() - 2);
-    }
     if rest.is_empty() {
         return Err(StepParseError::new(format!("{verb:?} needs a node"))
             .hint("n1, n2 … or a role: leader, followers, minority, all"));
     }
     let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
-    let is_host = mode == Some("host");
+    let is_host = options.as_.as_deref() == Some("host");
     reject_apps_mixed_with_servers(&nodes, options, lose_unsynced || is_host || rolling)?;
     let request = match verb {
-        "kill" => kill_request(nodes, mode, options, (lose_unsynced, torn))?,
+        "kill" => kill_request(nodes, signal, options, (lose_unsynced, torn))?,
         "stop" => Request::Stop {
             nodes,
             for_ms: options.for_us.map(us_to_ms_ceil),
@@ -388,7 +392,7 @@ fn parse_step(
             nodes,
             rolling,
             hard,
-            server: None,
+            server,
         },
     };
     let duration_us = options.for_us.or(options.restart_after_us).unwrap_or(0);
@@ -447,11 +451,12 @@ fn take_power_cut_flags(words: &mut Vec<&str>) -> Result<(bool, bool), StepParse
 
 fn kill_request(
     nodes: Vec<String>,
-    mode: Option<&str>,
+    signal: Option<&str>,
     options: &StepOptions,
     (lose_unsynced, torn): (bool, bool),
 ) -> Result<Request, StepParseError> {
-    let death = match mode {
+    let signal = signal.map_or(Ok(Signal::SIGKILL), fatal_signal);
+    let death = match options.as_.as_deref() {
         None | Some("process") => FailureMode::Process,
         Some("host") => FailureMode::Host,
         Some(value) => {
@@ -461,7 +466,7 @@ fn kill_request(
     };
     Ok(Request::Kill {
         nodes,
-        signal: Signal::SIGKILL as i32,
+        signal: signal.map_err(StepParseError::from_lab_error)? as i32,
         restart_after_ms: options.restart_after_us.map(us_to_ms_ceil),
         lose_unsynced,
         torn,

@@ -9,11 +9,13 @@ use super::amount::Unit;
 use super::clock::ClockRequest;
 use super::disk::DiskRequest;
 use super::network::NetworkRequest;
+use super::syntax::{self, Completion};
 use super::{Request, client, clock, disk, heal, members, message, network, partition, process};
 use crate::disk::InterceptMode;
 use crate::ensemble::select;
-use crate::error::closest_match;
+use crate::error::{LabError, closest_match};
 use crate::id::NodeId;
+use crate::node::ServerKind;
 
 /// Describes one kind of fault to the step parser and the scenario generator.
 #[derive(Debug)]
@@ -54,8 +56,8 @@ pub fn random_kinds() -> Vec<&'static str> {
 /// Returns true if the token is a keyword that follows a step's node selectors.
 #[must_use]
 pub fn is_option_keyword(token: &str) -> bool {
-    const COMMON_OPTION_KEYWORDS: [&str; 5] =
-        ["for", "restart-after", "style", "clients", "period"];
+    const COMMON_OPTION_KEYWORDS: [&str; 6] =
+        ["for", "restart-after", "style", "clients", "period", "wait"];
     COMMON_OPTION_KEYWORDS.contains(&token) || TABLE.iter().any(|row| row.how.contains(&token))
 }
 
@@ -147,6 +149,13 @@ impl StepParseError {
 }
 
 impl StepParseError {
+    pub(super) fn from_lab_error(error: LabError) -> Self {
+        Self {
+            cause: error.cause,
+            hint: error.hint,
+        }
+    }
+
     pub(super) fn hint(mut self, hint: &str) -> Self {
         self.hint = Some(hint.to_owned());
         self
@@ -158,11 +167,13 @@ impl StepParseError {
 /// # Errors
 /// Fails if a token is unknown, or an option does not apply to the action.
 pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep, StepParseError> {
+    let text = &syntax::to_step(text, &options.apps)?;
     if let Some((text, options)) = super::owner::with_placeholder(text, options)? {
         return parse(&text, &options, nodes);
     }
     let mut words: Vec<&str> = text.split_whitespace().collect();
     reject_repeated_keywords(&words)?;
+    let completion = Completion::take(&mut words, &options.apps)?;
     let options = &take_trailing_options(&mut words, options)?;
     let Some(verb) = words.first() else {
         return Err(StepParseError::new("the step's action is empty"));
@@ -172,10 +183,15 @@ pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep,
         .find(|descriptor| descriptor.verbs.contains(verb))
     else {
         let known: Vec<&str> = TABLE.iter().flat_map(|row| row.verbs).copied().collect();
+        let scenario_verbs = ["kill-leader", "wait"]
+            .into_iter()
+            .filter(|one| one != verb);
+        let known = Vec::from_iter(known.into_iter().chain(scenario_verbs));
         return Err(StepParseError::unknown_token("action", verb, &known));
     };
-    let parsed = (descriptor.step)(&words, options, nodes)?;
+    let mut parsed = (descriptor.step)(&words, options, nodes)?;
     check_options(text, options, &parsed.request)?;
+    completion.apply(&mut parsed)?;
     Ok(parsed)
 }
 
@@ -337,6 +353,13 @@ pub(super) fn split_nodes_and_settings<'a, 'b>(
         keys.contains(word) || index > 0 && validate_nodes(&[*word], node_count).is_err()
     });
     words.split_at(first.unwrap_or(words.len()))
+}
+
+/// Removes `server VALUE` from the end of a step, and locates that server.
+pub(super) fn take_server(words: &mut Vec<&str>) -> Result<Option<ServerKind>, StepParseError> {
+    let wanted = syntax::take_last_value(words, "server");
+    let server = wanted.map(|wanted| ServerKind::find(Some(wanted)));
+    server.transpose().map_err(StepParseError::from_lab_error)
 }
 
 pub(super) fn missing_value(key: &str) -> StepParseError {

@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use zkd_proto::log;
 
+use super::description::with_targets;
 use super::process::{FailureMode, STOP_TIMEOUT};
 use super::{FaultContext, network};
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
+use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::faults::{Fault, FaultEffect};
 use crate::ensemble::target::Target;
 use crate::error::LabError;
@@ -22,6 +24,21 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum wait for a process to stop. A process in an uninterruptible system call stops only
 /// when that call returns.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Describes a fault by the current action. A fault that the lab itself needs has only its verb.
+fn describe(lab: &Ensemble, verb: &str, target: Target) -> String {
+    let name = lab.target_name(target);
+    let Some(scope) = ActionScope::current() else {
+        return format!("{verb} {name}");
+    };
+    if let (Target::App(_), Some((verb, rest))) = (target, scope.action.split_once(' ')) {
+        // An event has no field for applications, so the description names only the one it hit.
+        let are_apps = |word: &&str| word.split(',').all(|name| lab.app(name).is_some());
+        let options = rest.split(' ').skip_while(are_apps);
+        return Vec::from_iter([verb, &name].into_iter().chain(options)).join(" ");
+    }
+    with_targets(&scope.action, &[name])
+}
 
 /// Returns true if a pause fault holds the target.
 pub(crate) fn is_paused(lab: &Ensemble, target: Target) -> bool {
@@ -48,7 +65,7 @@ pub(crate) fn pause(
         let at_us = at_us.inspect_err(|_| ids.iter().for_each(|id| end_pause(lab, id)))?;
         let earlier = pauses_of(lab, target);
         if is_timed || earlier.iter().all(|(_, effect)| effect.heals_on_timer) {
-            let text = format!("pause {}", lab.target_name(target));
+            let text = describe(lab, "pause", target);
             let fault = lab.new_fault(FaultKind::Pause, text).brief("paused");
             ids.push(lab.register_fault_on_target(
                 at_us,
@@ -118,22 +135,14 @@ impl Termination {
     }
 
     fn new_fault(self, lab: &Ensemble, target: Target) -> Fault {
-        let (name, signal) = (lab.target_name(target), self.signal);
-        let (kind, text, brief) = match (signal, self.mode) {
-            _ if self.is_restart => (
-                FaultKind::Restart,
-                format!("restart {name} ({signal})"),
-                "restarting",
-            ),
-            (_, FailureMode::Host) => (
-                FaultKind::Kill,
-                format!("host failure of {name}"),
-                "host down",
-            ),
-            (Signal::SIGTERM, _) => (FaultKind::Stop, format!("{signal} to {name}"), "stopped"),
-            _ => (FaultKind::Kill, format!("{signal} to {name}"), "killed"),
+        let (kind, verb, brief) = match (self.signal, self.mode) {
+            _ if self.is_restart => (FaultKind::Restart, "restart", "restarting"),
+            (_, FailureMode::Host) => (FaultKind::Kill, "kill", "host down"),
+            (Signal::SIGTERM, _) => (FaultKind::Stop, "stop", "stopped"),
+            _ => (FaultKind::Kill, "kill", "killed"),
         };
-        lab.new_fault(kind, text).brief(brief)
+        lab.new_fault(kind, describe(lab, verb, target))
+            .brief(brief)
     }
 }
 
@@ -223,7 +232,7 @@ fn record_fault_on_down_target(lab: &Ensemble, target: Target, how: Termination)
         return None;
     }
     let mut fault = how.new_fault(lab, target).brief("kept down");
-    fault.fault = format!("keep {} down", lab.target_name(target));
+    fault.fault.push_str(": was already down");
     Some(lab.register_fault_on_target(
         now_us(),
         fault,

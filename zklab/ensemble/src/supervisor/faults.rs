@@ -5,41 +5,64 @@
 
 use std::sync::Arc;
 
-use super::protocol::{Fault, NetworkRequest, ProgressMessage};
-use super::{CommandConnection, Lab, apps, first_use, lifecycle, members};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::protocol::{ActionReport, Fault, NetworkRequest, ProgressMessage};
+use super::{CommandConnection, Lab, ProgressSink, apps, first_use, lifecycle, members};
+use crate::ensemble::action_scope::ActionScope;
+use crate::error::{ErrorContext, LabError};
 use crate::fault::disk::PowerCutOptions;
 use crate::fault::network::{FaultDuration, LinkSpec};
 use crate::fault::process::KillOptions;
 use crate::fault::{clock, heal, message, network, partition, process};
 
-/// Executes a fault request and sends the response.
+/// Executes a fault request and sends the response, whose field `injected` lists the new faults.
 pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
     let progress = connection.progress();
-    let faults = &lab.faults;
-    let ensemble = &lab.ensemble;
-    if let Some(done) = apps::handle(lab, &request).await {
-        return connection.send_final_response(done).await;
+    let is_cancellable = matches!(request, Fault::Restart { rolling: true, .. });
+    let work = lab.commands.record(&lab.ensemble, request.clone(), async {
+        let mut response = Box::pin(execute(lab, request, &progress)).await?;
+        if let Some(scope) = ActionScope::current() {
+            response["injected"] = to_json(&scope.changes().injected)?;
+        }
+        Ok(response)
+    });
+    if is_cancellable {
+        connection.respond_unless_disconnected(work).await;
+    } else {
+        connection.send_final_response(work.await).await;
     }
-    match request {
-        Fault::Network(request) => on_network(lab, request, connection).await,
+}
+
+fn to_json(report: impl Serialize) -> Result<Value, LabError> {
+    serde_json::to_value(report).doing(|| "cannot write the result".to_owned())
+}
+
+async fn execute(
+    lab: &Arc<Lab>,
+    request: Fault,
+    progress: &ProgressSink,
+) -> Result<Value, LabError> {
+    let (faults, ensemble) = (&lab.faults, &lab.ensemble);
+    if let Some(done) = apps::handle(lab, &request).await {
+        return to_json(done?);
+    }
+    let report = match request {
+        Fault::Network(request) => return on_network(lab, request).await,
+        Fault::Client(request) => return first_use::handle_client_request(lab, request).await,
         Fault::Withhold(request) => {
             let armed = |id: &str| progress.send(ProgressMessage::Doing(format!("{id} armed")));
-            let work = message::install_drop_or_hold_rule(faults, &request, armed);
-            connection.send_final_response(work.await).await;
+            return to_json(message::install_drop_or_hold_rule(faults, &request, armed).await?);
         }
-        Fault::Start { nodes } => {
-            connection
-                .send_final_response(lifecycle::start(lab, &nodes).await)
-                .await
-        }
+        Fault::Add(request) => return to_json(members::add(lab, &request, progress).await?),
+        Fault::Rm { node } => return to_json(members::rm(lab, &node, progress).await?),
+        Fault::Start { nodes } => lifecycle::start(lab, &nodes).await,
         Fault::Stop {
             nodes,
             for_ms,
             wait,
-        } => {
-            let duration = FaultDuration { for_ms, wait };
-            respond(connection, process::stop(faults, &nodes, duration)).await;
-        }
+        } => process::stop(faults, &nodes, FaultDuration { for_ms, wait }).await,
         Fault::Restart {
             nodes,
             rolling,
@@ -51,90 +74,50 @@ pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandCo
                 hard,
                 server,
             };
-            restart(lab, &nodes, &options, connection).await;
+            lifecycle::restart(lab, &nodes, &options, progress).await
         }
-        Fault::Kill { .. } => kill(lab, request, connection).await,
+        Fault::Kill {
+            nodes,
+            signal,
+            restart_after_ms: for_ms,
+            lose_unsynced,
+            torn,
+            death,
+            wait,
+        } => {
+            let seed = faults.seed;
+            let power = lose_unsynced.then_some(PowerCutOptions { torn, seed });
+            let power = power.as_ref();
+            let options = KillOptions { death, power };
+            kill(lab, &nodes, signal, options, FaultDuration { for_ms, wait }).await
+        }
         Fault::Pause {
             nodes,
             for_ms,
             wait,
-        } => respond(connection, process::pause(ensemble, &nodes, for_ms, wait)).await,
-        Fault::Add(request) => respond(connection, members::add(lab, &request, &progress)).await,
-        Fault::Rm { node } => respond(connection, members::rm(lab, &node, &progress)).await,
-        Fault::Resume { nodes } => respond(connection, process::resume(ensemble, &nodes)).await,
-        Fault::Client(request) => {
-            respond(connection, first_use::handle_client_request(lab, request)).await
-        }
-        Fault::Disk(request) => {
-            respond(connection, first_use::inject_disk_fault(lab, &request)).await
-        }
-        Fault::Clock(request) => {
-            respond(
-                connection,
-                clock::skew_or_restore_clocks(ensemble, &request),
-            )
-            .await
-        }
-    }
+        } => process::pause(ensemble, &nodes, for_ms, wait).await,
+        Fault::Resume { nodes } => process::resume(ensemble, &nodes).await,
+        Fault::Disk(request) => first_use::inject_disk_fault(lab, &request).await,
+        Fault::Clock(request) => clock::skew_or_restore_clocks(ensemble, &request).await,
+    };
+    to_json(report?)
 }
 
-/// Runs `work` to completion and sends its result.
-async fn respond<T: serde::Serialize>(
-    connection: CommandConnection,
-    work: impl Future<Output = Result<T, crate::error::LabError>>,
-) {
-    connection.send_final_response(work.await).await;
-}
-
-async fn restart(
+async fn kill(
     lab: &Lab,
     nodes: &[String],
-    options: &lifecycle::RestartOptions,
-    connection: CommandConnection,
-) {
-    let progress = connection.progress();
-    let work = lifecycle::restart(lab, nodes, options, &progress);
-    if options.rolling {
-        connection.respond_unless_disconnected(work).await;
-    } else {
-        connection.send_final_response(work.await).await;
+    signal: i32,
+    options: KillOptions<'_>,
+    duration: FaultDuration,
+) -> Result<ActionReport, LabError> {
+    let work = process::kill(&lab.faults, nodes, signal, options, duration);
+    if options.power.is_some() && signal == nix::libc::SIGKILL {
+        return first_use::with_interception(lab, nodes, work).await;
     }
+    work.await
 }
 
-async fn kill(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
-    let faults = &lab.faults;
-    let Fault::Kill {
-        nodes,
-        signal,
-        restart_after_ms,
-        lose_unsynced,
-        torn,
-        death,
-        wait,
-    } = request
-    else {
-        return;
-    };
-    let power = lose_unsynced.then_some(PowerCutOptions {
-        torn,
-        seed: faults.seed,
-    });
-    let options = KillOptions {
-        death,
-        power: power.as_ref(),
-    };
-    let duration = FaultDuration {
-        for_ms: restart_after_ms,
-        wait,
-    };
-    let work = process::kill(faults, &nodes, signal, options, duration);
-    if lose_unsynced && signal == nix::libc::SIGKILL {
-        return respond(connection, first_use::with_interception(lab, &nodes, work)).await;
-    }
-    respond(connection, work).await;
-}
-
-async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: CommandConnection) {
+async fn on_network(lab: &Lab, request: NetworkRequest) -> Result<Value, LabError> {
     let faults = &lab.faults;
     match request {
         NetworkRequest::LinkSet {
@@ -151,31 +134,17 @@ async fn on_network(lab: &Arc<Lab>, request: NetworkRequest, connection: Command
                 profile,
                 trace,
             };
-            connection
-                .send_final_response(
-                    network::inject_link_fault(faults, &links, spec, duration).await,
-                )
-                .await;
+            to_json(network::inject_link_fault(faults, &links, spec, duration).await?)
         }
-        NetworkRequest::LinkReset { links } => {
-            connection
-                .send_final_response(network::reset(faults, &links).await)
-                .await;
-        }
+        NetworkRequest::LinkReset { links } => to_json(network::reset(faults, &links).await?),
         NetworkRequest::LinkShow { links } => {
-            connection
-                .send_final_response(network::link_status_report(faults, &links).await)
-                .await;
+            to_json(network::link_status_report(faults, &links).await?)
         }
         NetworkRequest::Partition(request) => {
-            connection
-                .send_final_response(partition::partition(faults, &request).await)
-                .await;
+            to_json(partition::partition(faults, &request).await?)
         }
         NetworkRequest::Heal { what, core, wait } => {
-            connection
-                .send_final_response(heal::heal(faults, what.as_deref(), &core, wait).await)
-                .await;
+            to_json(heal::heal(faults, what.as_deref(), &core, wait).await?)
         }
     }
 }

@@ -13,6 +13,7 @@ use super::Lab;
 use super::lifecycle::{await_startup, restart_targets};
 use super::protocol::{ActionReport, INTERCEPTION_NOTE};
 use crate::disk::{InterceptMode, check_host_support};
+use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::target;
 use crate::error::LabError;
 use crate::event::FaultKind;
@@ -120,7 +121,9 @@ pub(super) async fn start_interception(lab: &Lab) -> Result<bool, LabError> {
     let states = ensemble.reported_states().into_iter();
     let running = states.filter(|(_, state)| state.process.is_some());
     let running = Vec::from_iter(running.map(|(id, _)| id));
-    restart_targets(&lab.faults, target::from_nodes(&running), false).await?;
+    // These restarts are not a part of the fault that needs them.
+    let restart = restart_targets(&lab.faults, target::from_nodes(&running), false);
+    ActionScope::enter(None, restart).await?;
     let startup = await_startup(ensemble, &running);
     if faults.iter().any(|one| one.what.is_of_network()) {
         // A node that is cut off never serves.

@@ -9,15 +9,16 @@ use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
 
 use super::election_results::CATCH_UP_TIMEOUT;
-use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
+use super::protocol::{Fault, KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
+use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::status::{DigestStatus, NodeState, Status};
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, status};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::election::ElectionRecord;
-use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::event::{EventSource, LabEvent, LabEventKind, Role};
 use crate::fault::signal::{self, Termination};
 use crate::fault::{HealTimer, process};
 use crate::id::{NodeId, VotingRole};
@@ -139,7 +140,13 @@ async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> 
             Exit::Missed,
             format!(
                 "there is no leader to kill: {} of {} voters are serving, {} are needed",
-                status.have, status.voters, status.need
+                status
+                    .nodes
+                    .iter()
+                    .filter(|node| node.role == Some(Role::Follower))
+                    .count(),
+                status.voters,
+                status.need
             ),
         )
         .hint(
@@ -356,9 +363,21 @@ async fn kill_node(
         ..Termination::with_signal(Signal::SIGKILL)
     };
     let faults = Arc::clone(&lab.faults);
-    let task =
-        tokio::spawn(async move { signal::terminate(&faults, Target::Node(node), how).await });
-    task.await.doing(|| "the kill was aborted".to_owned())?
+    let kill = async move { signal::terminate(&faults, Target::Node(node), how).await };
+    let work = async {
+        let task = tokio::spawn(ActionScope::enter(ActionScope::current(), kill));
+        task.await.doing(|| "the kill was aborted".to_owned())?
+    };
+    let action = Fault::Kill {
+        nodes: vec!["leader".to_owned()],
+        signal: Signal::SIGKILL as i32,
+        restart_after_ms: None,
+        lose_unsynced: false,
+        torn: false,
+        death: request.death,
+        wait: false,
+    };
+    lab.commands.record(&lab.ensemble, action, work).await
 }
 
 /// Returns the source of the phase timings, the timings from the event feeds alone, and the chosen
@@ -437,8 +456,18 @@ async fn heal_kill_and_await_serving(
     after_ms: u64,
 ) -> Result<(), LabError> {
     let ensemble = &lab.ensemble;
-    let timer = HealTimer::for_kills_and_stops(&lab.faults, after_ms, vec![fault_id]);
+    let timer = HealTimer::for_kills_and_stops(&lab.faults, after_ms, vec![fault_id.clone()]);
     timer.wait().await?;
+    let nodes = vec![node.to_string()];
+    let logged = lab
+        .commands
+        .record(ensemble, Fault::Start { nodes }, async {
+            if let Some(scope) = ActionScope::current() {
+                scope.changes().healed_ids.push(fault_id);
+            }
+            Ok(())
+        });
+    logged.await?;
     let deadline = Instant::now() + RESTART_TIMEOUT;
     let settled = ensemble
         .wait_until(deadline, |lab| {

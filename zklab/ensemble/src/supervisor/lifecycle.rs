@@ -10,6 +10,7 @@ use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage}
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
+use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::status::Status;
 use crate::ensemble::target::{self, Target};
 use crate::error::{ErrorContext, Exit, LabError};
@@ -314,12 +315,12 @@ pub(super) async fn restart_targets(
         ..Termination::with_signal(signal)
     };
     let faults = Arc::clone(faults);
-    let task = tokio::spawn(async move {
+    let task = tokio::spawn(ActionScope::enter(ActionScope::current(), async move {
         let busy = faults.ensemble.mark_terminating(&targets);
         let outage = signal::terminate_all(&faults, &targets, how).await;
         drop(busy);
         let started = signal::start_down_targets(&faults, &targets).await;
         outage.first_error.map_or(started, Err)
-    });
+    }));
     task.await.doing(|| "the restart was aborted".to_owned())?
 }

@@ -9,6 +9,7 @@
 
 mod apps;
 pub mod client;
+pub mod command_log;
 mod election_results;
 mod faults;
 mod first_use;
@@ -82,6 +83,7 @@ pub struct Lab {
     pub wire: Arc<PacketObserverState>,
     /// The link profile, which supplies the base settings of all links.
     profile: Option<LinkProfile>,
+    commands: command_log::CommandLog,
     /// Serializes the adding and removing of nodes.
     membership_lock: tokio::sync::Mutex<()>,
     znode_owners: znode_owners::OwnerTracker,
@@ -274,6 +276,10 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
                 .await
         }
         Request::Info => connection.send_final_response(Ok(lab.info())).await,
+        Request::Commands => {
+            let report = lab.commands.report(ensemble);
+            connection.send_final_response(Ok(report)).await;
+        }
         Request::InterceptDisks => {
             let has_restarted = first_use::start_interception(&lab).await;
             connection.send_final_response(has_restarted).await;
@@ -371,6 +377,7 @@ impl Lab {
             faults,
             wire,
             profile: request.profile.as_deref().cloned(),
+            commands: command_log::CommandLog::new(request),
             membership_lock: tokio::sync::Mutex::default(),
             znode_owners: znode_owners::OwnerTracker::start(&ensemble),
             ensemble,

@@ -89,6 +89,8 @@ pub enum Request {
     Status,
     /// Return the lab's addresses and file paths.
     Info,
+    /// Return the lab's options and its actions so far.
+    Commands,
     /// Intercept the servers' disk calls from now on. Returns whether that restarted them.
     InterceptDisks,
     /// Stream matching messages between servers as events, until the requested count is reached.

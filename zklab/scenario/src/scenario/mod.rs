@@ -8,7 +8,8 @@
 //! imports: runner ──▶ verdict ──▶ artifacts ──▶ plan ──▶ spec
 //! ```
 //!
-//! A module imports only from those to its right in the last line. `chaos_mesh` exports a plan.
+//! A module imports only from those to its right in the last line. `chaos_mesh` exports a plan,
+//! and `from_lab` writes a file from a running lab.
 //!
 //! The runner controls a lab only through the requests that the commands use, and each case has its
 //! own lab and supervisor. A case counts as a bug only if a checker finds a violation in the
@@ -18,6 +19,7 @@
 
 pub mod artifacts;
 pub mod chaos_mesh;
+pub mod from_lab;
 pub mod plan;
 pub mod runner;
 pub mod spec;

@@ -366,10 +366,36 @@ fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
                     None => None,
                 };
             }
+            steps.extend(move_wait_into_triggers(&mut step));
             steps.push(step);
         }
     }
     steps
+}
+
+/// Converts a step such as `wait 20s` to a `wait` that starts that much later. A condition has no
+/// delay, so this returns a further step that waits for it first.
+fn move_wait_into_triggers(step: &mut PlannedStep) -> Option<PlannedStep> {
+    let length_us = action::wait_us(&step.do_)?.ok()?;
+    action::WAIT.clone_into(&mut step.do_);
+    if step.when.is_some() {
+        let id = format!("{}.start", step.id);
+        let first = PlannedStep {
+            id: id.clone(),
+            ..step.clone()
+        };
+        (step.at_us, step.when) = (None, None);
+        step.after = Some(StepTrigger::Step(id, length_us));
+        return Some(first);
+    }
+    match &mut step.after {
+        Some(StepTrigger::Step(_, later) | StepTrigger::Event(_, later)) => {
+            *later = later.saturating_add(length_us)
+        }
+        None => step.at_us = step.at_us.or(Some(0)),
+    }
+    step.at_us = step.at_us.map(|at_us| at_us.saturating_add(length_us));
+    None
 }
 
 fn draw_step(model: &UnresolvedStep, prng: &mut Prng) -> PlannedStep {

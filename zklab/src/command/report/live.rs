@@ -69,7 +69,8 @@ fn last_workload(info: &LabInfo) -> Option<LoadSeries> {
 }
 
 fn describe_state(status: &Status) -> String {
-    let mut text = format!("{} of {} voters serving", status.have, status.voters);
+    let lack = if status.quorum { "" } else { "no " };
+    let mut text = format!("{lack}quorum: {} of {} voters", status.have, status.voters);
     if let (Some(leader), Some(epoch @ 1..)) = (status.leader, status.epoch) {
         text += &format!(", {leader} leads epoch {epoch}");
     }

@@ -9,7 +9,7 @@ use ratatui::style::{Color, Modifier, Style};
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
 use super::model::{NodeLane, ViewModel};
 use crate::command::events;
-use crate::ensemble::status::Status;
+use crate::ensemble::status::{NodeStatus, Status};
 use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Column at which the lanes and plots start. Labels are to its left.
@@ -83,7 +83,9 @@ pub(super) fn draw_screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
         y += 1;
     }
     let hidden = screen.lanes.len() - shown;
-    active_faults(&mut pen, screen, hidden, y);
+    // The faults take precedence over the events.
+    let rows = area.height.saturating_sub(y + 2 * PLOT_ROWS + 2);
+    let y = active_faults(&mut pen, screen, hidden, y, rows);
     draw_write_rates(&mut pen, screen, y + 1);
     latencies(&mut pen, screen, y + 1 + PLOT_ROWS);
     let top = y + 1 + 2 * PLOT_ROWS;
@@ -128,14 +130,14 @@ fn header(pen: &mut Painter<'_>, screen: &ViewModel) {
     draw_time_axis(pen, screen);
 }
 
-/// Returns the quorum status (`Ok`), or why writes are unavailable (`Err`). A partitioned leader
-/// and its followers notice only after a while, so a blocked probe write takes precedence.
+/// Returns the quorum status (`Ok`), or why writes are unavailable (`Err`). Writes can also be
+/// blocked with a quorum, for example by a slow disk.
 fn quorum_status_text(screen: &ViewModel, status: &Status) -> Result<String, String> {
     let voters = format!("{}/{}", status.have, status.voters);
     match (status.leader, status.epoch) {
-        _ if screen.is_write_blocked() => Err("no quorum: writes blocked".to_owned()),
-        (None, _) => Err(format!("no leader  {voters} voters")),
+        (None, _) => Err("no quorum: no leader".to_owned()),
         _ if !status.quorum => Err(format!("no quorum  {voters} voters")),
+        _ if screen.is_write_blocked() => Err(format!("quorum {voters}, but writes blocked")),
         (Some(leader), None) => Ok(format!("quorum {voters}  leader {leader}")),
         (Some(leader), Some(epoch)) => {
             Ok(format!("quorum {voters}  leader {leader}  epoch {epoch}"))
@@ -185,7 +187,7 @@ fn column_time_range(screen: &ViewModel, column: u16, columns: u16) -> Option<(u
     Some((begin, begin + width))
 }
 
-/// Draws a node's last zxid, and its vote during an election or else its lag.
+/// Draws a node's last zxid, and its vote during an election, a mark if it is stale, or its lag.
 fn draw_position(pen: &mut Painter<'_>, lane: &NodeLane, y: u16) {
     if let Some(zxid) = lane.zxid {
         pen.write_text(14, y, &zxid.to_string(), dim());
@@ -195,6 +197,7 @@ fn draw_position(pen: &mut Painter<'_>, lane: &NodeLane, y: u16) {
         (Some(vote), _) if lane.current_state() == Some(NodeDisplayState::Looking) => {
             (format!("for {vote}"), ORANGE)
         }
+        _ if lane.status.as_ref().is_some_and(NodeStatus::is_stale) => ("stale".to_owned(), RED),
         (_, Some(lag @ 1..)) => (format!("-{lag}"), RED),
         _ => return,
     };
@@ -238,28 +241,40 @@ fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selecte
     }
 }
 
-fn active_faults(pen: &mut Painter<'_>, screen: &ViewModel, hidden: usize, y: u16) {
-    let active: Vec<String> = screen
-        .faults
-        .iter()
-        .filter(|fault| fault.stands)
-        .map(FaultSpan::name)
-        .collect();
-    let text = if active.is_empty() {
-        "none".to_owned()
-    } else {
-        active.join(" · ")
+/// Lists the active faults on up to `rows` rows from `top`, and returns the last row that it used.
+fn active_faults(
+    pen: &mut Painter<'_>,
+    screen: &ViewModel,
+    hidden: usize,
+    top: u16,
+    rows: u16,
+) -> u16 {
+    let active = Vec::from_iter(
+        screen
+            .faults
+            .iter()
+            .filter(|fault| fault.stands)
+            .map(FaultSpan::short_name),
+    );
+    let (mut text, style) = match active[..] {
+        [] => ("none".to_owned(), dim()),
+        _ => (active.join(" · "), plain().fg(RED)),
     };
-    let style = if active.is_empty() {
-        dim()
-    } else {
-        plain().fg(RED)
-    };
-    let x = pen.write_text(1, y, "active faults:", dim());
-    let x = pen.write_text(x + 1, y, &text, style);
     if hidden > 0 {
-        pen.write_text(x + 2, y, &format!("({hidden} more nodes)"), dim());
+        text += &format!("  ({hidden} more nodes)");
     }
+    let x = pen.write_text(1, top, "active faults:", dim()) + 1;
+    let mut lines = textwrap::wrap(&text, usize::from(pen.area.width - x));
+    if lines.len() > usize::from(rows) {
+        lines.truncate(usize::from(rows.saturating_sub(1)));
+        lines.push(format!("… `zklab status` lists all {}", active.len()).into());
+    }
+    let mut last = top;
+    for (y, line) in (top..).zip(lines) {
+        pen.write_text(x, y, &line, style);
+        last = y;
+    }
+    last
 }
 
 const BARS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];

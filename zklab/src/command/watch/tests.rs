@@ -309,15 +309,14 @@ fn frozen_view_does_not_change() {
 }
 
 #[test]
-fn blocked_write_shows_no_quorum() {
+fn blocked_write_is_shown_beside_the_quorum() {
     let mut screen = sample_model();
     let mut probe = |took_us| {
         let at_us = START_US + 10_000_000;
         screen.apply(at_us, Update::ProbeWrite { at_us, took_us });
         render(&screen, 80, 24)
     };
-    // The probe takes precedence over the status that the servers report.
-    assert!(probe(None).contains("no quorum: writes blocked"));
+    assert!(probe(None).contains("quorum 4/5, but writes blocked"));
     assert!(probe(Some(3_000_000)).contains("quorum 4/5"));
 }
 
@@ -398,4 +397,23 @@ fn fault_that_is_reported_twice_ends_with_one_heal() {
     assert_eq!(screen.faults.len(), 1);
     event(&mut screen, 300, "", "fault", hold("fault.off"));
     assert!(!screen.faults[0].stands);
+}
+
+#[test]
+fn every_active_fault_is_listed_or_counted() {
+    let mut screen = sample_model();
+    for number in 3..40 {
+        let id = format!("l{number}");
+        let fault =
+            json!({"kind": "fault.on", "id": id, "what": "link", "fault": "throttle n1 64kbit"});
+        event(&mut screen, 100, "", "fault", fault);
+        for (width, height) in [(60, 16), (80, 24)] {
+            let text = render(&screen, width, height);
+            let (list, _) = text.split_once("writes/s").unwrap();
+            assert!(
+                list.contains(&id) || list.contains(&format!("lists all {number}")),
+                "{text}"
+            );
+        }
+    }
 }

@@ -7,7 +7,8 @@ use tabled::settings::{Alignment, Modify, Padding, Style};
 use super::apps;
 use crate::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
 use crate::error::Exit;
-use crate::event::Role;
+use crate::event::{FaultDetails, FaultKind, Role};
+use crate::id::NodeId;
 use crate::net::NetKind;
 use crate::node::VotingRole;
 use crate::observe::waterfall::join_names;
@@ -106,6 +107,23 @@ pub fn up(out: &Printer, report: &UpReport) {
     } else {
         out.line(&format!("serving in {serving}, one by one"));
     }
+    print_ambiguous_name(out, &report.lab, count);
+}
+
+/// Explains how `up 3` or `up n3` was read.
+fn print_ambiguous_name(out: &Printer, name: &str, count: usize) {
+    let other = match (name.parse::<u8>(), name.parse::<NodeId>()) {
+        (Ok(_), _) => {
+            format!("for {name} servers, run `zklab down {name}` and `zklab up --nodes {name}`")
+        }
+        (_, Ok(_)) => {
+            format!("to start that node, run `zklab down {name}` and `zklab start {name}`")
+        }
+        _ => return,
+    };
+    out.line(&format!(
+        "note: {name:?} was read as the name of a new lab, which has {count} servers; {other}"
+    ));
 }
 
 /// Prints the lab's addresses, except those that the list of nodes shows.
@@ -230,7 +248,7 @@ pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) 
         .map(|node| status_row(node, wide, has_sync_times))
         .collect();
     // Faults and notes can be long, so they go on a separate line below their node.
-    let mut remarks = status.nodes.iter().map(remark);
+    let mut remarks = status.nodes.iter().map(|node| remark(status, node));
     for (number, line) in table(&head, rows, &[]).lines().enumerate() {
         out.line(out.paint.color_state_names(line).trim_end());
         if number > 0
@@ -245,16 +263,26 @@ pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) 
         out.line(&out.wrap(&digest_line(out, digest), 2));
     }
     apps::status(out, &status.apps);
-    super::relay::active_faults(out, &status.faults);
+    if !status.faults.is_empty() {
+        out.line("active faults (`zklab heal` removes them):");
+    }
+    for fault in &status.faults {
+        let age = format_uptime(fault.since_ms);
+        out.line(&out.wrap(&format!("  {} {} · {age} ago", fault.id, fault.fault), 4));
+    }
 }
 
 /// Start of the second column of the status table, where remarks are aligned.
 const REMARK_COLUMN: usize = 7;
 
 /// Returns a node's active faults and its note, if it has any.
-fn remark(node: &NodeStatus) -> Option<String> {
-    let remarks = node.faults.iter().chain(&node.note);
-    let remarks: Vec<&str> = remarks.map(String::as_str).collect();
+fn remark(status: &Status, node: &NodeStatus) -> Option<String> {
+    let faults = status
+        .faults
+        .iter()
+        .filter(|fault| fault.nodes.contains(&node.id));
+    let faults = faults.map(|fault| format!("fault {}", fault.id));
+    let remarks = Vec::from_iter(faults.chain(node.note.clone()));
     (!remarks.is_empty()).then(|| remarks.join(", "))
 }
 
@@ -302,12 +330,16 @@ fn quorum_line(out: &Printer, status: &Status, serves: Option<bool>) -> String {
     if status.quorum && serves != Some(false) {
         return format!("quorum {have}/{voters} · {leader}");
     }
-    let why = if have < need {
-        format!("{have} of {voters} voters serving, {need} needed")
+    let is_running =
+        |node: &&NodeStatus| node.membership == VotingRole::Voter && node.pid.is_some();
+    let running = status.nodes.iter().filter(is_running).count();
+    let why = if let Some(leader) = status.leader.filter(|_| have < need) {
+        format!("{have} of {voters} voters are with the leader {leader}, {need} needed")
     } else if status.quorum {
         format!("{leader}, but no session can be opened")
+    } else if running < need {
+        format!("{running} of {voters} voters running, {need} needed")
     } else {
-        // The voters still follow a leader that does not respond.
         let unresponsive = status.nodes.iter().filter(|node| {
             node.membership == VotingRole::Voter
                 && matches!(node.state, NodeState::Paused | NodeState::Silent)
@@ -400,13 +432,42 @@ pub fn format_action(out: &Printer, action: &crate::supervisor::protocol::NodeAc
 /// Prints the result of an action on nodes. `has_printed` is true if the per-node lines were
 /// already printed.
 pub fn print_actions(out: &Printer, report: &ActionReport, has_printed: bool) {
+    print_actions_and_faults(out, report, &[], has_printed);
+}
+
+/// Like [`print_actions`], but also prints the descriptions of the faults that the action injected.
+pub(crate) fn print_actions_and_faults(
+    out: &Printer,
+    report: &ActionReport,
+    injected: &[FaultDetails],
+    has_printed: bool,
+) {
     out.json(report);
+    // The details after the colon are already a part of the node's result.
+    let name = |fault: &FaultDetails| {
+        format!(
+            "fault {}: {}",
+            fault.id,
+            fault.fault.split(": ").next().unwrap_or_default()
+        )
+    };
+    // A restart has already ended.
+    let faults = || {
+        injected
+            .iter()
+            .filter(|fault| fault.what != FaultKind::Restart)
+    };
     if !has_printed {
         for one in &report.nodes {
-            out.line(&format_action(out, one));
+            let fault = faults().find(|fault| fault.nodes == [one.id]);
+            let fault = fault.map_or_else(String::new, |fault| format!("; {}", name(fault)));
+            out.line(&(format_action(out, one) + &fault));
         }
     }
     apps::print_actions(out, &report.apps);
+    for fault in faults().filter(|fault| fault.nodes.is_empty()) {
+        out.line(&name(fault));
+    }
     if let Some(paused) = report.writes_paused_ms {
         out.line(&format!("longest write pause {}", format_ms(paused)));
     }

@@ -1,8 +1,6 @@
 //! Terminal output for client faults, sessions and the traffic trace.
 
 use super::ensemble::table;
-use crate::ensemble::status::FaultStatus;
-use crate::event::FaultKind;
 use crate::fault::client::{ClientFaultReport, RulesReport, SessionsReport};
 use crate::relay::{TraceKind, TraceRecord};
 use crate::report::Printer;
@@ -47,16 +45,6 @@ pub(crate) fn fault(out: &Printer, report: &ClientFaultReport) {
     };
     out.line(&format!("{} {}: {state}{heal}", rule.id, rule.fault));
     print_note(out, report.note.as_deref());
-}
-
-/// Prints the active client faults, which belong to no row of the status table.
-pub(super) fn active_faults(out: &Printer, faults: &[FaultStatus]) {
-    for fault in faults
-        .iter()
-        .filter(|fault| fault.what == FaultKind::Client)
-    {
-        out.line(&format!("{} (fault {})", fault.fault, fault.id));
-    }
 }
 
 /// Prints the table of client faults.

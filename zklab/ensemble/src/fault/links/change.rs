@@ -156,6 +156,10 @@ pub fn parse_probability(text: &str) -> Result<f64, String> {
     let probability = number / scale;
     if (0.0..=1.0).contains(&probability) {
         Ok(probability)
+    } else if (0.0..=100.0).contains(&number) {
+        Err(format!(
+            "a number without % must be between 0 and 1; did you mean {text}%?"
+        ))
     } else {
         Err(format!("{text:?} is not between 0 and 100%"))
     }

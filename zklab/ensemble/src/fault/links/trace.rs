@@ -30,6 +30,9 @@ pub struct LinkSettingsTrace {
     pub steps: Vec<(u64, LinkChange)>,
     /// Time in milliseconds at which the trace repeats, if it does.
     pub again_ms: Option<u64>,
+    /// Path of the file, as the user gave it.
+    #[serde(default)]
+    pub(crate) file: String,
 }
 
 impl LinkSettingsTrace {
@@ -41,7 +44,9 @@ impl LinkSettingsTrace {
         let text = std::fs::read_to_string(path)
             .doing(|| format!("cannot read {}", path.display()))
             .map_err(|failure| LabError::usage(failure.cause))?;
-        Self::parse(&text).map_err(|(line, cause)| {
+        let file = path.display().to_string();
+        let trace = Self::parse(&text).map(|trace| Self { file, ..trace });
+        trace.map_err(|(line, cause)| {
             LabError::usage(format!("{}:{line}: {cause}", path.display()))
                 .hint("each line is MS RATE [DELAY], for example: 250 2mbit 60ms")
         })

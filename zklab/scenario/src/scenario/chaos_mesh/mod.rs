@@ -174,6 +174,7 @@ impl<'a> WorkflowBuilder<'a> {
             .parse_action(self.plan.last_node())
             .map_err(|failure| failure.cause)?;
         let parsed = parsed.ok_or("local commands cannot run in the cluster")?;
+        crate::fault::syntax::check_portable(&parsed.request)?;
         self.step_start_us = now;
         self.step_end_us = (parsed.lasts_us > 0).then(|| now.saturating_add(parsed.lasts_us));
         self.add_fault(&parsed.request)

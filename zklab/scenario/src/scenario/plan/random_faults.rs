@@ -49,7 +49,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
                 do_: text,
                 options: StepOptions {
                     style,
-                    for_us: is_lasting.then_some(hold),
+                    for_us: (is_lasting && !is_kill).then_some(hold),
                     restart_after_us: is_kill.then_some(hold),
                     ..StepOptions::default()
                 },

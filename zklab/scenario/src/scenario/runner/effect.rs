@@ -12,6 +12,7 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::fault::client::ClientRequest;
 use crate::fault::message::matched_fault_id;
 use crate::fault::registry::{ParsedStep, is_option_keyword};
+use crate::fault::syntax::has_wait;
 use crate::id::NodeId;
 use crate::relay::RuleStatus;
 use crate::scenario::artifacts::record::ScheduleLine;
@@ -101,7 +102,14 @@ impl StepSummary {
             }
             _ => ActionReport::deserialize(response).map(|r| Self::of_action(parsed, &r)),
         };
-        summary.unwrap_or_else(|_| Self::new("done".to_owned(), ObservedEffect::Certain))
+        let mut summary =
+            summary.unwrap_or_else(|_| Self::new("done".to_owned(), ObservedEffect::Certain));
+        let has_effect = !matches!(summary.effect, ObservedEffect::None(_));
+        if has_wait(&parsed.request) && response["exit"] == "missed" && has_effect {
+            summary.effect =
+                ObservedEffect::Partial("what it waited for did not happen".to_owned());
+        }
+        summary
     }
 
     fn of_member(report: &MemberReport, is_removal: bool) -> Self {
@@ -212,7 +220,7 @@ impl StepSummary {
         let modifiers: Vec<&str> = words.skip_while(|word| !is_option_keyword(word)).collect();
         let mut plain = step.clone();
         plain.do_ = if self.nodes.is_empty() {
-            match resolved_partition(&self.text, verb) {
+            match resolved_partition(&self.text) {
                 Some(words) => words,
                 None => return step.text(),
             }
@@ -228,12 +236,17 @@ impl StepSummary {
 }
 
 /// Converts a partition report such as `f1 isolate leader (n5): …` to the action `isolate n5`.
-fn resolved_partition(text: &str, verb: &str) -> Option<String> {
-    let (_, rest) = text.split_once('(')?;
-    let (nodes, _) = rest.split_once(')')?;
+fn resolved_partition(text: &str) -> Option<String> {
+    let (description, _) = text.split_once(": ")?;
+    let (action, nodes) = description.strip_suffix(')')?.split_once('(')?;
     matches!(
-        verb,
-        "isolate" | "leader" | "majority" | "minority" | "partition"
+        Vec::from_iter(action.split(' '))[1..],
+        ["isolate", ..]
+            | [
+                "partition",
+                "leader" | "majority" | "minority" | "halves",
+                ..
+            ]
     )
     .then(|| format!("isolate {nodes}"))
 }
@@ -548,6 +561,14 @@ mod tests {
                 "f1 isolate leader (n5): 8 links jammed"
             ),
             "isolate n5 style jam for 1s"
+        );
+        assert_eq!(
+            resolved(
+                "partition ring",
+                &[],
+                "f1 partition ring (n1 n2): 8 links cut"
+            ),
+            "partition ring for 1s"
         );
         assert_eq!(
             resolved("kill leader as host lose-unsynced", &["n2"], ""),

@@ -1,12 +1,60 @@
 //! Builds and recognizes the action text of random faults, and of steps that the executor handles.
 
 use super::RandomFaultSpec;
+use crate::fault::amount::Unit;
 
 /// Prefix of a plan action that runs a program.
 const EXEC_PREFIX: &str = "exec ";
 
 /// The action that does nothing, for a step that only waits for its triggers.
 pub(crate) const WAIT: &str = "wait";
+
+/// Time after which a `kill-leader` step with `restart` or `times` restarts the node.
+const LEADER_RESTART_DELAY: &str = "1s";
+
+/// Returns the duration of an action such as `wait 20s` in microseconds, or `None` for any other.
+pub(crate) fn wait_us(action: &str) -> Option<Result<u64, String>> {
+    Some(Unit::Time.parse(action.strip_prefix("wait ")?))
+}
+
+/// The `kill` that a `kill-leader` step stands for.
+pub(super) struct LeaderKills {
+    pub(super) action: String,
+    /// The number of kills, and the pause between two in microseconds, if there are several.
+    pub(super) repetition: Option<(u64, u64)>,
+}
+
+/// Converts the options of `kill-leader`, which must be in step syntax.
+pub(super) fn expand_kill_leader(options: &str) -> Result<LeaderKills, String> {
+    let (mut target, mut rest) = ("leader".to_owned(), String::new());
+    let (mut restart, mut times, mut every) = (None, 1, None);
+    let mut words = options.split_whitespace();
+    while let Some(word) = words.next() {
+        let mut value = || words.next().ok_or_else(|| format!("{word:?} has no value"));
+        match word {
+            "owner" => target = format!("owner {}", value()?),
+            "as" => rest += &format!(" as {}", value()?),
+            "restart" => restart = Some(LEADER_RESTART_DELAY),
+            "restart-after" => restart = Some(value()?),
+            "times" => times = Unit::Count.parse(value()?)?,
+            "every" => every = Some(Unit::Time.parse(value()?)?),
+            _ => return Err(format!("the step \"kill-leader\" does not accept {word:?}")),
+        }
+    }
+    if !(1 + u64::from(every.is_some())..=super::REPEAT_MAX).contains(&times) {
+        return Err(format!(
+            "\"times\" must be between 1 and {}, and at least 2 with \"every\"",
+            super::REPEAT_MAX
+        ));
+    }
+    if let Some(delay) = restart.or((times > 1).then_some(LEADER_RESTART_DELAY)) {
+        rest += &format!(" restart-after {delay} wait");
+    }
+    Ok(LeaderKills {
+        action: format!("kill {target}{rest}"),
+        repetition: (times > 1).then_some((times, every.unwrap_or(0))),
+    })
+}
 
 /// Returns the id in an action such as `heal step cut`.
 pub(crate) fn healed_step(action: &str) -> Option<&str> {

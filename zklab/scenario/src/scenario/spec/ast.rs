@@ -59,7 +59,10 @@ fn parse_toml(text: &str) -> Result<Table, SyntaxError> {
         Ok(table) => Ok(toml_table(table.get_ref())),
         Err(error) => Err((
             error.span().unwrap_or_default(),
-            error.message().trim().replace('\n', "; "),
+            format!(
+                "invalid TOML: {}",
+                error.message().trim().replace('\n', "; ")
+            ),
         )),
     }
 }

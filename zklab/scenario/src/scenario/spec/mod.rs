@@ -256,6 +256,8 @@ pub(super) const STEP_KEYS: [&str; 21] = [
     "count",
     "zxid",
 ];
+/// Maximum number of times that one step runs.
+const REPEAT_MAX: u64 = 10_000;
 const NETS: [&str; 5] = ["auto", "tun", "packet", "proxy", "loopback"];
 /// The default operation mix of the workload.
 pub const DEFAULT_MIX: &str =
@@ -564,21 +566,33 @@ struct StepActions<'a> {
     texts: Vec<String>,
     /// Whether the actions run programs instead of injecting faults.
     are_programs: bool,
+    /// The values for `repeat` and `every` that are a part of the action.
+    repetition: Option<(u64, u64)>,
     when: Option<Value<'a>>,
 }
 
-fn parse_actions<'a>(section: &Section<'a>) -> Result<StepActions<'a>, LabError> {
+fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActions<'a>, LabError> {
     let mut when = section.get("when");
     if let Some((value, words)) = parse_exec(section)? {
         return Ok(StepActions {
             value,
             texts: words,
             are_programs: true,
+            repetition: None,
             when,
         });
     }
     let value = section.require("do")?;
-    let mut words = value.texts()?;
+    let (mut words, mut repetition) = (value.texts()?, None);
+    for (item, text) in value.items().iter().zip(&mut words) {
+        repetition = repetition.or(step_keys::normalize_action(section, item, text, apps)?);
+    }
+    let has_repeat = section.get("repeat").or(section.get("every")).is_some();
+    if repetition.is_some() && (has_repeat || words.len() > 1) {
+        return Err(value.error(
+            "\"times\" cannot be combined with the keys \"repeat\" and \"every\", or with a list",
+        ));
+    }
     let mut add = |word: &str| {
         words
             .iter_mut()
@@ -605,6 +619,7 @@ fn parse_actions<'a>(section: &Section<'a>) -> Result<StepActions<'a>, LabError>
         value,
         texts: words,
         are_programs: false,
+        repetition,
         when,
     })
 }
@@ -622,7 +637,8 @@ fn parse_step(
         Some(id) => id.text()?,
         None => format!("s{}", index + 1),
     };
-    let actions = parse_actions(section)?;
+    let actions = parse_actions(section, apps)?;
+    let (times, every_us) = actions.repetition.unwrap_or((1, 500_000));
     let step = UnresolvedStep {
         id,
         line: section.line(),
@@ -643,10 +659,10 @@ fn parse_step(
             .map(|v| condition::parse_when(&v, node_count))
             .transpose()?,
         repeat: match section.get("repeat") {
-            Some(repeat) => bounded_choice(&repeat, Unit::Count, 1, 10_000)?,
-            None => AmountDistribution::fixed(1),
+            Some(repeat) => bounded_choice(&repeat, Unit::Count, 1, REPEAT_MAX)?,
+            None => AmountDistribution::fixed(times),
         },
-        every: time("every")?.unwrap_or_else(|| AmountDistribution::fixed(500_000)),
+        every: time("every")?.unwrap_or_else(|| AmountDistribution::fixed(every_us)),
         optional: section.get("optional").map_or(Ok(false), |v| v.boolean())?,
     };
     let written = (!actions.are_programs).then_some(&actions.value);

@@ -44,7 +44,7 @@ impl SourceFile {
     /// # Errors
     /// Fails if the text is not valid TOML or JSON.
     pub(crate) fn parse(&self) -> Result<Table, LabError> {
-        ast::parse(&self.name, &self.text).map_err(|(at, what)| self.error(&at, what))
+        ast::parse(&self.name, &self.text).map_err(|(at, what)| { self.error(&at, what).hint("a scenario is a TOML or JSON file; `zklab scenario new mine.toml` writes an example") })
     }
 
     /// Returns the 1-based line number of a byte offset.

@@ -9,6 +9,7 @@ use crate::fault::Request;
 use crate::fault::heal::is_heal_target;
 use crate::fault::network::NetworkRequest;
 use crate::fault::registry::{self, StepOptions};
+use crate::fault::syntax::to_step;
 
 /// The keys that are options of an action, each with its keyword in the action's text.
 const OPTION_KEYS: [(&str, &str); 11] = [
@@ -25,6 +26,26 @@ const OPTION_KEYS: [(&str, &str); 11] = [
     ("zxid", "zxid"),
 ];
 
+const WAIT_HINT: &str = "to wait for some time, write `do = \"wait 5s\"`";
+
+/// Converts an action to step syntax, and checks it against the step's keys. Returns its number of
+/// repetitions and the pause between them, if it has any.
+pub(super) fn normalize_action(
+    section: &Section<'_>,
+    item: &Value<'_>,
+    text: &mut String,
+    apps: &[String],
+) -> Result<Option<(u64, u64)>, LabError> {
+    *text = to_step(text, apps).map_err(|wrong| error_at(item, wrong))?;
+    let mut repetition = None;
+    if let ("kill-leader", options) = text.split_once(' ').unwrap_or((text, "")) {
+        let kills = action::expand_kill_leader(options).map_err(|why| item.error(why))?;
+        (*text, repetition) = (kills.action, kills.repetition);
+    }
+    check_option_keys(section, text)?;
+    Ok(repetition)
+}
+
 /// Validates a step. `actions` is its `do` value, or `None` if the step runs a program.
 pub(super) fn check_step(
     section: &Section<'_>,
@@ -39,8 +60,9 @@ pub(super) fn check_step(
         return Ok(());
     };
     for (item, text) in actions.items().iter().zip(&step.do_) {
-        check_option_keys(section, &item.text()?)?;
-        if step.do_ != [action::WAIT] {
+        if let Some(length) = action::wait_us(text) {
+            length.map_err(|why| item.error(why).hint(WAIT_HINT))?;
+        } else if text != action::WAIT {
             check_action(section, step, (item, text), node_count)?;
         }
     }
@@ -55,8 +77,8 @@ fn check_option_keys(section: &Section<'_>, written: &str) -> Result<(), LabErro
             continue;
         };
         let rejected = || value.error(format!("{written:?} does not accept {key:?}"));
-        if words == [action::WAIT] {
-            return Err(rejected().hint("delay the next step with `after = \"ID+5s\"`"));
+        if words.first() == Some(&action::WAIT) {
+            return Err(rejected().hint(WAIT_HINT));
         } else if value.is_boolean() && words.first() != Some(&"kill") {
             return Err(rejected());
         } else if words.contains(&keyword) {
@@ -102,8 +124,10 @@ pub(super) fn check_heals(source: &SourceFile, steps: &[UnresolvedStep]) -> Resu
                     let cause = format!("step {id:?} does not inject exactly one network fault");
                     return Err(error(cause).hint("use `for`, `heal` or a group: `heal proc`"));
                 }
-            } else if let ["heal", target] = Vec::from_iter(text.split_whitespace())[..]
+            } else if let ["heal", target] | ["heal", target, "wait"] =
+                Vec::from_iter(text.split_whitespace())[..]
                 && !is_heal_target(target)
+                && target != "wait"
             {
                 let hint = match ids.contains(&target) {
                     true => format!("to heal the fault of that step, write `heal step {target}`"),
@@ -274,6 +298,37 @@ mod tests {
     }
 
     #[test]
+    fn commands_and_waits_are_short_for_keys() {
+        for (short, long) in [
+            (
+                "do = 'zklab kill --as host n1 --for=1s'",
+                "do = 'kill n1', as = 'host', restart_after = '1s'",
+            ),
+            (
+                "do = 'throttle --owner /a 1mbit'",
+                "do = 'throttle owner /a 1mbit'",
+            ),
+            ("do = 'kill-leader'", "do = 'kill leader'"),
+            ("do = 'kill-leader --owner /a'", "do = 'kill owner /a'"),
+            (
+                "do = 'kill-leader --times 3 --every 2s'",
+                "do = 'kill leader for 1s wait', repeat = 3, every = '2s'",
+            ),
+            ("do = 'wait 20s'", "do = 'wait', after = 'cut+20s'"),
+            (
+                "do = 'wait 2s', at = '1s', after = 'cut'",
+                "do = 'wait', at = '3s', after = 'cut+2s'",
+            ),
+            (
+                "do = 'wait 2s', when = { epoch = 2 }",
+                "id = 's2.start', do = 'wait', when = { epoch = 2 } }, { id = 's2', do = 'wait', after = 's2.start+2s'",
+            ),
+        ] {
+            assert_eq!(behavior(short).unwrap(), behavior(long).unwrap(), "{short}");
+        }
+    }
+
+    #[test]
     fn keys_that_need_another_key_have_an_effect_with_it() {
         for (base, more) in [
             ("do = 'wait', repeat = 2", "every = '7s'"),
@@ -288,6 +343,19 @@ mod tests {
     fn steps_that_would_fail_or_be_ignored_in_part_are_rejected() {
         for (entries, cause) in [
             ("do = 'heal cut'", "unknown fault \"cut\""),
+            ("do = 'wait 20'", "needs a unit"),
+            ("do = 'wait 2s', for = '1s'", "does not accept"),
+            (
+                "do = 'kill n1 --for 1s', restart_after = '2s'",
+                "also a part of",
+            ),
+            (
+                "do = 'kill-leader --times 2', repeat = 2",
+                "cannot be combined",
+            ),
+            ("do = 'kill-leader --every 1s'", "at least 2"),
+            ("do = 'kill-leader --budget 1s'", "budget"),
+            ("do: 'heal'", "invalid TOML"),
             ("do = 'heal z1'", "unknown fault"),
             ("do = 'heal step s2'", "exactly one network fault"),
             ("do = 'pause n1 for 1s', for = '2s'", "also a part of"),

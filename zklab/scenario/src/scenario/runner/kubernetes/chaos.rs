@@ -20,7 +20,7 @@ use crate::ensemble::select;
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
 use crate::fault::Request;
-use crate::fault::disk::describe_cluster_fault;
+use crate::fault::description::{action_of, describe};
 use crate::fault::network::{FaultReport, NetworkRequest};
 use crate::id::NodeId;
 use crate::scenario::chaos_mesh::Experiment;
@@ -50,14 +50,13 @@ impl ClusterLab {
         self: &Arc<Self>,
         request: &Request,
     ) -> Result<Value, LabError> {
+        let what = action_of(request).unwrap_or_default();
         match request {
             Request::Network(NetworkRequest::Partition(partition)) => {
-                let (kind, what) = (FaultKind::Partition, partition.words.join(" "));
-                self.inject_on_links(request, kind, what, partition.for_ms)
+                self.inject_on_links(request, FaultKind::Partition, what, partition.for_ms)
                     .await
             }
-            Request::Network(NetworkRequest::LinkSet { links, for_ms, .. }) => {
-                let what = format!("link set {}", links.join(" "));
+            Request::Network(NetworkRequest::LinkSet { for_ms, .. }) => {
                 self.inject_on_links(request, FaultKind::Link, what, *for_ms)
                     .await
             }
@@ -66,15 +65,11 @@ impl ClusterLab {
                 Ok(json!({"healed": healed.await?}))
             }
             Request::Disk(disk) => {
-                let fault = (FaultKind::Disk, describe_cluster_fault(disk));
+                let fault = (FaultKind::Disk, what);
                 self.inject_on_nodes(request, &disk.nodes, fault, disk.for_ms)
                     .await
             }
             Request::Clock(clock) => {
-                let what = match clock.reset {
-                    true => "clock reset".to_owned(),
-                    false => format!("clock offset {:+} ms", clock.jump_us / 1000),
-                };
                 let fault = (FaultKind::Clock, what);
                 self.inject_on_nodes(request, &clock.nodes, fault, clock.for_ms)
                     .await
@@ -167,7 +162,7 @@ impl ClusterLab {
         self.heal_matching(is_replaced).await?;
         let (mut faults, mut labelled) = (Vec::new(), Vec::new());
         for &node in nodes.iter().filter(|_| !experiments.is_empty()) {
-            let description = format!("{what} on {node}");
+            let description = describe(request, &[node]);
             let fault = self.update(|state| state.new_fault(kind, description, vec![node]));
             let of_node = experiments.iter().filter(|one| one.pod == node.index());
             labelled.extend(of_node.map(|one| (fault.id.clone(), one)));

@@ -161,6 +161,7 @@ impl ClusterTarget {
         }
         let parsed = step.parse_action(plan.last_node())?;
         let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
+        crate::fault::syntax::check_portable(&parsed.request).map_err(|why| unsupported(&why))?;
         let reason = match &parsed.request {
             Request::Kill { lose_unsynced, .. } if *lose_unsynced => {
                 "a cluster cannot simulate a power loss"
@@ -180,9 +181,6 @@ impl ClusterTarget {
             Request::Add(_) | Request::Rm { .. } => "zklab does not resize a StatefulSet",
             Request::Start { .. } => return Ok(()),
             Request::Network(NetworkRequest::Heal { core, .. }) if core.is_empty() => return Ok(()),
-            Request::Network(NetworkRequest::LinkSet { trace: Some(_), .. }) => {
-                "Chaos Mesh cannot replay a link trace"
-            }
             Request::Network(NetworkRequest::Partition(partition))
                 if partition.words.first().is_some_and(|kind| kind == "flap") =>
             {

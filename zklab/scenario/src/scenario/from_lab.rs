@@ -1,0 +1,583 @@
+//! Writes the options of a running lab and its actions so far as a scenario.
+//!
+//! Invariant: an option or an action that the scenario does not repeat is named in a note.
+
+use std::collections::{HashMap, HashSet};
+
+use super::spec::setup::{LabSetup, quoted};
+use crate::ensemble::select;
+use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use crate::fault::amount::Unit;
+use crate::fault::client::ClientRequest;
+use crate::fault::description::{action_of, server_argument};
+use crate::fault::message::matched_fault_id;
+use crate::fault::registry::{self, ParsedStep, StepOptions};
+use crate::fault::syntax::has_wait;
+use crate::id::NodeId;
+use crate::net::NetKind;
+use crate::supervisor::command_log::{CommandsReport, LoggedAction};
+use crate::supervisor::lab_dir::DataLocation;
+use crate::supervisor::protocol::{Fault, NetworkRequest, UpRequest};
+
+/// Longest time for which a scenario waits after the lab's last change of state.
+const IDLE_MAX_US: u64 = 3_000_000;
+/// Waits are rounded up to a multiple of this time.
+const WAIT_UNIT_US: u64 = 100_000;
+
+/// Scenario that repeats what was done to a lab.
+#[derive(Clone, Debug)]
+pub struct RecordedScenario {
+    /// The scenario, as TOML.
+    pub text: String,
+    /// Number of steps other than waits.
+    pub actions: usize,
+    /// Descriptions of what the scenario does not repeat, or may repeat differently.
+    pub notes: Vec<String>,
+}
+
+/// Converts a lab's actions and events to a scenario.
+#[must_use]
+pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario {
+    let mut writer = StepWriter::new(report, events);
+    for (index, action) in report.actions.iter().enumerate() {
+        let next = report.actions.get(index + 1);
+        writer.add(action, next.map_or(report.now_us, |next| next.begin_us));
+    }
+    writer.wait_until(report.now_us);
+    let mut notes = omitted_options(&report.up);
+    notes.append(&mut writer.notes);
+    if report.omitted > 0 {
+        let count = report.omitted;
+        notes.push(format!(
+            "not carried over: the last {count} actions, because the lab's log was full"
+        ));
+    }
+    let mut seen = HashSet::new();
+    notes.retain(|note| seen.insert(note.clone()));
+    let mut lines = Vec::from_iter(notes.iter().map(|note| comment(note)));
+    lines.extend([
+        format!(
+            "name = {}",
+            quoted(&format!("recorded in lab {}", report.up.name))
+        ),
+        lab_table(&report.up),
+        comment("This workload replaces the lab's clients, such as `zklab cli` and `zklab load`."),
+        "load = { clients = 4, rate = 400 }".to_owned(),
+        "step = [".to_owned(),
+    ]);
+    lines.append(&mut writer.lines);
+    lines.extend([
+        "]".to_owned(),
+        comment("Consistency is always checked. To also limit the outages, set for example:"),
+        comment("expect = { no_writes_max = \"5s\", sessions_lost = 0 }"),
+    ]);
+    RecordedScenario {
+        text: lines.join("\n") + "\n",
+        actions: writer.actions,
+        notes,
+    }
+}
+
+fn comment(text: &str) -> String {
+    format!("# {}", text.replace(char::is_control, "?"))
+}
+
+fn lab_table(up: &UpRequest) -> String {
+    let mut text = format!("lab = {{ nodes = {}", up.nodes);
+    if up.observers > 0 {
+        text += &format!(", observers = {}", up.observers);
+    }
+    for (key, value) in [
+        (
+            "tick",
+            Some(Unit::Time.render(up.tick_ms.saturating_mul(1000))),
+        ),
+        ("net", (up.net != NetKind::Auto).then(|| up.net.to_string())),
+        (
+            "data",
+            (!matches!(up.data, DataLocation::Tmpfs)).then(|| "disk".to_owned()),
+        ),
+        (
+            "profile",
+            up.profile.as_ref().map(|profile| profile.name.clone()),
+        ),
+    ] {
+        text.extend(value.map(|value| format!(", {key} = {}", quoted(&value))));
+    }
+    let setup = LabSetup {
+        settings: up.settings.clone(),
+        apps: up.apps.clone(),
+        restart_apps_us: up.restart_apps_ms.map(|ms| ms.saturating_mul(1000)),
+        forces_relay: up.relay,
+        leader: None,
+    };
+    format!("{text}{} }}", setup.to_toml())
+}
+
+/// Returns a note for each option of `up` that a scenario has no key for.
+fn omitted_options(up: &UpRequest) -> Vec<String> {
+    let versions = up.version_of.iter();
+    let versions =
+        versions.map(|(node, server)| format!("--version-of {node}={}", server_argument(server)));
+    let others = [
+        up.from
+            .as_ref()
+            .map(|from| format!("--from {}", from.dir.display())),
+        match &up.data {
+            DataLocation::Dir(dir) => Some(format!("--data {}", dir.display())),
+            DataLocation::Tmpfs | DataLocation::Disk => None,
+        },
+        up.publish.map(|port| format!("--publish {port}")),
+        up.one_by_one.then(|| "--one-by-one".to_owned()),
+        up.no_wire.then(|| "--no-wire".to_owned()),
+    ];
+    let options = versions.chain(others.into_iter().flatten());
+    Vec::from_iter(
+        options.map(|option| format!("not carried over: {option}, which a scenario cannot set")),
+    )
+}
+
+/// Fault that a step of the scenario repeats.
+struct RepeatedFault<'a> {
+    details: &'a FaultDetails,
+    /// The fault's id in a run, which numbers only the faults of the steps.
+    run_id: String,
+    /// Whether a role selected the target, so that a run may hit another node.
+    is_by_role: bool,
+}
+
+/// Converter of actions to steps.
+struct StepWriter<'a> {
+    events: &'a [LabEvent],
+    options: StepOptions,
+    /// When each fault ended, by its id in the lab.
+    ends_us: HashMap<&'a str, u64>,
+    faults: Vec<RepeatedFault<'a>>,
+    /// The lab's time up to which the steps reach.
+    written_us: Option<u64>,
+    /// When the last timer so far healed its fault. No time before that is idle.
+    last_expiry_us: u64,
+    lines: Vec<String>,
+    actions: usize,
+    notes: Vec<String>,
+}
+
+impl<'a> StepWriter<'a> {
+    fn new(report: &CommandsReport, events: &'a [LabEvent]) -> Self {
+        let ends = events.iter().filter_map(|event| match &event.kind {
+            LabEventKind::FaultOff(fault) => Some((fault.id.as_str(), event.t_us)),
+            _ => None,
+        });
+        let apps = report.up.apps.iter().map(|app| app.name.clone()).collect();
+        Self {
+            events,
+            options: StepOptions {
+                apps,
+                ..StepOptions::default()
+            },
+            ends_us: ends.collect(),
+            faults: Vec::new(),
+            written_us: None,
+            last_expiry_us: 0,
+            lines: Vec::new(),
+            actions: 0,
+            notes: Vec::new(),
+        }
+    }
+
+    /// Adds the steps for an action. The next action started at `next_us`.
+    fn add(&mut self, action: &'a LoggedAction, next_us: u64) {
+        let text = action_of(&action.request).unwrap_or_default();
+        let parsed = match self.parse(action, &text) {
+            Ok(parsed) => parsed,
+            Err(why) => {
+                return self
+                    .notes
+                    .push(format!("not carried over: `{text}`: {why}"));
+            }
+        };
+        self.note_differences(action, &text);
+        self.wait_until(action.begin_us);
+        // An action that overlapped the next one, in another terminal, must not delay it.
+        let end_us = action.end_us.filter(|end_us| *end_us <= next_us);
+        self.written_us = Some(end_us.unwrap_or(action.begin_us));
+        let untimed = self.without_unused_duration(action, &text, &parsed);
+        let is_unmatched = self.is_unmatched(action);
+        let waits =
+            has_wait(&action.request) && end_us.is_some() && !is_unmatched && untimed.is_none();
+        let wait = if waits { " wait" } else { "" };
+        let optional = if is_unmatched {
+            ", optional = true"
+        } else {
+            ""
+        };
+        let steps = self
+            .healing_steps(action)
+            .unwrap_or(vec![untimed.unwrap_or(text)]);
+        let ids = self.add_faults(action, &parsed);
+        let ids = if ids.is_empty() {
+            String::new()
+        } else {
+            format!(" # {}", ids.join(" "))
+        };
+        for step in steps {
+            let step = quoted(&format!("{step}{wait}"));
+            self.lines
+                .push(format!("  {{ do = {step}{optional} }},{ids}"));
+            self.actions += 1;
+        }
+    }
+
+    /// Parses an action as a step, or returns why a run cannot repeat it.
+    fn parse(&self, action: &LoggedAction, text: &str) -> Result<ParsedStep, String> {
+        match &action.request {
+            Fault::Client(ClientRequest::Inject { fault, .. }) if fault.session.is_some() => {
+                Err("a run has other session ids".to_owned())
+            }
+            Fault::Kill { .. }
+            | Fault::Stop { .. }
+            | Fault::Pause { .. }
+            | Fault::Network(NetworkRequest::Partition(_))
+                if action.injected.is_empty() =>
+            {
+                Err("it had no effect".to_owned())
+            }
+            _ => registry::parse(text, &self.options, u8::MAX).map_err(|error| error.cause),
+        }
+    }
+
+    /// Returns the action without its duration if its faults were healed earlier, because a run
+    /// would last for the whole duration.
+    fn without_unused_duration(
+        &mut self,
+        action: &LoggedAction,
+        text: &str,
+        parsed: &ParsedStep,
+    ) -> Option<String> {
+        let (untimed, _) = text
+            .rsplit_once(" for ")
+            .or(text.rsplit_once(" restart-after "))?;
+        let expiry_us = action.begin_us.saturating_add(parsed.lasts_us);
+        let mut ends_us = action
+            .injected
+            .iter()
+            .map(|fault| self.ends_us.get(fault.id.as_str()));
+        // A request fault also ends when it has fired.
+        if matches!(action.request, Fault::Client(_))
+            || !ends_us.all(|end_us| end_us.is_some_and(|end_us| *end_us < expiry_us))
+        {
+            return None;
+        }
+        self.notes.push(format!(
+            "not carried over: the duration of `{text}`, which a later step ends"
+        ));
+        Some(untimed.to_owned())
+    }
+
+    /// Returns true for a `drop` or `hold` that intercepted no message.
+    fn is_unmatched(&self, action: &LoggedAction) -> bool {
+        let mut matched = self
+            .events
+            .iter()
+            .filter_map(|event| matched_fault_id(&event.kind));
+        matches!(action.request, Fault::Withhold(_))
+            && !matched.any(|id| action.injected.iter().any(|fault| fault.id == *id))
+    }
+
+    fn note_differences(&mut self, action: &LoggedAction, text: &str) {
+        let names = Vec::from_iter(text.split([' ', ',', ':', '>', '\'']));
+        let leader = action.leader.map(|leader| leader.to_string());
+        let has_node = names.iter().any(|name| name.parse::<NodeId>().is_ok());
+        let has_app = names.iter().any(|name| self.options.has_app(name));
+        let note = match (&action.request, leader) {
+            (Fault::Client(_), _) if !has_app => {
+                "needs matching requests from the workload or from an application in `lab.apps`"
+                    .to_owned()
+            }
+            (request, _) if action.injected.is_empty() && !matches!(request, Fault::Rm { .. }) => {
+                return;
+            }
+            (_, Some(leader)) if names.contains(&leader.as_str()) => {
+                format!(
+                    "names {leader}, which was the leader; a run may elect another, so write `leader` if you meant that"
+                )
+            }
+            _ if has_node
+                && self
+                    .active_at(action.begin_us)
+                    .any(|fault| fault.is_by_role) =>
+            {
+                "names a node, which the role in an earlier step may also select in a run"
+                    .to_owned()
+            }
+            _ if has_app && self.options.apps.len() > 1 => {
+                "names an application; write `owner PATH` if you meant the owner of a znode"
+                    .to_owned()
+            }
+            _ => return,
+        };
+        self.notes.push(format!("`{text}` {note}"));
+    }
+
+    /// Registers the faults of an action, and returns their ids in a run.
+    fn add_faults(&mut self, action: &'a LoggedAction, parsed: &ParsedStep) -> Vec<String> {
+        let mut ids = Vec::new();
+        for details in &action.injected {
+            let run_id = format!(
+                "{}{}",
+                details.what.id_prefix_letter(),
+                self.faults.len() + 1
+            );
+            let is_role = |word: &str| {
+                word != "all" && select::is_node_selector(word) && word.parse::<NodeId>().is_err()
+            };
+            let is_by_role = details.fault.split([' ', ',', ':', '>', '\'']).any(is_role);
+            ids.push(run_id.clone());
+            self.faults.push(RepeatedFault {
+                details,
+                run_id,
+                is_by_role,
+            });
+            let end_us = self.ends_us.get(details.id.as_str()).copied().unwrap_or(0);
+            if parsed.lasts_us > 0 && end_us >= action.begin_us.saturating_add(parsed.lasts_us) {
+                self.last_expiry_us = self.last_expiry_us.max(end_us);
+            }
+        }
+        ids
+    }
+
+    fn active_at(&self, t_us: u64) -> impl Iterator<Item = &RepeatedFault<'a>> {
+        let end_us =
+            |fault: &RepeatedFault<'_>| self.ends_us.get(fault.details.id.as_str()).copied();
+        self.faults
+            .iter()
+            .filter(move |fault| end_us(fault).is_none_or(|end_us| end_us > t_us))
+    }
+
+    /// Returns other steps for an action that ended faults by an id or a node that may differ in a
+    /// run, as `start n4` does after `kill leader`.
+    fn healing_steps(&self, action: &LoggedAction) -> Option<Vec<String>> {
+        let is_healed = |fault: &&RepeatedFault<'_>| action.healed_ids.contains(&fault.details.id);
+        let healed = Vec::from_iter(self.faults.iter().filter(is_healed));
+        let is_by_role = healed.iter().any(|fault| fault.is_by_role);
+        let (for_all, is_covered): (_, fn(FaultKind) -> bool) = match &action.request {
+            Fault::Network(NetworkRequest::Heal { what: Some(id), .. })
+                if id.ends_with(|c: char| c.is_ascii_digit()) =>
+            {
+                ("heal", |_| true)
+            }
+            _ if !is_by_role => return None,
+            Fault::Start { .. } => ("start all", FaultKind::ends_processes),
+            Fault::Resume { .. } => ("resume all", |kind| kind == FaultKind::Pause),
+            Fault::Clock(clock) if clock.reset => {
+                ("clock all reset", |kind| kind == FaultKind::Clock)
+            }
+            Fault::Network(NetworkRequest::LinkReset { .. }) => {
+                ("heal net", FaultKind::is_of_network)
+            }
+            _ => return None,
+        };
+        let mut others = self
+            .active_at(action.begin_us)
+            .filter(|fault| !is_healed(fault));
+        if others.any(|fault| is_covered(fault.details.what)) {
+            return Some(Vec::from_iter(
+                healed.iter().map(|fault| format!("heal {}", fault.run_id)),
+            ));
+        }
+        Some(vec![for_all.to_owned()])
+    }
+
+    /// Adds a step that waits for the lab's time `until_us`, without most of the idle time.
+    fn wait_until(&mut self, until_us: u64) {
+        let Some(from_us) = self.written_us else {
+            // The workload writes some data before the first fault.
+            return self.lines.push("  { do = \"wait 500ms\" },".to_owned());
+        };
+        let changes = self
+            .events
+            .iter()
+            .filter(|event| event.t_us < until_us && is_change_of_state(event));
+        let busy_us = changes
+            .map(|event| event.t_us)
+            .fold(from_us.max(self.last_expiry_us), u64::max);
+        let end_us = until_us.min(busy_us + IDLE_MAX_US);
+        let length = |end_us: u64| {
+            Unit::Time.render(
+                end_us
+                    .saturating_sub(from_us)
+                    .next_multiple_of(WAIT_UNIT_US),
+            )
+        };
+        let (kept, real) = (length(end_us), length(until_us));
+        let remark = if kept == real {
+            String::new()
+        } else {
+            format!(" # shortened from {real}")
+        };
+        self.lines
+            .push(format!("  {{ do = \"wait {kept}\" }},{remark}"));
+    }
+}
+
+fn is_change_of_state(event: &LabEvent) -> bool {
+    matches!(
+        event.kind,
+        LabEventKind::NodeServing { .. }
+            | LabEventKind::NodeNotServing { .. }
+            | LabEventKind::NodeExited { .. }
+            | LabEventKind::AppEnded { .. }
+            | LabEventKind::OwnerChanged(_)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::EventSource;
+    use crate::node::ServerKind;
+    use crate::scenario::spec::Scenario;
+
+    /// Records a script. Each line has a time in seconds, an action or `-`, and its effects: `+ID`
+    /// injects a fault, `-ID` heals one, and `!` is a change of a server's state.
+    fn recorded(script: &[(u64, &str, &str)]) -> (String, Vec<String>) {
+        let (mut actions, mut events) = (Vec::new(), Vec::new());
+        for (seconds, text, effects) in script {
+            let t_us = seconds * 1_000_000;
+            let ids = |sign| {
+                effects
+                    .split(' ')
+                    .filter_map(move |word| word.strip_prefix(sign))
+            };
+            let details = |id: &str| FaultDetails {
+                id: id.to_owned(),
+                fault: (*text).to_owned(),
+                what: if id.starts_with('k') {
+                    FaultKind::Kill
+                } else {
+                    FaultKind::Partition
+                },
+                nodes: Vec::new(),
+                links: Vec::new(),
+                effective_us: t_us,
+            };
+            let changes = ids('!').map(|_| LabEventKind::NodeNotServing { why: String::new() });
+            for kind in ids('-')
+                .map(details)
+                .map(LabEventKind::FaultOff)
+                .chain(changes)
+            {
+                events.push(LabEvent {
+                    v: 1,
+                    seq: 0,
+                    t_us,
+                    lab: String::new(),
+                    node: None,
+                    src: EventSource::Lab,
+                    kind,
+                });
+            }
+            actions.extend((*text != "-").then(|| {
+                LoggedAction {
+                    request: registry::parse(text, &StepOptions::default(), 5)
+                        .unwrap()
+                        .request,
+                    begin_us: t_us,
+                    end_us: Some(t_us),
+                    leader: Some(NodeId(5)),
+                    injected: ids('+').map(details).collect(),
+                    healed_ids: ids('-').map(str::to_owned).collect(),
+                }
+            }));
+        }
+        let up = UpRequest::new("a".to_owned(), 5, ServerKind::Zkd("zkd".into()));
+        let now_us = script.last().unwrap().0 * 1_000_000;
+        let result = record(
+            &CommandsReport {
+                up,
+                actions,
+                omitted: 0,
+                now_us,
+            },
+            &events,
+        );
+        let steps = Scenario::parse("a.toml", &result.text)
+            .unwrap()
+            .steps
+            .into_iter()
+            .skip(1);
+        let steps = steps
+            .flat_map(|step| step.do_)
+            .filter(|text| text != "wait 0s");
+        (Vec::from_iter(steps).join("; "), result.notes)
+    }
+
+    #[test]
+    fn only_the_time_after_the_last_change_is_shortened() {
+        for change in 0..12 {
+            for idle in 1..6 {
+                let script = [
+                    (0, "isolate n1", "+f1"),
+                    (change, "-", "!"),
+                    (change + idle, "heal", "-f1"),
+                ];
+                let expected = format!("isolate n1; wait {}s; heal", change + idle.min(3));
+                assert_eq!(recorded(&script).0, expected);
+            }
+        }
+    }
+
+    #[test]
+    fn timed_fault_ends_between_the_same_actions() {
+        let first = (0, "isolate n1 for 20s", "+f1");
+        let expired = [
+            first,
+            (10, "kill n2", "+k2"),
+            (20, "-", "-f1"),
+            (90, "start n2", "-k2"),
+        ];
+        assert_eq!(
+            recorded(&expired).0,
+            "isolate n1 for 20s; wait 10s; kill n2; wait 13s; start n2"
+        );
+        assert_eq!(
+            recorded(&[first, (19, "heal", "-f1")]).0,
+            "isolate n1; wait 3s; heal"
+        );
+    }
+
+    #[test]
+    fn healing_does_not_depend_on_the_lab_s_leader_or_ids() {
+        let script = [
+            (0, "kill leader", "+k7"),
+            (0, "kill leader", "+k8"),
+            (0, "isolate leader", "+f9"),
+            (1, "start n5", "-k7"),
+            (2, "heal f9", "-f9"),
+            (3, "start n4", "-k8"),
+        ];
+        let steps = recorded(&script).0.replace("wait 1s; ", "");
+        assert_eq!(
+            steps,
+            "kill leader; kill leader; isolate leader; heal k1; heal f3; start all"
+        );
+    }
+
+    #[test]
+    fn omissions_and_differences_are_named() {
+        for (text, effects, is_kept, note) in [
+            ("expire session 0x1f", "+q1", false, "session ids"),
+            ("kill n1", "", false, "no effect"),
+            ("kill n5", "+k1", true, "was the leader"),
+            ("drop-response create", "+q1", true, "matching requests"),
+        ] {
+            let (steps, notes) = recorded(&[(0, text, effects)]);
+            assert_eq!(steps == text, is_kept, "{steps}");
+            assert!(
+                notes[0].contains(text) && notes[0].contains(note),
+                "{notes:?}"
+            );
+        }
+        assert!(recorded(&[(0, "kill n1", "+k1")]).1.is_empty());
+    }
+}

@@ -1,0 +1,167 @@
+//! Working examples of each command, and the words that other tools use for it. Usage errors show
+//! them. The other tools' words are only suggestions, and are never accepted.
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use crate::error::closest_match;
+use crate::fault::syntax::{PARTITION_VERBS, options_of};
+
+/// Words, and the examples for them. A row starts with the name of a command, or else it is one use
+/// of a command.
+#[rustfmt::skip]
+pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
+    ("demo tutorial quickstart", &["demo"]),
+    ("up init new launch cluster ensemble deploy compose", &["up --nodes 3", "up --nodes 5 --observers 1"]),
+    ("down destroy teardown shutdown clean cleanup prune", &["down", "down --all"]),
+    ("ls list labs", &["ls", "cli ls /"]),
+    ("status ps info inspect health nodes node members quorum faults show stats ruok srvr mntr", &["status", "status --wide"]),
+    ("wait sleep ready", &["wait --all --timeout 30s", "wait 5s"]),
+    ("watch top dashboard monitor ui tui", &["watch"]),
+    ("env port ports hosts endpoints address", &["env"]),
+    ("add scale grow join add-node", &["add", "add --observer"]),
+    ("rm remove remove-node", &["rm n3", "cli delete /a"]),
+    ("kill-leader failover elect election reelect step-down", &["kill-leader", "kill-leader --times 5 --every 1s"]),
+    ("kill crash kill-node kill-follower", &["kill n2", "kill any-follower --restart-after 5s"]),
+    ("power power-loss power-cut power-off", &["kill leader --lose-unsynced", "kill all --lose-unsynced --restart-after 1s"]),
+    ("stop terminate", &["stop n2 --for 5s", "down"]),
+    ("start revive", &["start n2", "up --nodes 3"]),
+    ("restart reboot bounce rolling-restart upgrade", &["restart n2", "restart all --rolling"]),
+    ("pause freeze suspend hang", &["pause n2", "pause leader --for 5s"]),
+    ("resume unpause unfreeze thaw continue", &["resume n2", "resume all"]),
+    ("partition split netsplit split-brain", &["partition n1,n2 n3", "isolate leader --for 5s"]),
+    ("isolate blackhole unplug", &["isolate n2", "isolate leader --for 5s"]),
+    ("cut block iptables", &["cut n1:n2", "cut leader:any-follower --for 5s"]),
+    ("one-way", &["one-way 'n1>n2'"]),
+    ("flap flaky", &["flap n2 --period 1s"]),
+    ("firewall", &["firewall n2"]),
+    ("leader", &["status", "isolate leader"]),
+    ("throttle bandwidth rate limit", &["throttle leader 64kbit", "throttle n1:n2 1mbit --for 10s"]),
+    ("link links net network netem tc toxic", &["link set n1:n2 --delay 100ms --loss 5%", "link show"]),
+    ("latency lag slow jitter", &["link set n1 --delay 100ms --jitter 10ms"]),
+    ("loss packet-loss lossy", &["link set n1 --loss 5%"]),
+    ("corrupt", &["link set n1 --corrupt 1%", "disk n1 --bitflip log"]),
+    ("drop", &["drop PROPOSAL --from leader --to any-follower", "link set n1 --loss 5%"]),
+    ("hold", &["hold COMMIT --to any-follower --for 5s"]),
+    ("disk fsync slow-disk disk-full io", &["disk n2 --slow-fsync 50ms", "disk n2 --full --for 10s"]),
+    ("clock skew clock-skew time", &["clock n2 --jump +1h", "clock leader --rate 1.5 --for 10s"]),
+    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle", &["heal", "heal net"]),
+    ("drop-request", &["drop-request setData /config"]),
+    ("drop-response", &["drop-response create '/locks/*'"]),
+    ("delay", &["link set n1 --delay 100ms", "delay response 2s getData /config"]),
+    ("disconnect reset_peer", &["disconnect --outage 2s", "isolate n2"]),
+    ("expire expire-session kill-session", &["expire --all", "expire --owner /locks"]),
+    ("pause-client", &["pause-client --owner /locks"]),
+    ("route", &["route n2"]),
+    ("rewind", &["rewind --for 5s"]),
+    ("rules", &["rules"]),
+    ("sessions clients cons", &["sessions"]),
+    ("trace", &["trace", "trace create '/locks/*'"]),
+    ("cli zkcli client connect get stat tree", &["cli get /zookeeper/config", "cli"]),
+    ("create", &["cli create /a hello", "up --nodes 3"]),
+    ("set put write delete", &["cli set /a hello", "cli delete /a"]),
+    ("logs log tail", &["logs n1 --lines 20", "logs --follow"]),
+    ("events history timeline", &["events", "events --follow --kind election"]),
+    ("digest diff compare", &["digest"]),
+    ("pcap tcpdump capture", &["pcap n1 -o n1.pcapng --for 5s"]),
+    ("exec ssh attach", &["exec n1 -- sh"]),
+    ("shell", &["shell n1", "cli"]),
+    ("test", &["test -- pytest"]),
+    ("run apply", &["run leader-kill-loop", "scenario ls"]),
+    ("chaos monkey fuzz nemesis", &["chaos --for 1m"]),
+    ("replay", &["replay runs/last"]),
+    ("shrink minimize", &["shrink runs/last"]),
+    ("scenario save record", &["scenario new mine.toml --from-lab", "scenario ls"]),
+    ("export", &["export chaos-mesh isolated-leader", "scenario new mine.toml --from-lab"]),
+    ("report html", &["report", "report runs --md"]),
+    ("load workload stress traffic", &["load --for 10s", "load --clients 4 --rate 200"]),
+    ("check verify", &["load --for 5s", "check history.ndjson"]),
+    ("bench benchmark perf", &["bench --help"]),
+    ("doctor", &["doctor"]),
+    ("completions", &["completions bash"]),
+    ("version", &["--version"]),
+];
+
+/// Options, and their names in other tools.
+pub(super) const OPTION_SYNONYMS: [(&str, &str); 7] = [
+    ("for", "duration time seconds d t"),
+    ("nodes", "size replicas servers count"),
+    ("times", "count repeat n"),
+    ("lines", "tail"),
+    ("delay", "latency"),
+    ("rate", "bandwidth"),
+    ("json", "format output o"),
+];
+
+/// Returns examples for a command, for another tool's word, or for the most similar of those.
+pub(super) fn examples_for(word: &str) -> Vec<String> {
+    let word = word.to_lowercase();
+    let row = |word: &str| {
+        EXAMPLES
+            .iter()
+            .find(|(words, _)| words.split(' ').any(|one| one == word))
+    };
+    if row(&word).is_none() && options_of(&word).is_some() {
+        // The other actions are the kinds of partition that are nouns.
+        return vec![format!("partition {word}")];
+    }
+    let all = EXAMPLES.iter().flat_map(|(words, _)| words.split(' '));
+    let nearest = || row(closest_match(&word, all)?);
+    let by_part = || word.split(['-', '_']).find_map(row);
+    let found = row(&word).or_else(nearest).or_else(by_part);
+    let examples = found.map_or(&[][..], |(_, examples)| examples);
+    examples.iter().map(|text| (*text).to_owned()).collect()
+}
+
+/// Formats the examples for the first word of a command line.
+pub(crate) fn format_examples(word: &str) -> String {
+    let mut examples = examples_for(word);
+    if examples.is_empty() {
+        examples = vec!["status".to_owned(), "--help".to_owned()];
+    }
+    format!("Examples:\n  zklab {}", examples.join("\n  zklab "))
+}
+
+/// Returns the text of a usage error, with examples. `words` is the command line without the
+/// program and the global options.
+pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) -> String {
+    let verb = words.first().copied().unwrap_or_default();
+    let is_kind = PARTITION_VERBS.contains(&verb);
+    let command = root.find_subcommand(if is_kind { "partition" } else { verb });
+    // These tips propose `-- --flag`, which would pass the flag as the name of a node.
+    error.remove(ContextKind::Suggested);
+    let synonym = command.and_then(|command| find_option(&error, command));
+    if let Some(option) = synonym {
+        error.insert(
+            ContextKind::SuggestedArg,
+            ContextValue::String(format!("--{option}")),
+        );
+    }
+    if command.is_none() && !examples_for(verb).is_empty() {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::Usage);
+    }
+    let (text, examples) = (error.to_string(), format_examples(verb));
+    match text.rsplit_once("\nFor more information") {
+        Some((cause, rest)) => format!("{cause}\n{examples}\n\nFor more information{rest}"),
+        None => format!("{text}\n{examples}\n"),
+    }
+}
+
+/// Returns the command's name for the unknown option in an error.
+fn find_option(error: &clap::Error, command: &Command) -> Option<&'static str> {
+    let invalid = error
+        .get(ContextKind::InvalidArg)
+        .filter(|_| error.kind() == ErrorKind::UnknownArgument)?
+        .to_string();
+    let invalid = invalid.strip_prefix('-')?.trim_start_matches('-');
+    let commands = command.get_subcommands().chain([command]);
+    let names = commands
+        .flat_map(Command::get_arguments)
+        .filter_map(clap::Arg::get_long_and_visible_aliases);
+    let names = Vec::from_iter(names.flatten());
+    let mut known = OPTION_SYNONYMS
+        .into_iter()
+        .filter(|(name, _)| names.contains(name));
+    known.find_map(|(name, others)| others.split(' ').any(|one| one == invalid).then_some(name))
+}

@@ -1,0 +1,123 @@
+//! Tests that commands, views and saved scenarios agree on the faults and on the quorum.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::fixture::LabFixture;
+
+fn status(lab: &LabFixture) -> Value {
+    serde_json::from_str(&lab.expect(0, "status --json")).unwrap()
+}
+
+/// Returns the injected faults in a stream of events, without the nodes that they hit.
+fn injected_actions(events: &str) -> Vec<String> {
+    let events = events
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let faults = events.filter(|event| event["kind"] == "fault.on");
+    Vec::from_iter(faults.map(|event| {
+        event["fault"]
+            .as_str()
+            .unwrap()
+            .split(" (")
+            .next()
+            .unwrap()
+            .to_owned()
+    }))
+}
+
+#[test]
+fn faults_have_one_description_and_are_repeated_by_the_saved_scenario() {
+    let lab = LabFixture::new();
+    lab.expect(
+        0,
+        "up -n 3 --net proxy --timeout 60s --one-by-one --set maxClientCnxns=77",
+    );
+    lab.expect(0, "kill-leader --restart");
+    lab.expect(2, "kill n9");
+    for (command, description) in [
+        (
+            "link set leader --rate 9000kbit",
+            "l2 throttle leader 9mbit (n",
+        ),
+        ("link n1>n2 loss 0.001", "l3 link 'n1>n2' loss 0.1%"),
+        (
+            "pause any-follower --for 1h",
+            "pause any-follower for 3600s (n",
+        ),
+    ] {
+        for view in [command, "status", "events"] {
+            let text = lab.expect(0, view);
+            assert!(text.contains(description), "{view}: {text}");
+        }
+    }
+    for command in ["heal l2", "heal --wait", "restart all rolling"] {
+        lab.expect(0, command);
+    }
+    let dir = lab.dir.path().display();
+    let saved = lab.expect(0, &format!("scenario new {dir}/a.toml --from-lab"));
+    assert!(saved.contains("not carried over: --one-by-one"), "{saved}");
+    let read = |name| std::fs::read_to_string(lab.dir.path().join(name)).unwrap();
+    assert!(read("a.toml").contains(r#""maxClientCnxns" = "77""#));
+    let by_hand = injected_actions(&lab.expect(0, "events --json"));
+    assert_eq!(by_hand.len(), 7, "{by_hand:?}");
+    lab.expect(0, "down");
+    lab.expect(0, &format!("run {dir}/a.toml --runs {dir}/runs"));
+    // A duration that was cut short by hand must not keep the run waiting.
+    let expected = Vec::from_iter(
+        by_hand
+            .iter()
+            .map(|action| action.replace(" for 3600s", "")),
+    );
+    assert_eq!(injected_actions(&read("runs/last/events.ndjson")), expected);
+}
+
+#[test]
+fn quorum_counts_only_the_voters_that_reach_the_leader() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 3 --net proxy --timeout 60s --set syncLimit=100");
+    assert_eq!(status(&lab)["have"], 3);
+    for (fault, have) in [
+        ("cut follower[0]:follower[1]", 3),
+        ("link any-follower delay 1ms", 3),
+        ("one-way any-follower>leader style jam", 2),
+        ("link leader>any-follower loss 100%", 2),
+        ("hold PING to any-follower wait", 2),
+    ] {
+        lab.expect(0, fault);
+        assert_eq!(status(&lab)["have"], have, "{fault}");
+        lab.expect(0, "heal --wait");
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while status(&lab)["have"] != 3 {
+            assert!(Instant::now() < deadline, "{fault} was not healed");
+        }
+    }
+    assert!(lab.expect(0, "partition n1 n2").contains("n3 is another"));
+    let text = lab.expect(0, "status");
+    for expected in [
+        "no quorum: 1 of 3 voters",
+        "stale leader",
+        "f6 partition n1 n2",
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn cli_runs_the_commands_of_zkd_cli_with_the_exit_codes_of_zklab() {
+    let lab = LabFixture::new();
+    let up = lab.expect(0, "up 3 -n 1 --net loopback --timeout 60s");
+    assert!(up.contains("zklab up --nodes 3"), "{up}");
+    for (code, command, expected) in [
+        (0, "create /a 1", "/a created"),
+        (0, "n1 get -s /a", "dataVersion = 0"),
+        (0, "-timeout 9000 getAcl /a --json", r#""output":"'world"#),
+        (0, "create -e /b", "the session has ended"),
+        (3, "set -v 7 /a 2", "/a"),
+        (2, "gte /a", "zklab cli get"),
+    ] {
+        let text = lab.expect(code, &format!("-L 3 cli {command}"));
+        assert!(text.contains(expected), "{command}: {text}");
+    }
+}
