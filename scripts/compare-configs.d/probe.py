@@ -15,7 +15,7 @@ import time
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path += [HERE, os.path.join(os.path.dirname(HERE), "interop.d")]
 
-from servers import JVM, SERVER_CLASSPATH  # noqa: E402
+from servers import JVM, downloads  # noqa: E402
 from site_files import PROMETHEUS, STEP, Site  # noqa: E402
 from wire import Closed, Raw, digest_id  # noqa: E402
 
@@ -55,7 +55,8 @@ def start(kind, zkd, site):
     for index, sid in enumerate(site.started()):
         cfg = site.write(index, sid, skip)
         if kind == "apache":
-            args = JVM + ["-Xmx192m", *flags, "-cp", SERVER_CLASSPATH, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg]
+            classes = downloads.class_path("apache-admin")
+            args = JVM + ["-Xmx192m", *flags, "-cp", classes, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg]
         else:
             args = [zkd, "serve", cfg]
             environment["JVMFLAGS"] = " ".join(flags)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "test.d"))
 import repetition
-from counts import Counts, read_counts
+from counts import Counts
 
 # These groups start first, so that the run does not end with one long group running alone.
 SLOWEST = (
@@ -57,7 +57,8 @@ def run_groups(groups: list[str], jobs: int, arguments: list[str], omitted: int)
         if process.returncode != 0 and not failures:
             failures = [f"FAIL {group}: exit code {process.returncode}"]
         passed = len(re.findall(r"^ok ", output, re.MULTILINE))
-        return Counts(passed, len(failures), (read_counts(output) or Counts()).skipped), failures
+        skipped = len(re.findall(r"^skipped: ", output, re.MULTILINE))
+        return Counts(passed, len(failures), skipped), failures
 
     pool = ThreadPoolExecutor(jobs)
     try:
@@ -71,4 +72,4 @@ def run_groups(groups: list[str], jobs: int, arguments: list[str], omitted: int)
         offer_repetition(failure.removeprefix("FAIL ").split(": ")[0])
     total = sum((counts for counts, _ in results), Counts(skipped=omitted))
     print("== all groups", *failures, total, sep="\n")
-    return 1 if failures or not groups else 0
+    return 1 if failures or not total.passed else 0

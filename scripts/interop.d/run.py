@@ -171,7 +171,8 @@ def main():
         if code == 0 and not args.only and run.skipped == skipped:
             for group in filter(apache_cases.is_apache_only, makers):
                 apache_cases.record_pass(group)
-        return code
+        is_part_of_a_run = args.group and args.jobs > 1
+        return code if run.passed or is_part_of_a_run else 1
     finally:
         servers.end_all()
 

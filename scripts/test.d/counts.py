@@ -1,7 +1,7 @@
 """How a step reports its tests to scripts/test.
 
-A step with several tests prints `Counts` on a line of its own; the last such line applies. For each
-test that the host cannot run, it prints `skipped: TEST needs WHAT`.
+A step with several tests prints `Counts` as its last line. For each test that the host cannot run,
+it prints `skipped: TEST needs WHAT`.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class Counts:
 
 
 def read_counts(output: str) -> Counts | None:
-    found = re.findall(r"^(\d+) passed, (\d+) failed, (\d+) skipped$", output, re.MULTILINE)
-    return Counts(*map(int, found[-1])) if found else None
+    found = re.search(r"^(\d+) passed, (\d+) failed, (\d+) skipped\n\Z", output, re.MULTILINE)
+    return Counts(*map(int, found.groups())) if found else None
 
 
 def summarize_skips(output: str) -> list[str]:

@@ -25,7 +25,7 @@ TIMEOUT_S = 600
 
 # ZooKeeper's version in each set of jars. The names are profiles of jars.pom. The clients have
 # the version with which scripts/interop.d/zkcli.expected was recorded.
-ZOOKEEPER_VERSIONS = {"apache": "3.9.6", "apache-3.10": "3.10.0", "clients": "3.8.0"}
+ZOOKEEPER_VERSIONS = {"apache": "3.9.6", "apache-admin": "3.9.6", "apache-3.10": "3.10.0", "clients": "3.8.0"}
 # pip's arguments for each set of packages. kerberos is separate, because it needs C headers.
 PIP_ARGUMENTS = {"python-packages": ["-r", str(REQUIREMENTS)], "python-kerberos": ["kerberos==1.3.1"]}
 VENV = CACHE / f"venv-{zlib.crc32(REQUIREMENTS.read_bytes() + sys.version.encode()):08x}"

@@ -121,7 +121,7 @@ PREREQUISITES = {
 GROUPS = {
     "interop": "python-packages jdk apache apache-3.10 clients kerberos kdc python-kerberos strace openssl",
     "examples": "python-packages jdk clients",
-    "configs": "python-3.11 jdk apache ip openssl",
+    "configs": "python-3.11 jdk apache-admin ip openssl",
 }
 
 

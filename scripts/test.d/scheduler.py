@@ -82,6 +82,8 @@ class Scheduler:
         self.flaky: dict[str, Path] = {}
         # The tests of each step that counts them.
         self.counts: dict[str, Counts] = {}
+        # The steps that have printed a `skipped:` line.
+        self.incomplete: list[str] = []
         self.started = time.monotonic()
 
     def run(self) -> list[str]:
@@ -171,8 +173,9 @@ class Scheduler:
         if counts := read_counts(output):
             self.counts[step.name] = counts
         self.report(step, result, time.monotonic() - started, usage.ru_utime + usage.ru_stime)
-        for line in summarize_skips(output):
-            print(f"  {line}", flush=True)
+        if skips := summarize_skips(output):
+            self.incomplete.append(step.name)
+            print(*(f"  {line}" for line in skips), sep="\n", flush=True)
         if process.returncode != 0:
             print(f"\n$ {step.command}")
             print(*output.splitlines()[-FAILURE_LINES:], sep="\n")
@@ -220,7 +223,8 @@ class Scheduler:
         failed, skipped = self.steps_with("FAILED"), self.steps_with("skipped")
         steps = Counts(len(self.results) - len(failed) - len(skipped), len(failed), len(skipped))
         print(f"steps: {steps}, in {minutes(self.elapsed())}; the logs are in {self.logs}")
-        for result, names in (("skipped", skipped), ("FAILED", failed)):
+        lists = {"with skipped parts": self.incomplete, "skipped": skipped, "FAILED": failed}
+        for result, names in lists.items():
             if names:
                 print(f"{result}: {' '.join(names)}")
 

@@ -86,16 +86,18 @@ class SchedulerTest(unittest.TestCase):
         self.outcome(
             Step("lab", f"echo 3 passed, 2 failed, 1 skipped; {again}"),
             Step("unit", "echo 1 passed, 0 failed, 0 skipped; echo 10 passed, 0 failed, 4 skipped"),
+            Step("tutorial", "echo 0 passed, 1 failed, 0 skipped; echo as expected"),
             Step("later", "true", needs=("lab",)),
         )
         self.assertIn(
-            "tests: 14 passed, 1 failed, 5 skipped\nsteps: 1 passed, 1 failed, 1 skipped",
+            "tests: 14 passed, 1 failed, 5 skipped\nsteps: 2 passed, 1 failed, 1 skipped",
             self.output.getvalue(),
         )
 
     def test_skips_with_one_reason_share_a_line(self):
         self.outcome(Step("lab", "printf 'skipped: %s needs %s\\n' a root b git c root"))
         self.assertIn("skipped: 2 tests need root\n  skipped: b needs git", self.output.getvalue())
+        self.assertIn("with skipped parts: lab", self.output.getvalue())
 
 
 if __name__ == "__main__":
