@@ -160,7 +160,7 @@ fn every_check_has_a_defect() {
     for name in &names {
         let results = match name.as_str() {
             "sessions" => vec!["session-fifo"],
-            "availability" => vec!["writes", "requests", "interruptions"],
+            "availability" => vec!["writes", "requests", "interruptions", "expiry"],
             other => vec![other],
         };
         for result in results {

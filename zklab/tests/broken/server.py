@@ -98,6 +98,8 @@ class ProxiedConnection:
             while True:
                 frame = receive(source, int.from_bytes(receive(source, 4), "big"))
                 self.keep_silent()
+                if DEFECT == "forgets-sessions" and is_handshake and source is self.client:
+                    frame = frame[:28] + bytes(16) + frame[44:]  # the password
                 if frame := frame if is_handshake else change(frame):
                     target.sendall(struct.pack(">i", len(frame)) + frame)
                 is_handshake = False
@@ -153,6 +155,10 @@ class ProxiedConnection:
             return frame[:12] + struct.pack(">i", -103)
         if DEFECT == "corrupts-reads" and op == GET:
             return frame.replace(b"....", b"XXXX")
+        if DEFECT == "wrong-czxid" and op == GET and len(frame) > 68:
+            return frame[:-68] + frame[-60:-52] + frame[-60:]
+        if DEFECT == "wrong-length" and op == GET and len(frame) > 68:
+            return frame[:-16] + bytes(4) + frame[-12:]
         if DEFECT == "caches-reads" and op == GET:
             return frame[:4] + self.first_responses.setdefault(request[4:], frame[4:])
         if DEFECT == "repeats-zxid" and op == SET:

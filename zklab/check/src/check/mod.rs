@@ -24,6 +24,7 @@ mod sequences;
 mod session;
 mod set_watches;
 mod state;
+mod stats;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -266,9 +267,10 @@ struct CheckContext<'h> {
 type Pass = fn(&CheckContext<'_>, &mut Findings<'_>);
 
 /// All passes, in the order in which their findings are reported.
-const PASSES: [Pass; 8] = [
+const PASSES: [Pass; 9] = [
     |ctx, findings| real_time::check(ctx.timeline, ctx.responses, findings),
     |ctx, findings| state::check(ctx.timeline, findings),
+    |ctx, findings| stats::check(ctx.timeline, findings),
     |ctx, findings| session::check(ctx.sessions, ctx.timeline, findings),
     |ctx, findings| session::check_moved_sessions(ctx.timeline, findings),
     |ctx, findings| sync::check(ctx.sessions, ctx.timeline, ctx.responses, findings),

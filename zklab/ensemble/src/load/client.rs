@@ -422,9 +422,18 @@ impl BuiltinClient {
         self.frames_received += 1;
         self.last_received = Instant::now();
         self.has_pinged_since_last_input = false;
-        if self.process_frame(at, bytes).is_err() {
+        if let Err(error) = self.process_frame(at, bytes) {
+            self.record_malformed(&format!("an undecodable response ({error})"));
             self.drop_connection();
         }
+    }
+
+    fn record_malformed(&self, what: &str) {
+        let server = self.server.map(|it| it.to_string()).unwrap_or_default();
+        self.recorder.record_malformed(format!(
+            "client {} received {what} from {server}",
+            self.number
+        ));
     }
 
     fn process_frame(&mut self, at: u64, bytes: &[u8]) -> Result<(), DecodeError> {
@@ -453,6 +462,9 @@ impl BuiltinClient {
             .iter()
             .position(|pending| pending.wire_xid == header.xid)
         else {
+            if header.xid != xid::PING {
+                self.record_malformed("a response to no pending request");
+            }
             return Ok(());
         };
         let body = {
@@ -466,6 +478,10 @@ impl BuiltinClient {
         let Some(pending) = self.pending.remove(index) else {
             return Ok(());
         };
+        if let Some(field) = pending.request.find_wrong_field(&body) {
+            let (kind, path) = (pending.request.kind.as_str(), &pending.request.path);
+            self.record_malformed(&format!("a wrong {field} for `{kind} {path}`"));
+        }
         if header.zxid > Zxid::ZERO {
             self.session.last_zxid = header.zxid;
         }

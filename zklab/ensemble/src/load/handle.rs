@@ -1,7 +1,7 @@
 //! Handle for observing and stopping a running workload.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -15,6 +15,7 @@ use crate::clock::now_us;
 pub struct LoadHandle {
     schedule: Arc<Mutex<Schedule>>,
     writes: Arc<AtomicU64>,
+    pub(super) malformed: Arc<OnceLock<String>>,
     /// The final state is read only when this channel has no receivers.
     final_read_delays: watch::Sender<()>,
     /// The history is complete when this channel has no receivers.
@@ -46,6 +47,7 @@ impl Default for LoadHandle {
         Self {
             schedule: Arc::new(Mutex::new(schedule)),
             writes: Arc::default(),
+            malformed: Arc::default(),
             final_read_delays: watch::Sender::default(),
             recorders: watch::Sender::default(),
         }
@@ -80,6 +82,11 @@ impl LoadHandle {
     /// Waits until all clients have ended, and the history has been written.
     pub async fn wait_until_recorded(&self) {
         self.recorders.closed().await;
+    }
+
+    /// Describes the first response that was invalid in any state. The history cannot hold it.
+    pub fn malformed_response(&self) -> Option<String> {
+        self.malformed.get().cloned()
     }
 
     /// Returns true if a stop has been requested.

@@ -91,6 +91,10 @@ impl Recorder {
         });
     }
 
+    pub(super) fn record_malformed(&self, description: String) {
+        self.handle.malformed.get_or_init(|| description);
+    }
+
     /// Resets the statistics, so that setup operations do not count.
     pub(super) fn reset_stats(&self, now_us: u64) {
         self.with_state(|state| {

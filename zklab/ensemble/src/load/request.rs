@@ -222,6 +222,27 @@ impl LoadRequest {
         Ok(body)
     }
 
+    /// Names a field that contradicts this request or the rest of its response.
+    pub(super) fn find_wrong_field(&self, body: &ResponseBody) -> Option<&'static str> {
+        let path_length = self.path.len() + 10 * usize::from(self.sequential);
+        if body
+            .created_path
+            .as_ref()
+            .is_some_and(|it| !it.starts_with(&self.path) || it.len() != path_length)
+        {
+            return Some("path");
+        }
+        if ![0, self.parts.len()].contains(&body.multi_result_versions.len()) {
+            return Some("number of results");
+        }
+        let stat = body.stat?;
+        if stat.data_length as usize != DATA_LENGTH {
+            return Some("dataLength");
+        }
+        let count = body.children.as_ref()?.split_terminator(',').count();
+        (stat.num_children as usize != count).then_some("number of children")
+    }
+
     /// Returns the history line for this request, without the response fields.
     pub(super) fn to_history_line(&self, id: u32) -> OpLine<'_> {
         let mut line = OpLine::new(self.kind);

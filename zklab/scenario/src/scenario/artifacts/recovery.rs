@@ -71,6 +71,12 @@ impl Recovery {
         }
     }
 
+    /// Replaces the time that the servers' states show with the one that their clients measured.
+    pub(crate) fn with_convergence_time(mut self, took_us: u64) -> Self {
+        self.converged_ms = self.converged_ms.map(|_| ms(took_us));
+        self
+    }
+
     /// Describes the elections, such as `2 elections (won by n4 n5), epoch 1 → 3`.
     pub fn describe_elections(&self) -> String {
         let mut text = match self.elections.len() {

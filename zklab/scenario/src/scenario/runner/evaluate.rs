@@ -26,7 +26,7 @@ use crate::scenario::spec::action;
 use crate::scenario::spec::expect::{self, ExpectationResult, Measurements, Period, Timing};
 use crate::scenario::verdict::slow_host::{HostDelays, timeout_elections_us};
 use crate::scenario::verdict::tree_diff::TreeComparison;
-use crate::scenario::verdict::{self, VerdictInputs, exits, resource_exhaustion};
+use crate::scenario::verdict::{self, VerdictInputs, errors, exits, resource_exhaustion};
 
 /// The `syncLimit` of a lab, in ticks.
 const SYNC_LIMIT_TICKS: u64 = 5;
@@ -65,15 +65,18 @@ pub(super) fn evaluate(
     let history = run_dir.file("history.ndjson");
     record.checks = run_checks(case, execution, &history, events);
     record.checks.extend(data_checks);
-    let liveness =
-        executor.evaluate_liveness(&history, record.lab_start_us, case.has_only_workload());
+    // A server that has lost data may also have lost sessions.
+    let checks_sessions =
+        case.has_only_workload() && !record.checks.iter().any(CheckResult::has_failed);
+    let liveness = executor.evaluate_liveness(&history, record.lab_start_us, checks_sessions);
     if execution.is_interrupted {
         return evaluate_unfinished(record, executor, liveness, events);
     }
     // The reload is a check, so its restart and election are not part of the measurements.
     let reload_us = execution.convergence.reload_us.unwrap_or(u64::MAX);
     let measured = Vec::from_iter(events.iter().filter(|one| one.t_us < reload_us).cloned());
-    record.recovery = Some(recovery(execution, &measured));
+    let took_us = recovery_time_us(execution, &measured, &liveness);
+    record.recovery = Some(recovery(execution, &measured).with_convergence_time(took_us));
     record.load = execution.load.as_ref().map(load_record).unwrap_or_default();
     record.load.p99_ms = record.load.p99_ms.max(crate::clock::ms(liveness.p99_us));
     let sessions_lost = apply_canaries(record, run_dir, &history);
@@ -124,6 +127,16 @@ fn run_checks(
     let config = &execution.executor.baseline.config;
     let mut checks =
         verdict::check_history(history, &case.plan.check, is_zkd(case, events), config);
+    if let Some(check) = checks
+        .iter_mut()
+        .find(|it| it.rule == errors::RULE && !it.has_failed())
+    {
+        *check = verdict::performed(
+            errors::RULE,
+            check.count as usize,
+            execution.executor.load.malformed_response(),
+        );
+    }
     let trees = execution.executor.records().different_trees.clone();
     checks.extend(
         case.plan
@@ -201,6 +214,17 @@ fn recovery(execution: &Execution, events: &[LabEvent]) -> Recovery {
 fn last_recovery(execution: &Execution, events: &[LabEvent]) -> Option<Range<u64>> {
     let executor = &execution.executor;
     convergence_period(events, &executor.records().samples, executor.begin_us)
+}
+
+/// Returns the length of that period. The servers' status does not end it while clients still wait.
+fn recovery_time_us(execution: &Execution, events: &[LabEvent], liveness: &LivenessResult) -> u64 {
+    last_recovery(execution, events).map_or(0, |period| {
+        let waits = liveness
+            .write_waits
+            .iter()
+            .filter(|it| it.start <= period.end);
+        waits.map(|wait| wait.end).fold(period.end, u64::max) - period.start
+    })
 }
 
 /// Returns the host's condition if it explains every missed expectation.
@@ -427,14 +451,7 @@ fn expectations(
 ) -> Vec<ExpectationResult> {
     let executor = &execution.executor;
     let us = |ms: f64| (ms * 1000.0).round() as u64;
-    // The servers' status does not count while their clients still wait.
-    let recovery_us = last_recovery(execution, events).map_or(0, |period| {
-        let waits = liveness
-            .write_waits
-            .iter()
-            .filter(|wait| wait.start <= period.end);
-        waits.map(|wait| wait.end).fold(period.end, u64::max) - period.start
-    });
+    let recovery_us = recovery_time_us(execution, events, liveness);
     let final_wait_us = execution.convergence.time_to_converge_us;
     let measured = Measurements {
         longest_write_gap_us: us(load.longest_gap_ms),

@@ -253,12 +253,12 @@ impl Executor {
         Ok(wasted_us)
     }
 
-    /// Evaluates the history. Unless `is_alone`, other programs may have disturbed the servers.
+    /// Evaluates the history. Lost connections and sessions count only with `checks_sessions`.
     pub(super) fn evaluate_liveness(
         &self,
         history: &Path,
         lab_start_us: u64,
-        is_alone: bool,
+        checks_sessions: bool,
     ) -> LivenessResult {
         let mut result = LivenessResult {
             missed: Vec::from_iter(self.records().failed_probe.clone()),
@@ -300,7 +300,7 @@ impl Executor {
         if self.plan.check.availability {
             self.evaluate_silences(&clients, &rules, &mut result);
             // An oversized request ends its connection.
-            if is_alone
+            if checks_sessions
                 && !self.baseline.config.limits_connections()
                 && !self.baseline.config.is_on("jute.maxbuffer")
             {
@@ -321,10 +321,10 @@ impl Executor {
                 .common_silences()
                 .flat_map(|it| rules.outages_in(&it)),
         );
-        let is_open = |it: &&Outage| it.is_truncated && it.net_us > rules.allowed.outage_us;
-        result.undecided = outages.iter().find(is_open).map(|it| {
+
+        result.undecided = outages.iter().find(|it| rules.is_undecided(it)).map(|it| {
             format!(
-                "writes {}, and the faults changed before the limit of {}",
+                "writes {}, and the faults changed before the servers had run for their limit of {}",
                 it.description,
                 seconds(it.limit_us)
             )
@@ -351,6 +351,23 @@ impl Executor {
         rules: &OutageRules,
         result: &mut LivenessResult,
     ) {
+        // A local session ends with its server, and the relay can end any session.
+        let may_end_early = self.baseline.config.is_on("localSessionsEnabled")
+            || super::relay::is_needed(&self.plan);
+        if let Some(lived) = clients
+            .expiries
+            .iter()
+            .find(|it| !may_end_early && rules.is_expiry_early(it))
+        {
+            let got = format!(
+                "of a session {} after its last write (at {})",
+                seconds(lived.end - lived.start),
+                seconds(lived.end)
+            );
+            result
+                .missed
+                .push(missed("expiry", got, "none before its timeout".to_owned()));
+        }
         let schedule = self.records().schedule.clone();
         let steps = schedule
             .iter()

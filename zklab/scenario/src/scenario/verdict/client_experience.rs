@@ -32,6 +32,8 @@ struct ClientRecord {
     is_leaving: bool,
     /// When the client last gave up a connection.
     gave_up_us: u64,
+    /// When the last successful write of the current session was sent.
+    alive_us: Option<u64>,
 }
 
 /// Experience of all clients of a workload.
@@ -44,6 +46,9 @@ pub(crate) struct ClientExperience {
     demands_us: Vec<u64>,
     /// The time and the description of each connection or session that a client lost.
     pub(crate) interruptions: Vec<(u64, String)>,
+    /// For each expired session of a built-in client, the time from its last successful write until
+    /// the client learned of the expiry.
+    pub(crate) expiries: Vec<Range<u64>>,
 }
 
 impl ClientExperience {
@@ -85,6 +90,11 @@ impl ClientExperience {
                     all.add_disconnect(mark.client, mark.at.saturating_sub(lab_start_us))
                 }
                 Some(HistoryLine::Expired(mark)) if mark.client > 0 => {
+                    let client = all.clients.entry(mark.client).or_default();
+                    let is_builtin = matches!(client.connections.last(), Some((_, Some(_))));
+                    let alive_us = client.alive_us.take().filter(|_| is_builtin);
+                    all.expiries
+                        .extend(alive_us.map(|us| us..mark.at.saturating_sub(lab_start_us)));
                     let text = format!("the session of client {} expired", mark.client);
                     all.interruptions
                         .push((mark.at.saturating_sub(lab_start_us), text));
@@ -115,6 +125,9 @@ impl ClientExperience {
             _ => {
                 self.latencies_us.push(at_us.saturating_sub(sent_us));
                 client.responses_us.push(at_us);
+                if op.outcome == Outcome::Ok && op.kind.is_write() {
+                    client.alive_us = Some(sent_us);
+                }
                 client
                     .write_responses_us
                     .extend(op.kind.is_write().then_some(at_us));

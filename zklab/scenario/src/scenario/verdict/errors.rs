@@ -78,8 +78,8 @@ pub(super) fn first_unexplained(
     Some((text, vec![op.id]))
 }
 
-/// Finds a request without a response, although a later one on its connection succeeded. Only the
-/// built-in clients record their connections.
+/// Finds a request with no response or a session error, although the connection and its session
+/// stayed intact, as a later success shows. Only the built-in clients record their connections.
 fn first_skipped(history: &History) -> Option<(String, Vec<u32>)> {
     let ops = || {
         history
@@ -87,14 +87,20 @@ fn first_skipped(history: &History) -> Option<(String, Vec<u32>)> {
             .iter()
             .filter(|op| Some(op.client) <= history.own_clients)
     };
-    let succeeded = ops().filter(|op| op.outcome == Outcome::Ok);
+    let succeeded = ops()
+        .filter(|op| op.outcome == Outcome::Ok && op.kind.is_write() && op.kind != OpKind::Close);
     let last: HashMap<_, _> = succeeded.map(|op| ((op.session, op.conn), op)).collect();
-    ops().filter(|op| !op.has_response()).find_map(|op| {
+    ops().find_map(|op| {
+        let got = match op.outcome {
+            Outcome::Unknown => "no response".to_owned(),
+            Outcome::Failed(code) if is_session_error(code) => format!("the session error {code}"),
+            _ => return None,
+        };
         let later = last
             .get(&(op.session, op.conn))
             .filter(|later| later.xid > op.xid)?;
         let text = format!(
-            "a {} request got no response, although a later request on its connection did",
+            "a {} request got {got}, although a later write on its connection succeeded",
             op.kind.as_str()
         );
         Some((text, vec![op.id, later.id]))
@@ -139,6 +145,11 @@ mod tests {
 
     #[test]
     fn only_the_last_requests_of_a_connection_may_lack_a_response() {
+        assert!(fails(
+            &[(1, Outcome::Failed(-118)), (1, Outcome::Ok)],
+            -1,
+            ""
+        ));
         assert!(fails(&[(1, Outcome::Unknown), (1, Outcome::Ok)], -1, ""));
         assert!(!fails(
             &[(1, Outcome::Ok), (1, Outcome::Unknown), (2, Outcome::Ok)],

@@ -95,6 +95,14 @@ impl OutageRules {
         self.periods.iter().filter_map(outage).collect()
     }
 
+    /// Returns true if the lab saw no recovery from an outage that only retries or a slow host
+    /// can excuse.
+    pub(crate) fn is_undecided(&self, outage: &Outage) -> bool {
+        let length_us = outage.during.end - outage.during.start;
+        outage.is_truncated
+            && (outage.net_us > self.allowed.outage_us || length_us > outage.limit_us)
+    }
+
     /// Returns the time by which the retries after the start of `period` have ended. TCP and
     /// elections double their intervals, so a retry can take as long again as the faults lasted.
     fn retries_end_us(&self, period: &HealthPeriod) -> u64 {
@@ -134,6 +142,20 @@ impl OutageRules {
         self.lost
             .iter()
             .any(|lost| lost.worst_window_us(&around, timeout_us) >= timeout_us / 3)
+    }
+
+    /// Returns true if a session that wrote at the start of `lived` cannot have timed out by its end.
+    /// A degraded server or a slow host can delay the report of that write's session.
+    pub(crate) fn is_expiry_early(&self, lived: &Range<u64>) -> bool {
+        let grace_us = self.allowed.session_grace_us;
+        let before = lived.start.saturating_sub(grace_us)..lived.start + 1;
+        let mut periods = self
+            .periods
+            .iter()
+            .filter(|it| !overlap(&it.during, &before).is_empty());
+        let lost_us = self.lost.iter().map(|lost| lost.total_us(&before)).max();
+        lived.end - lived.start + lost_us.unwrap_or(0) < grace_us
+            && periods.all(|it| it.health.must_serve && it.health.degraded.is_empty())
     }
 
     /// Returns the longest part of `wait` throughout which there was a healthy majority that the
@@ -178,6 +200,7 @@ mod tests {
                 outage_us: 90,
                 retries_us: 50,
                 shortest_timeout_us: 12,
+                session_grace_us: 40,
             },
             lost: vec![LostTime::new([stall])],
         }
@@ -207,6 +230,30 @@ mod tests {
             rules.periods[0].health.degraded.push(NodeId(1));
             assert!(!fails(&rules, 0..start, 1) && fails(&rules, 0..start, 2));
         }
+    }
+
+    #[test]
+    fn long_outage_that_the_next_fault_ends_is_undecided() {
+        let run = rules(100..120, (60, 40));
+        for (during, is_undecided) in [(9..110, true), (10..110, false), (0..99, false)] {
+            let outages = run.outages_in(&Silence {
+                client: None,
+                during,
+                servers: None,
+            });
+            assert!(!outages[0].is_too_long());
+            assert_eq!(run.is_undecided(&outages[0]), is_undecided);
+        }
+    }
+
+    #[test]
+    fn session_outlives_its_last_write_by_its_grace() {
+        let run = rules(100..120, (300, 5));
+        let lived = [90..129, 90..130, 150..160, 300..334, 300..335];
+        assert_eq!(
+            lived.map(|it| run.is_expiry_early(&it)),
+            [true, false, false, true, false]
+        );
     }
 
     #[test]

@@ -23,6 +23,10 @@ pub(crate) struct Allowance {
     pub(crate) retries_us: u64,
     /// The shortest silence that ends a session or a leadership.
     pub(crate) shortest_timeout_us: u64,
+    /// The least time for which a session outlives a write. A follower may fail before it reports
+    /// that write's session, which it does twice per tick; the client pings after a third of the
+    /// timeout.
+    pub(crate) session_grace_us: u64,
 }
 
 impl ServerConfig {
@@ -88,6 +92,7 @@ impl ServerConfig {
             .unwrap_or(1_400_000);
         Allowance {
             failover_us,
+            session_grace_us: (session_us * 2 / 3).saturating_sub(tick_us),
             outage_us: failover_us + session_us + CONNECT_TIMEOUT_US,
             retries_us: us("cnxTimeout").unwrap_or(5_000_000)
                 + init_us
