@@ -112,7 +112,7 @@ pub(super) fn evaluate(
     (record.verdict, record.rule, record.message) = verdict::verdict(&inputs);
     if record.verdict == Verdict::Pass {
         let optional = ineffective.optional_attempt_count;
-        record.message = omissions(record, executor, &refusing, optional, liveness.note);
+        record.message = omissions(record, executor, &refusing, optional, liveness.notes);
     }
     blame_exhaustion(record, executor, events, oom_kills);
 }
@@ -363,7 +363,7 @@ fn omissions(
     executor: &Executor,
     refusing: &[NodeId],
     optional: usize,
-    note: Option<String>,
+    other_notes: Vec<String>,
 ) -> String {
     let samples = &executor.records().samples;
     let last_sample = samples.last().map(|sample| sample.t_us);
@@ -417,7 +417,7 @@ fn omissions(
         let rules = Vec::from_iter(empty.iter().map(|check| &*check.rule)).join(", ");
         notes.push(format!("the history has no case for {rules}"));
     }
-    notes.extend(note);
+    notes.extend(other_notes);
     notes.extend(
         skipped
             .iter()

@@ -38,6 +38,8 @@ const IDLE_INTERVALS: f64 = 20.0;
 pub(crate) struct Baseline {
     pub(super) config: ServerConfig,
     pub(super) allowed: Allowance,
+    /// A setting with which the servers may turn away some clients.
+    limiting_setting: Option<&'static str>,
     /// The length of each server log of an existing lab.
     pub(super) log_lengths: HashMap<NodeId, usize>,
     /// The addresses at which the workload reaches the nodes.
@@ -51,7 +53,7 @@ pub(super) struct LivenessResult {
     /// An outage that the evidence does not decide.
     pub(super) undecided: Option<String>,
     /// What a passed case has left out.
-    pub(super) note: Option<String>,
+    pub(super) notes: Vec<String>,
     pub(super) p99_us: u64,
     /// The periods in which the clients waited for any write to complete.
     pub(super) write_waits: Vec<Range<u64>>,
@@ -68,7 +70,16 @@ impl Baseline {
         texts.extend(lab.nodes.iter().find_map(file));
         let config = ServerConfig::parse(&texts.join("\n"));
         let earlier = lab.nodes.iter().filter(|_| lab.existing.is_some());
+        // A moving client, and each of the lab's probes, can briefly have two connections.
+        let is_known =
+            lab.existing.is_none() && plan.canaries.is_none() && plan.own.apps.is_empty();
+        let connections = if is_known {
+            2 * (u64::from(plan.clients) + 4)
+        } else {
+            u64::MAX
+        };
         Self {
+            limiting_setting: config.limiting_setting(connections),
             allowed: config.allowance(plan.session_timeout_us, lab.nodes.len()),
             config,
             log_lengths: earlier.map(|id| (*id, lab.server_log(*id).len())).collect(),
@@ -90,9 +101,11 @@ impl Baseline {
                 ..
             }) => {
                 // A round trip must fit into the third of a timeout that a ping has.
-                let is_short = change.delay_us? < self.allowed.shortest_timeout_us / 6;
+                let is_short = change.delay_us? + change.jitter_us.unwrap_or(0)
+                    < self.allowed.shortest_timeout_us / 6;
                 let others = LinkChange {
                     delay_us: None,
+                    jitter_us: None,
                     ..*change
                 };
                 (is_short && others.is_empty()).then_some(LinkImpact::ShortDelay)
@@ -236,7 +249,9 @@ impl Executor {
                 let is_final = match error {
                     SessionError::Refused(code) if errors::is_configured(code, config) => break,
                     SessionError::Refused(code) => !errors::is_session_error(code),
-                    _ if config.limits_connections() || self.excused_nodes().contains(node) => {
+                    _ if self.baseline.limiting_setting.is_some()
+                        || self.excused_nodes().contains(node) =>
+                    {
                         break;
                     }
                     _ => false,
@@ -284,11 +299,9 @@ impl Executor {
         let rules = self.outage_rules();
         result.p99_us = clients.p99_us(self.request_interval_us());
         if let Some(why) = self.why_outages_are_unknown() {
-            result.note = self
-                .plan
-                .check
-                .availability
-                .then(|| format!("outages not checked: {why}"));
+            if self.plan.check.availability {
+                result.notes.push(format!("outages not checked: {why}"));
+            }
             return result;
         }
         result.write_waits = clients.write_waits().collect();
@@ -299,11 +312,11 @@ impl Executor {
         result.quorum_wait_us = waits.max().unwrap_or(0);
         if self.plan.check.availability {
             self.evaluate_silences(&clients, &rules, &mut result);
-            // An oversized request ends its connection.
-            if checks_sessions
-                && !self.baseline.config.limits_connections()
-                && !self.baseline.config.is_on("jute.maxbuffer")
-            {
+            if let Some(key) = self.baseline.limiting_setting {
+                result.notes.push(format!(
+                    "single clients not checked: {key} can turn them away"
+                ));
+            } else if checks_sessions {
                 self.evaluate_interruptions(&clients, &rules, &mut result);
             }
         }
@@ -330,7 +343,12 @@ impl Executor {
             )
         });
         outages.extend(self.records().outage.clone());
-        if !self.baseline.config.limits_connections() {
+        result.notes.extend(
+            clients
+                .common_silences()
+                .find_map(|it| rules.describe_unchecked(&it)),
+        );
+        if self.baseline.limiting_setting.is_none() {
             let silences = clients.client_silences(rules.allowed.outage_us);
             outages.extend(silences.iter().flat_map(|it| rules.outages_in(it)));
         }
@@ -379,9 +397,10 @@ impl Executor {
             .filter(|it| !rules.is_near_fault(it.0, &steps_us));
         let (stalled, unexplained): (Vec<_>, Vec<_>) =
             open.partition(|it| rules.is_near_stall(it.0));
-        result.note = stalled
+        let note = stalled
             .first()
-            .map(|(_, text)| format!("{text} after a host stall"));
+            .map(|it| format!("{} after a host stall", it.1));
+        result.notes.extend(note);
         result
             .missed
             .extend(unexplained.first().map(|(at_us, text)| {

@@ -1,7 +1,7 @@
 //! Divides a run into periods by the faults that were active, and decides in which of them the
 //! ensemble had to serve.
 //!
-//! That needs a *healthy majority*: voters that run, have no fault, and have no fault on the links
+//! That needs a *healthy majority*: voters that run, have no fault, and have at most a short delay
 //! between them. Every other server is either *absent* (down, paused or completely cut off), or
 //! *degraded*. ZooKeeper need not replace a degraded leader, and a degraded voter can disturb
 //! elections. With such a voter, the ensemble must serve only while its leader is healthy.
@@ -18,7 +18,7 @@ use crate::id::{NodeId, VotingRole};
 pub(crate) enum LinkImpact {
     /// No packet passes.
     Cut,
-    /// All packets pass, after a delay that causes no client's timeout.
+    /// All packets pass, after a delay that causes no timeout.
     ShortDelay,
 }
 
@@ -179,7 +179,8 @@ impl<'a> FaultState<'a> {
             let names = [format!("{a}>{b}"), format!("{b}>{a}")];
             names.map(|name| links.get(&*name).map_or(&[][..], Vec::as_slice))
         };
-        let healthy = self.find_majority(|a, b| between(&a, b).concat().is_empty());
+        let is_short = |impact| impact == Some(LinkImpact::ShortDelay);
+        let healthy = self.find_majority(|a, b| between(&a, b).concat().into_iter().all(is_short));
         let is_cut = |a, b| {
             between(&a, b)
                 .iter()
@@ -195,7 +196,7 @@ impl<'a> FaultState<'a> {
             .iter()
             .flat_map(|id| between(&"clients", *id).concat());
         let is_reachable = healthy.iter().any(|id| self.initial.contains(id))
-            && client_links.all(|impact| impact == Some(LinkImpact::ShortDelay))
+            && client_links.all(is_short)
             && self
                 .faults
                 .values()
@@ -263,6 +264,7 @@ mod tests {
             assert_eq!(must_serve("kill", &nodes), is_minority);
             assert_eq!(must_serve("pause", &nodes), is_minority);
             assert_eq!(must_serve("cut", &links), is_minority || count == 1);
+            assert!(must_serve("delay", &links));
             let spares_leader = is_minority && !hit.contains(&1);
             assert_eq!(must_serve("disk", &nodes), spares_leader);
             assert_eq!(must_serve("link", &links), spares_leader || count == 1);

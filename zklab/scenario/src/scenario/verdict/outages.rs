@@ -95,6 +95,21 @@ impl OutageRules {
         self.periods.iter().filter_map(outage).collect()
     }
 
+    /// Describes a long part of a silence for which the faults leave open whether it is a defect.
+    pub(crate) fn describe_unchecked(&self, silence: &Silence) -> Option<String> {
+        let open = self
+            .periods
+            .iter()
+            .filter(|it| !it.health.must_serve || !it.health.degraded.is_empty());
+        let mut lengths = open
+            .map(|it| overlap(&it.during, &silence.during))
+            .map(|it| it.end - it.start);
+        let length = seconds(lengths.find(|us| *us > self.allowed.outage_us)?);
+        Some(format!(
+            "writes stopped for {length} under faults that can explain it"
+        ))
+    }
+
     /// Returns true if the lab saw no recovery from an outage that only retries or a slow host
     /// can excuse.
     pub(crate) fn is_undecided(&self, outage: &Outage) -> bool {

@@ -56,11 +56,20 @@ impl ServerConfig {
             .is_some_and(|value| ["0", "false", "no"].contains(&&*value.to_lowercase()))
     }
 
-    /// Returns true if a server may reject a client because of the other clients.
-    pub(crate) fn limits_connections(&self) -> bool {
-        ["maxClientCnxns", "maxCnxns", "connection_throttle_tokens"]
-            .iter()
-            .any(|key| self.is_on(key))
+    /// Returns a setting with which the servers may turn away one of this many connections, or
+    /// close it because of a request of the workload. None of these has more than 4 KiB.
+    pub(crate) fn limiting_setting(&self, connections: u64) -> Option<&'static str> {
+        let needs = [
+            ("maxClientCnxns", connections),
+            ("maxCnxns", connections),
+            ("connection_throttle_tokens", u64::MAX),
+            ("jute.maxbuffer", 4096),
+        ];
+        needs.into_iter().find_map(|(key, need)| {
+            (1..need)
+                .contains(&self.0.get(key)?.parse().ok()?)
+                .then_some(key)
+        })
     }
 
     /// Returns the configured role of a node.
@@ -105,6 +114,15 @@ impl ServerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_limit_that_the_workload_can_reach_counts() {
+        for (value, is_limiting) in [(0, false), (19, true), (20, false)] {
+            let config =
+                ServerConfig::parse(&format!("jute.maxbuffer=4194304 maxClientCnxns={value}"));
+            assert_eq!(config.limiting_setting(20).is_some(), is_limiting);
+        }
+    }
 
     #[test]
     fn allowance_follows_the_configuration() {
