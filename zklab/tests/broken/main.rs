@@ -173,12 +173,13 @@ fn every_check_has_a_defect() {
 }
 
 fn interrupt_keeps_a_failure() {
-    let case = json!({"duration": "10m", "load": {"via": "both"},
-        "step": [{"when": {"writes": 150}, "exec": "touch ready"}]});
-    for (defect, element) in [
-        ("fails-multis", "<failure type=\"errors\""),
-        ("none", "<error type=\"interrupted\""),
+    for (defect, program, element) in [
+        ("none", "false", "step s1 exit code 1"),
+        ("fails-multis", "true", "<failure type=\"errors\""),
+        ("none", "true", "<error type=\"interrupted\""),
     ] {
+        let case = json!({"duration": "10m", "load": {"via": "both"},
+            "step": [{"when": {"writes": 150}, "exec": program}, {"exec": "touch ready"}]});
         let lab = LabFixture::new();
         let mut command = command(&lab, "run case.json --count 3 --junit j.xml", defect, &case);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();

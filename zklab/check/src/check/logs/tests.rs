@@ -105,6 +105,7 @@ fn only_a_snap_or_the_end_of_a_gap_explains_a_difference() {
         let right = &[0x11, 0x12, 0x21, 0x22][..];
         let dirs = [log, right, right]
             .map(|log| write_log(&Vec::from_iter(log.iter().map(|it| set(zxid(*it), 1)))));
+        std::fs::remove_file(dirs[0].path().join("version-2/snapshot.0")).unwrap();
         for short in snapshots {
             std::fs::write(
                 dirs[0]

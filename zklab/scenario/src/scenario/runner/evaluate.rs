@@ -70,7 +70,9 @@ pub(super) fn evaluate(
         case.has_only_workload() && !record.checks.iter().any(CheckResult::has_failed);
     let liveness = executor.evaluate_liveness(&history, record.lab_start_us, checks_sessions);
     if execution.is_interrupted {
-        return evaluate_unfinished(record, executor, liveness, events);
+        record.expects = missed_before_cut(case, execution, &liveness, events);
+        let excuse = blame_host(case, execution, record, events, host);
+        return evaluate_unfinished(record, executor, excuse, events);
     }
     // The reload is a check, so its restart and election are not part of the measurements.
     let reload_us = execution.convergence.reload_us.unwrap_or(u64::MAX);
@@ -152,21 +154,60 @@ fn run_checks(
     checks
 }
 
+/// Returns the missed expectations that the rest of a run could not have met any more.
+fn missed_before_cut(
+    case: &Case,
+    execution: &Execution,
+    liveness: &LivenessResult,
+    events: &[LabEvent],
+) -> Vec<ExpectationResult> {
+    let longest_us = liveness
+        .write_waits
+        .iter()
+        .map(|it| it.end - it.start)
+        .max();
+    let load = LoadRecord {
+        longest_gap_ms: crate::clock::ms(longest_us.unwrap_or(0)),
+        ..LoadRecord::default()
+    };
+    let sessions_lost = count_expired_sessions(&case.folder.join("history.ndjson"));
+    let mut missed = expectations(case, execution, &load, sessions_lost, events, liveness);
+    missed.retain(|it| {
+        !it.ok
+            && match it.timing {
+                // The canaries' figures, which these limits would refer to, are lost.
+                Timing::Sessions
+                | Timing::Duration {
+                    during: Period::WritePause,
+                    ..
+                } => case.plan.canaries.is_none(),
+                Timing::Duration { got_us, .. } => got_us.is_some() || liveness.missed.contains(it),
+                Timing::Elections { extra } => extra > 0,
+                Timing::Operations { .. } => false,
+                // The interrupt of `zklab test` also ends its commands.
+                Timing::Unmeasured => case.subject.is_none(),
+            }
+    });
+    missed
+}
+
 /// Gives a case that was cut short the verdict for the failures until then, or else `Interrupted`.
 fn evaluate_unfinished(
     record: &mut RunRecord,
     executor: &Executor,
-    liveness: LivenessResult,
+    excuse: Option<String>,
     events: &[LabEvent],
 ) {
-    record.expects = liveness.missed;
     let inputs = VerdictInputs {
         checks: &record.checks,
         expects: &record.expects,
-        program_failed: false,
+        program_failed: record
+            .expects
+            .iter()
+            .any(ExpectationResult::is_about_program),
         is_unrecovered: false,
         unexpected_exit: exits::unexpected_exit(events, &|node| executor.lab.server_log(node)),
-        inconclusive_reason: None,
+        inconclusive_reason: excuse,
         ineffective: &[],
         ops_ok: 0,
     };
@@ -503,6 +544,7 @@ fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
         });
     }
     match &execution.load {
+        _ if execution.is_interrupted => {}
         Err(failure) => found.push(missed(
             "load".to_owned(),
             "completion",

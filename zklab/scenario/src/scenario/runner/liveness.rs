@@ -316,6 +316,10 @@ impl Executor {
                 result.notes.push(format!(
                     "single clients not checked: {key} can turn them away"
                 ));
+            } else if self.baseline.config.is_on("localSessionsEnabled") {
+                result
+                    .notes
+                    .push("lost sessions not checked: a local session cannot move".to_owned());
             } else if checks_sessions {
                 self.evaluate_interruptions(&clients, &rules, &mut result);
             }
@@ -369,9 +373,8 @@ impl Executor {
         rules: &OutageRules,
         result: &mut LivenessResult,
     ) {
-        // A local session ends with its server, and the relay can end any session.
-        let may_end_early = self.baseline.config.is_on("localSessionsEnabled")
-            || super::relay::is_needed(&self.plan);
+        // The relay can end any session.
+        let may_end_early = super::relay::is_needed(&self.plan);
         if let Some(lived) = clients
             .expiries
             .iter()
