@@ -228,6 +228,10 @@ fn usage_errors_lead_to_a_working_command() {
         ("link n1 --latency 5ms", "'--delay'"),
         ("logs --tail 5", "'--lines'"),
         ("throttle n1 fast", "zklab throttle leader 64kbit"),
+        ("get-leader", "zklab status"),
+        ("deleteall /a", "zklab cli"),
+        ("network connect n1", "zklab heal"),
+        ("wait --healthy", "found\n\nExamples"),
         ("xyzzy", "zklab --help"),
     ] {
         let text = error_of(line);

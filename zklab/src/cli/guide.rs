@@ -15,7 +15,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("up init new launch cluster ensemble deploy compose", &["up --nodes 3", "up --nodes 5 --observers 1"]),
     ("down destroy teardown shutdown clean cleanup prune", &["down", "down --all"]),
     ("ls list labs", &["ls", "cli ls /"]),
-    ("status ps info inspect health nodes node members quorum faults show stats ruok srvr mntr", &["status", "status --wide"]),
+    ("status ps info inspect health nodes node members quorum faults show stats ruok srvr mntr toxic-list", &["status", "status --wide"]),
     ("wait sleep ready", &["wait --all --timeout 30s", "wait 5s"]),
     ("watch top dashboard monitor ui tui", &["watch"]),
     ("env port ports hosts endpoints address", &["env"]),
@@ -30,7 +30,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("pause freeze suspend hang", &["pause n2", "pause leader --for 5s"]),
     ("resume unpause unfreeze thaw continue", &["resume n2", "resume all"]),
     ("partition split netsplit split-brain", &["partition n1,n2 n3", "isolate leader --for 5s"]),
-    ("isolate blackhole unplug", &["isolate n2", "isolate leader --for 5s"]),
+    ("isolate blackhole unplug network-disconnect", &["isolate n2", "isolate leader --for 5s"]),
     ("cut block iptables", &["cut n1:n2", "cut leader:any-follower --for 5s"]),
     ("one-way", &["one-way 'n1>n2'"]),
     ("flap flaky", &["flap n2 --period 1s"]),
@@ -45,7 +45,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("hold", &["hold COMMIT --to any-follower --for 5s"]),
     ("disk fsync slow-disk disk-full io", &["disk n2 --slow-fsync 50ms", "disk n2 --full --for 10s"]),
     ("clock skew clock-skew time", &["clock n2 --jump +1h", "clock leader --rate 1.5 --for 10s"]),
-    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle", &["heal", "heal net"]),
+    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle network-connect toxic-remove toxic-delete", &["heal", "heal net"]),
     ("drop-request", &["drop-request setData /config"]),
     ("drop-response", &["drop-response create '/locks/*'"]),
     ("delay", &["link set n1 --delay 100ms", "delay response 2s getData /config"]),
@@ -57,14 +57,14 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("rules", &["rules"]),
     ("sessions clients cons", &["sessions"]),
     ("trace", &["trace", "trace create '/locks/*'"]),
-    ("cli zkcli client connect get stat tree", &["cli get /zookeeper/config", "cli"]),
+    ("cli zkcli client connect get stat tree", &["cli n1 get -s /zookeeper/config", "cli help"]),
     ("create", &["cli create /a hello", "up --nodes 3"]),
     ("set put write delete", &["cli set /a hello", "cli delete /a"]),
     ("logs log tail", &["logs n1 --lines 20", "logs --follow"]),
     ("events history timeline", &["events", "events --follow --kind election"]),
     ("digest diff compare", &["digest"]),
     ("pcap tcpdump capture", &["pcap n1 -o n1.pcapng --for 5s"]),
-    ("exec ssh attach", &["exec n1 -- sh"]),
+    ("exec ssh attach", &["exec n1 -- sh", "cli n1 ls /"]),
     ("shell", &["shell n1", "cli"]),
     ("test", &["test -- pytest"]),
     ("run apply", &["run leader-kill-loop", "scenario ls"]),
@@ -83,31 +83,52 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
 ];
 
 /// Options, and their names in other tools.
-pub(super) const OPTION_SYNONYMS: [(&str, &str); 7] = [
-    ("for", "duration time seconds d t"),
+pub(super) const OPTION_SYNONYMS: [(&str, &str); 8] = [
+    ("for", "duration seconds"),
     ("nodes", "size replicas servers count"),
     ("times", "count repeat n"),
     ("lines", "tail"),
+    ("signal", "s"),
     ("delay", "latency"),
     ("rate", "bandwidth"),
     ("json", "format output o"),
 ];
 
+fn row(word: &str) -> Option<&'static (&'static str, &'static [&'static str])> {
+    let mut rows = EXAMPLES.iter();
+    rows.find(|(words, _)| words.split(' ').any(|one| one == word))
+}
+
+/// Returns the word whose examples fit a command line that starts with no command.
+fn find_topic(words: &[&str]) -> String {
+    let phrase = words[..words.len().min(2)].join("-");
+    match words {
+        _ if row(&phrase).is_some() => phrase,
+        [verb, rest @ ..]
+            if row(verb).is_some() || !rest.iter().any(|word| word.starts_with('/')) =>
+        {
+            (*verb).to_owned()
+        }
+        // An argument is the path of a znode.
+        _ => "cli".to_owned(),
+    }
+}
+
 /// Returns examples for a command, for another tool's word, or for the most similar of those.
 pub(super) fn examples_for(word: &str) -> Vec<String> {
     let word = word.to_lowercase();
-    let row = |word: &str| {
-        EXAMPLES
-            .iter()
-            .find(|(words, _)| words.split(' ').any(|one| one == word))
-    };
     if row(&word).is_none() && options_of(&word).is_some() {
         // The other actions are the kinds of partition that are nouns.
         return vec![format!("partition {word}")];
     }
     let all = EXAMPLES.iter().flat_map(|(words, _)| words.split(' '));
     let nearest = || row(closest_match(&word, all)?);
-    let by_part = || word.split(['-', '_']).find_map(row);
+    let by_part = || {
+        // In `pause-leader` the command decides, and in `get-leader` the object.
+        let mut parts = word.split(['-', '_']);
+        let action = parts.clone().find(|part| options_of(part).is_some());
+        action.and_then(row).or_else(|| parts.find_map(row))
+    };
     let found = row(&word).or_else(nearest).or_else(by_part);
     let examples = found.map_or(&[][..], |(_, examples)| examples);
     examples.iter().map(|text| (*text).to_owned()).collect()
@@ -137,11 +158,19 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
             ContextValue::String(format!("--{option}")),
         );
     }
-    if command.is_none() && !examples_for(verb).is_empty() {
+    if error
+        .get(ContextKind::SuggestedArg)
+        .is_some_and(|option| option.to_string() == "--help")
+    {
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Usage);
+    }
+    let topic = command.map_or_else(|| find_topic(words), |_| verb.to_owned());
+    if command.is_none() && !examples_for(&topic).is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::Usage);
     }
-    let (text, examples) = (error.to_string(), format_examples(verb));
+    let (text, examples) = (error.to_string(), format_examples(&topic));
     match text.rsplit_once("\nFor more information") {
         Some((cause, rest)) => format!("{cause}\n{examples}\n\nFor more information{rest}"),
         None => format!("{text}\n{examples}\n"),

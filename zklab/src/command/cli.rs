@@ -133,6 +133,8 @@ fn forward(
     };
     if exit == Exit::Usage {
         out.stderr_line(&guide::format_examples("cli"));
+    } else if has_server && output.status.code() == Some(4) {
+        out.stderr_line("hint: -server takes an address; to use a node, run `zklab cli n2 ls /`");
     } else if exit == Exit::Ok && !is_help && arguments.iter().any(needs_session) {
         out.stderr_line(
             "note: the session has ended, with its ephemeral znodes, watches and credentials; \

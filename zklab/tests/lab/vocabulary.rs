@@ -115,7 +115,7 @@ fn cli_runs_the_commands_of_zkd_cli_with_the_exit_codes_of_zklab() {
         (0, "-timeout 9000 getAcl /a --json", r#""output":"'world"#),
         (0, "create -e /b", "the session has ended"),
         (3, "set -v 7 /a 2", "/a"),
-        (2, "gte /a", "zklab cli get"),
+        (2, "gte /a", "zklab cli help"),
     ] {
         let text = lab.expect(code, &format!("-L 3 cli {command}"));
         assert!(text.contains(expected), "{command}: {text}");
