@@ -229,7 +229,8 @@ fn usage_errors_lead_to_a_working_command() {
         ("logs --tail 5", "'--lines'"),
         ("throttle n1 fast", "zklab throttle leader 64kbit"),
         ("get-leader", "zklab status"),
-        ("deleteall /a", "zklab cli"),
+        ("getAcl /a", "zklab cli"),
+        ("toxic add -t bandwidth n1", "zklab throttle"),
         ("network connect n1", "zklab heal"),
         ("wait --healthy", "found\n\nExamples"),
         ("xyzzy", "zklab --help"),
@@ -255,7 +256,7 @@ fn every_command_has_examples_that_parse() {
                 "{example}"
             );
             let verb = example.split(' ').next().unwrap();
-            if TABLE.iter().any(|row| row.verbs.contains(&verb)) && *example != "link show" {
+            if TABLE.iter().any(|row| row.verbs.contains(&verb)) {
                 request_of(example);
             }
         }

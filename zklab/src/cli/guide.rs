@@ -24,7 +24,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("kill-leader failover elect election reelect step-down", &["kill-leader", "kill-leader --times 5 --every 1s"]),
     ("kill crash kill-node kill-follower", &["kill n2", "kill any-follower --restart-after 5s"]),
     ("power power-loss power-cut power-off", &["kill leader --lose-unsynced", "kill all --lose-unsynced --restart-after 1s"]),
-    ("stop terminate", &["stop n2 --for 5s", "down"]),
+    ("stop terminate", &["stop n2", "down"]),
     ("start revive", &["start n2", "up --nodes 3"]),
     ("restart reboot bounce rolling-restart upgrade", &["restart n2", "restart all --rolling"]),
     ("pause freeze suspend hang", &["pause n2", "pause leader --for 5s"]),
@@ -37,18 +37,19 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("firewall", &["firewall n2"]),
     ("leader", &["status", "isolate leader"]),
     ("throttle bandwidth rate limit", &["throttle leader 64kbit", "throttle n1:n2 1mbit --for 10s"]),
-    ("link links net network netem tc toxic", &["link set n1:n2 --delay 100ms --loss 5%", "link show"]),
-    ("latency lag slow jitter", &["link set n1 --delay 100ms --jitter 10ms"]),
-    ("loss packet-loss lossy", &["link set n1 --loss 5%"]),
+    ("link links net network netem tc qdisc toxic", &["link set n1:n2 --delay 100ms --loss 5%", "link reset n1"]),
+    ("latency lag slow jitter", &["link set n1 --delay 100ms --jitter 10ms", "link set n1:n2 --delay 50ms --for 10s"]),
+    ("loss packet-loss lossy", &["link set n1 --loss 5%", "link set n1:n2 --loss 5% --for 10s"]),
+    ("duplicate dup reorder", &["link set n1:n2 --dup 1% --reorder 5%"]),
     ("corrupt", &["link set n1 --corrupt 1%", "disk n1 --bitflip log"]),
     ("drop", &["drop PROPOSAL --from leader --to any-follower", "link set n1 --loss 5%"]),
     ("hold", &["hold COMMIT --to any-follower --for 5s"]),
     ("disk fsync slow-disk disk-full io", &["disk n2 --slow-fsync 50ms", "disk n2 --full --for 10s"]),
     ("clock skew clock-skew time", &["clock n2 --jump +1h", "clock leader --rate 1.5 --for 10s"]),
-    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle network-connect toxic-remove toxic-delete", &["heal", "heal net"]),
+    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle network-connect toxic-remove toxic-delete qdisc-del network-heal network-reset", &["heal", "link reset n3"]),
     ("drop-request", &["drop-request setData /config"]),
     ("drop-response", &["drop-response create '/locks/*'"]),
-    ("delay", &["link set n1 --delay 100ms", "delay response 2s getData /config"]),
+    ("delay", &["link set n1:all --delay 100ms --jitter 10ms", "delay response 2s getData /config"]),
     ("disconnect reset_peer", &["disconnect --outage 2s", "isolate n2"]),
     ("expire expire-session kill-session", &["expire --all", "expire --owner /locks"]),
     ("pause-client", &["pause-client --owner /locks"]),
@@ -59,7 +60,8 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("trace", &["trace", "trace create '/locks/*'"]),
     ("cli zkcli client connect get stat tree", &["cli n1 get -s /zookeeper/config", "cli help"]),
     ("create", &["cli create /a hello", "up --nodes 3"]),
-    ("set put write delete", &["cli set /a hello", "cli delete /a"]),
+    ("set put write", &["cli set /a hello"]),
+    ("delete deleteall rmr", &["cli delete /a", "cli deleteall /a"]),
     ("logs log tail", &["logs n1 --lines 20", "logs --follow"]),
     ("events history timeline", &["events", "events --follow --kind election"]),
     ("digest diff compare", &["digest"]),
@@ -75,7 +77,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("export", &["export chaos-mesh isolated-leader", "scenario new mine.toml --from-lab"]),
     ("report html", &["report", "report runs --md"]),
     ("load workload stress traffic", &["load --for 10s", "load --clients 4 --rate 200"]),
-    ("check verify", &["load --for 5s", "check history.ndjson"]),
+    ("check verify", &["digest", "check history.ndjson"]),
     ("bench benchmark perf", &["bench --help"]),
     ("doctor", &["doctor"]),
     ("completions", &["completions bash"]),
@@ -170,7 +172,23 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::Usage);
     }
-    let (text, examples) = (error.to_string(), format_examples(&topic));
+    let (text, mut examples) = (error.to_string(), format_examples(&topic));
+    // Other tools name the action later, as in `toxic add -t bandwidth` or `node pause n1`.
+    let is_other_action = |word: &&&str| {
+        let first = row(word).map(|(_, examples)| examples[0]);
+        first.is_some_and(|text| {
+            !examples.contains(text) && text.split(' ').next().and_then(options_of).is_some()
+        })
+    };
+    let is_open = command.is_none_or(Command::has_subcommands) && topic == verb;
+    let later = words
+        .iter()
+        .skip(1)
+        .rfind(is_other_action)
+        .filter(|_| is_open);
+    if let Some((_, more)) = later.and_then(|word| row(word)) {
+        examples += &format!("\n  zklab {}", more[0]);
+    }
     match text.rsplit_once("\nFor more information") {
         Some((cause, rest)) => format!("{cause}\n{examples}\n\nFor more information{rest}"),
         None => format!("{text}\n{examples}\n"),

@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError> {
-    let mut arguments = args.words;
+    let mut arguments = take_global_options(context, args.words);
     let has_node = (arguments.get(..1))
         .is_some_and(|first| select::split(first).all(select::is_node_selector));
     let node = has_node.then(|| arguments.remove(0));
@@ -37,9 +37,8 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
     let inner = match ClientCli::try_parse_from(&arguments) {
         Ok(inner) => inner,
         Err(help) if !help.use_stderr() && arguments[0] != "help" => help.exit(),
-        Err(_) => return forward(context, node, arguments),
+        Err(_) => return forward(context, node, &arguments),
     };
-    context.out.json |= inner.json;
     let (info, cluster) = find_servers(context, node)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -65,6 +64,24 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
     })
 }
 
+/// Applies the options of zklab that follow the client's command, and returns the other words.
+fn take_global_options(context: &mut Context, words: Vec<String>) -> Vec<String> {
+    let (mut words, mut others) = (words.into_iter(), Vec::new());
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "--json" => context.out.json = true,
+            "-q" | "--quiet" => context.out.quiet = true,
+            "-L" | "--lab" => match words.next() {
+                Some(lab) => context.lab = lab,
+                None => others.push(word),
+            },
+            "--" => others.extend([word].into_iter().chain(&mut words)),
+            _ => others.push(word),
+        }
+    }
+    others
+}
+
 /// Returns the lab, and the connection string of the selected nodes.
 fn find_servers(context: &Context, node: Option<String>) -> Result<(LabInfo, String), LabError> {
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
@@ -76,10 +93,10 @@ fn find_servers(context: &Context, node: Option<String>) -> Result<(LabInfo, Str
 
 fn zkd_cli(cluster: &str) -> Result<Command, LabError> {
     let Ok(ServerKind::Zkd(zkd)) = ServerKind::find(None) else {
-        return Err(
-            LabError::usage("this needs zkd, next to zklab or on the PATH")
-                .hint("install zkd, or use a command that `zklab cli --help` lists"),
-        );
+        return Err(LabError::usage(
+            "the shell and the commands of zkCli need zkd, next to zklab or on the PATH",
+        )
+        .hint("install zkd, or use a command that `zklab cli --help` lists"));
     };
     let mut command = Command::new(zkd);
     command.arg("cli");
@@ -91,15 +108,10 @@ fn zkd_cli(cluster: &str) -> Result<Command, LabError> {
 
 /// Runs a command in `zkd cli`, and converts its exit code to zklab's.
 fn forward(
-    context: &mut Context,
+    context: &Context,
     node: Option<String>,
-    mut arguments: Vec<String>,
+    arguments: &[String],
 ) -> Result<Exit, LabError> {
-    let mut options = arguments.iter().take_while(|word| *word != "--");
-    if let Some(at) = options.position(|word| word == "--json") {
-        arguments.remove(at);
-        context.out.json = true;
-    }
     let has_server = arguments
         .iter()
         .any(|word| word == "-server" || word == "--server");
@@ -111,7 +123,7 @@ fn forward(
     let out = &context.out;
     let mut command = zkd_cli(&cluster)?;
     command
-        .args(&arguments)
+        .args(arguments)
         .stdin(Stdio::inherit())
         .stderr(Stdio::inherit());
     if !out.json && !out.quiet {
@@ -127,12 +139,18 @@ fn forward(
         _ => Exit::Missed,
     };
     let text = String::from_utf8_lossy(&output.stdout);
-    out.json(&json!({ "v": 1, "cmd": "cli", "output": text, "exit": exit.code() }));
+    out.json(&json!({ "v": 1, "cmd": "cli", "output": text, "exit": exit }));
     let needs_session = |word: &String| {
         ["-e", "--ephemeral", "-w", "--watch", "addWatch", "addauth"].contains(&word.as_str())
     };
     if exit == Exit::Usage {
-        out.stderr_line(&guide::format_examples("cli"));
+        let verb = arguments[0].as_str();
+        let has_examples = ["create", "set", "delete", "ruok", "srvr", "mntr"].contains(&verb);
+        out.stderr_line(&guide::format_examples(if has_examples {
+            verb
+        } else {
+            "cli"
+        }));
     } else if has_server && output.status.code() == Some(4) {
         out.stderr_line("hint: -server takes an address; to use a node, run `zklab cli n2 ls /`");
     } else if exit == Exit::Ok && !is_help && arguments.iter().any(needs_session) {

@@ -111,7 +111,7 @@ fn cli_runs_the_commands_of_zkd_cli_with_the_exit_codes_of_zklab() {
     assert!(up.contains("zklab up --nodes 3"), "{up}");
     for (code, command, expected) in [
         (0, "create /a 1", "/a created"),
-        (0, "n1 get -s /a", "dataVersion = 0"),
+        (0, "n1 get -s /a -L 3", "dataVersion = 0"),
         (0, "-timeout 9000 getAcl /a --json", r#""output":"'world"#),
         (0, "create -e /b", "the session has ended"),
         (3, "set -v 7 /a 2", "/a"),

@@ -15,9 +15,11 @@ use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::faults::{Fault, FaultEffect};
+use crate::ensemble::select::is_node_selector;
 use crate::ensemble::target::Target;
 use crate::error::LabError;
 use crate::event::FaultKind;
+use crate::id::NodeId;
 
 /// Maximum time for a killed process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,11 +33,13 @@ fn describe(lab: &Ensemble, verb: &str, target: Target) -> String {
     let Some(scope) = ActionScope::current() else {
         return format!("{verb} {name}");
     };
-    if let (Target::App(_), Some((verb, rest))) = (target, scope.action.split_once(' ')) {
-        // An event has no field for applications, so the description names only the one it hit.
-        let are_apps = |word: &&str| word.split(',').all(|name| lab.app(name).is_some());
-        let options = rest.split(' ').skip_while(are_apps);
-        return Vec::from_iter([verb, &name].into_iter().chain(options)).join(" ");
+    // Of a list of names, each fault keeps its own. An event has no other field for applications.
+    let is_name = |name: &str| name.parse::<NodeId>().is_ok() || lab.app(name).is_some();
+    let words = Vec::from_iter(scope.action.split([' ', ',']));
+    let count = words[1..].iter().take_while(|word| is_name(word)).count();
+    let (names, options) = words[1..].split_at(count);
+    if names.contains(&name.as_str()) && !options.iter().any(|word| is_node_selector(word)) {
+        return [&[words[0], name.as_str()], options].concat().join(" ");
     }
     with_targets(&scope.action, &[name])
 }

@@ -410,6 +410,9 @@ impl<'a> StepWriter<'a> {
             )
         };
         let (kept, real) = (length(end_us), length(until_us));
+        if kept != real && self.active_at(end_us).next().is_some() {
+            self.notes.push("idle time during a fault was shortened; lengthen that `wait` if your case needs a timeout".to_owned());
+        }
         let remark = if kept == real {
             String::new()
         } else {

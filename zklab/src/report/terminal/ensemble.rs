@@ -281,9 +281,14 @@ fn remark(status: &Status, node: &NodeStatus) -> Option<String> {
         .faults
         .iter()
         .filter(|fault| fault.nodes.contains(&node.id));
-    let faults = faults.map(|fault| format!("fault {}", fault.id));
+    let faults = faults.map(|fault| format!("{} {}", fault.id, without_details(&fault.fault)));
     let remarks = Vec::from_iter(faults.chain(node.note.clone()));
-    (!remarks.is_empty()).then(|| remarks.join(", "))
+    (!remarks.is_empty()).then(|| remarks.join("; "))
+}
+
+/// Returns the description of a fault without the details after its colon.
+fn without_details(description: &str) -> &str {
+    description.split(": ").next().unwrap_or_default()
 }
 
 fn status_row(node: &NodeStatus, wide: bool, sync_times: bool) -> Vec<String> {
@@ -444,13 +449,8 @@ pub(crate) fn print_actions_and_faults(
 ) {
     out.json(report);
     // The details after the colon are already a part of the node's result.
-    let name = |fault: &FaultDetails| {
-        format!(
-            "fault {}: {}",
-            fault.id,
-            fault.fault.split(": ").next().unwrap_or_default()
-        )
-    };
+    let name =
+        |fault: &FaultDetails| format!("fault {}: {}", fault.id, without_details(&fault.fault));
     // A restart has already ended.
     let faults = || {
         injected
