@@ -24,6 +24,12 @@ pub(crate) fn describe_outcome(record: &Takeover) -> String {
     match record.outcome {
         TakeoverOutcome::TakenOver => {
             let owner = record.new_owner.as_ref().map(ZnodeOwner::name);
+            let release = record.released_ms.map_or_else(String::new, |released_ms| {
+                format!(
+                    ", and gave the path up {} later",
+                    format_ms(released_ms - observed_ms)
+                )
+            });
             let ended_ms = (record.session_ended_ms).filter(|ended_ms| *ended_ms < observed_ms);
             let expiry = ended_ms.map_or_else(String::new, |ended_ms| {
                 format!(
@@ -32,7 +38,7 @@ pub(crate) fn describe_outcome(record: &Takeover) -> String {
                 )
             });
             format!(
-                "{} took over {time} after {fault}{expiry}",
+                "{} took over {time} after {fault}{expiry}{release}",
                 owner.unwrap_or_default()
             )
         }

@@ -109,6 +109,34 @@ fn limit_fails_unless_another_application_takes_over() {
 }
 
 #[test]
+fn standby_that_exits_after_its_promotion_fails_the_limit() {
+    let standby = format!(
+        "until zklab cli stat /primary; do sleep 0.2; done; {MEMBER} | {{ grep -q is.the.primary; sleep 0.5; kill 0; }}"
+    );
+    let more = "lab.restart_apps = '1h'\nexpect.takeover_max = { '/primary' = '1m' }";
+    let text = zklab(
+        &failover(&standby, "kill owner /primary", more),
+        3,
+        "run s.toml",
+    );
+    assert!(text.contains("the successor gave the path up"), "{text}");
+}
+
+#[test]
+fn heal_does_not_wait_where_no_standby_is_expected() {
+    for (others, step) in [
+        ("", "kill owner /primary"),
+        ("lab.apps.b = 'sleep 1000'", "kill a"),
+    ] {
+        let lab = scenario(&format!(
+            "lab.nodes = 1\nlab.apps.a = '{MEMBER}'\n{others}\nexpect.no_owner_max = {{ '/primary' = '1m' }}\n\
+             step = [{{ exec = 'until zklab cli stat /primary; do sleep 0.2; done' }}, {{ do = '{step}' }}]"
+        ));
+        zklab(&lab, 0, "run s.toml");
+    }
+}
+
+#[test]
 fn strict_test_accepts_the_standbys_and_needs_no_limit() {
     let lab = failover(
         MEMBER,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Hit, OwnerTerm};
-use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use crate::fault::client::parse_text;
 use crate::observe::ownership::is_selected;
 use crate::relay::{ClientAction, ClientFault};
@@ -14,7 +14,7 @@ use crate::relay::{ClientAction, ClientFault};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultImpact {
-    /// The owner is killed, stopped, paused, expired, or cut off from all servers.
+    /// The owner is killed, stopped, paused, expired, or cut off from the quorum.
     Disabling,
     /// The fault affects the owner's links or connection, and the owner may keep working.
     Partial,
@@ -32,6 +32,8 @@ pub(super) struct FaultPeriod<'a> {
     immediate_rule: Option<ClientFault>,
     /// The names of the lab's servers at the injection.
     servers: BTreeSet<String>,
+    /// The servers that are not observers.
+    voters: Vec<String>,
 }
 
 /// The faults of a lab in the order of their injection.
@@ -40,10 +42,15 @@ pub(super) struct FaultHistory<'a>(Vec<FaultPeriod<'a>>);
 impl<'a> FaultHistory<'a> {
     pub(super) fn of(events: &'a [LabEvent]) -> Self {
         let (mut faults, mut servers) = (Vec::<FaultPeriod<'_>>::new(), BTreeSet::new());
+        let mut observers = BTreeSet::new();
         for event in events {
             let position = |id: &str| faults.iter().rposition(|one| one.details.id == id);
             match &event.kind {
                 LabEventKind::NodeSpawned { .. } => servers.extend(event.node),
+                LabEventKind::NodeServing {
+                    role: Role::Observer,
+                    ..
+                } => observers.extend(event.node),
                 LabEventKind::NodeRemoved { .. } => servers.retain(|id| Some(*id) != event.node),
                 // The event is repeated whenever its fault changes.
                 LabEventKind::FaultOn(details) if position(&details.id).is_none() => {
@@ -54,6 +61,10 @@ impl<'a> FaultHistory<'a> {
                         start_us: event.t_us,
                         end_us: u64::MAX,
                         immediate_rule: rule.and_then(Result::ok).filter(ClientFault::is_immediate),
+                        voters: servers
+                            .difference(&observers)
+                            .map(ToString::to_string)
+                            .collect(),
                         servers: servers.iter().map(ToString::to_string).collect(),
                     });
                 }
@@ -89,6 +100,11 @@ impl<'a> FaultHistory<'a> {
 }
 
 impl FaultPeriod<'_> {
+    /// Returns true if the fault ends a session, which a heal does not undo.
+    pub(super) fn is_expiry(&self) -> bool {
+        (self.immediate_rule.as_ref()).is_some_and(|rule| rule.action == ClientAction::Expire)
+    }
+
     fn impact_on(&self, term: &OwnerTerm<'_>) -> FaultImpact {
         let FaultDetails {
             what, fault, nodes, ..
@@ -129,18 +145,24 @@ impl FaultPeriod<'_> {
                 .iter()
                 .filter_map(|link| link.split_once('>'))
         };
-        let is_cut =
-            |server: &String| links().any(|link| link == (app, server) || link == (server, app));
+        if !links().any(|(from, to)| from == app || to == app) {
+            return FaultImpact::Indirect;
+        }
+        let is_cut = |one: &str, other: &str| {
+            links().any(|link| link == (one, other) || link == (other, one))
+        };
+        let can_serve = |server: &String| {
+            let reached = self.voters.iter().filter(|voter| !is_cut(server, voter));
+            !is_cut(app, server) && 2 * reached.count() > self.voters.len()
+        };
         let is_between_servers =
             |(from, to)| self.servers.contains(from) && self.servers.contains(to);
-        if self.details.what == FaultKind::Partition && self.servers.iter().all(is_cut) {
+        if self.details.what == FaultKind::Partition && !self.servers.iter().any(can_serve) {
             FaultImpact::Disabling
-        } else if links().any(|(from, to)| from == app || to == app)
-            && !links().any(is_between_servers)
-        {
-            FaultImpact::Partial
-        } else {
+        } else if links().any(is_between_servers) {
             FaultImpact::Indirect
+        } else {
+            FaultImpact::Partial
         }
     }
 }

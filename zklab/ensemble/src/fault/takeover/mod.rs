@@ -4,11 +4,9 @@
 //! reports use it. It states the order of events, and claims no cause.
 //!
 //! Each fault of an owner that the owner survives has a record. When an owner loses its path, one
-//! record starts at the first of these that exists:
-//!
-//! 1. the earliest active fault that disables the owner;
-//! 2. the latest other active fault of the owner;
-//! 3. the latest fault of any kind that was active within the last session timeout.
+//! record starts at the earliest active fault that disables the owner. Without one, it starts at
+//! the earliest fault that was active within the last session timeout, so that the time is rather
+//! too long than too short.
 
 mod impact;
 #[cfg(test)]
@@ -42,6 +40,8 @@ pub struct Takeover {
     pub new_owner: Option<ZnodeOwner>,
     /// When `new_owner` became that.
     pub takeover_ms: Option<f64>,
+    /// When `new_owner` lost the path again, if it did so without a further fault.
+    pub released_ms: Option<f64>,
     /// Whether another application took over.
     pub outcome: TakeoverOutcome,
     /// Time in microseconds until there was a new owner, a survived fault ended, or the
@@ -171,10 +171,7 @@ impl PathHistory<'_> {
         let Some(start_us) = self.faults.first_enabled_us(term) else {
             return Vec::new();
         };
-        let hits = Vec::from_iter(self.faults.impacts_on(term).filter(|(fault, _)| {
-            self.period.contains(&fault.start_us)
-                && (start_us..term.end_us).contains(&fault.start_us)
-        }));
+        let hits = self.hits(term, start_us);
         let is_lost = term.end_us != u64::MAX;
         let loss = fault_before_loss(term, &hits).filter(|_| is_lost);
         let survived = hits.iter().filter(|(fault, impact)| {
@@ -184,6 +181,13 @@ impl PathHistory<'_> {
         });
         let survived = survived.map(|hit| self.record_survival(term, *hit));
         Vec::from_iter(survived.chain(loss.map(|hit| self.record_loss(index, hit))))
+    }
+
+    /// Returns the observed faults that started between `start_us` and the end of a term.
+    fn hits(&self, term: &OwnerTerm<'_>, start_us: u64) -> Vec<Hit<'_>> {
+        Vec::from_iter(self.faults.impacts_on(term).filter(|(fault, _)| {
+            self.period.contains(&fault.start_us) && fault.start_us >= start_us
+        }))
     }
 
     fn record_survival(&self, term: &OwnerTerm<'_>, (fault, impact): Hit<'_>) -> Takeover {
@@ -202,6 +206,7 @@ impl PathHistory<'_> {
             session_ended_ms: None,
             new_owner: None,
             takeover_ms: None,
+            released_ms: None,
             outcome: TakeoverOutcome::Kept,
             observed_us: (fault.end_us.min(self.period.end)).saturating_sub(fault.start_us),
             changes: Vec::new(),
@@ -218,10 +223,15 @@ impl PathHistory<'_> {
             ms: ms(since_fault(*t_us)),
             change: change.clone(),
         }));
+        let released_us = next.and_then(|(next, start_us)| {
+            let has_fault = fault_before_loss(next, &self.hits(next, start_us)).is_some();
+            (next.end_us != u64::MAX && !has_fault).then_some(next.end_us)
+        });
         let release = (changes.iter()).find(|one| one.change.cause != OwnerChangeCause::Exited);
         let session_end = release.filter(|one| one.change.cause == OwnerChangeCause::SessionEnded);
         Takeover {
             session_ended_ms: session_end.map(|one| one.ms),
+            released_ms: released_us.map(|t_us| ms(since_fault(t_us))),
             new_owner: next.map(|(next, _)| next.owner.clone()),
             takeover_ms: next.map(|(_, t_us)| ms(since_fault(t_us))),
             outcome: match next.map(|(next, _)| next.owner.name() == term.owner.name()) {
@@ -238,17 +248,18 @@ impl PathHistory<'_> {
 
 /// Selects the fault from which the end of a term is measured, as the module comment describes.
 fn fault_before_loss<'a>(term: &OwnerTerm<'_>, hits: &[Hit<'a>]) -> Option<Hit<'a>> {
-    let active = |wanted| {
-        (hits.iter())
-            .filter(move |(fault, impact)| *impact == wanted && fault.end_us >= term.end_us)
+    let is_disabling = |(fault, impact): &&Hit<'_>| {
+        *impact == FaultImpact::Disabling && (fault.end_us >= term.end_us || fault.is_expiry())
     };
-    let is_recent = |(fault, impact): &&Hit<'_>| match term.owner.app {
-        Some(_) => fault.end_us.saturating_add(term.owner.timeout_ms * 1000) >= term.end_us,
+    let is_recent = |(fault, _): &&Hit<'_>| {
+        fault.end_us.saturating_add(term.owner.timeout_ms * 1000) >= term.end_us
+    };
+    let other = match term.owner.app {
+        Some(_) => hits.iter().find(is_recent),
         // A client outside the lab may have finished its work, and its timeout may be unknown.
-        None => *impact != FaultImpact::Indirect,
+        None => hits
+            .iter()
+            .rfind(|(_, impact)| *impact != FaultImpact::Indirect),
     };
-    (active(FaultImpact::Disabling).next())
-        .or_else(|| active(FaultImpact::Partial).next_back())
-        .or_else(|| hits.iter().rfind(is_recent))
-        .copied()
+    hits.iter().find(is_disabling).or(other).copied()
 }

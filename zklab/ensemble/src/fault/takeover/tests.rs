@@ -15,6 +15,7 @@ fn records(script: &str) -> Vec<Takeover> {
             ["remove", node] => {
                 json!({"kind": "node.removed", "node": node, "membership": "voter"})
             }
+["observer", node] => json!({"kind": "node.serving", "node": node, "role": "observer", "epoch": 1, "zxid": "0x1"}),
             ["off", id] => json!({"kind": "fault.off", "id": id, "what": "kill", "fault": ""}),
             ["on", id, what, ref rest @ ..] => json!({
                 "kind": "fault.on", "id": id, "what": what, "fault": rest.join(" "), "links": rest,
@@ -64,7 +65,9 @@ fn times_count_from_the_fault_whatever_its_impact() {
         ("client disconnect app a", FaultImpact::Partial),
         ("partition a>n1 a>b", FaultImpact::Partial),
         ("link a>n1 a>n2", FaultImpact::Partial),
-        ("partition a>n1 n2>n1", FaultImpact::Indirect),
+        ("partition a>n1 n2>n1", FaultImpact::Disabling),
+        ("partition n2>n1", FaultImpact::Indirect),
+        ("link a>n1 n2>n1", FaultImpact::Indirect),
         ("pause pause ab", FaultImpact::Indirect),
         ("client expire app c", FaultImpact::Indirect),
         ("client expire owner /other", FaultImpact::Indirect),
@@ -119,9 +122,13 @@ fn loss_is_measured_from_the_fault_that_affects_the_owner_most() {
         ),
         (
             "1 on l link a>n1; 2 on m link a>n2; 3 on k kill n1",
-            "m TakenOver 18",
+            "l TakenOver 19",
         ),
-        ("1 on j kill n1; 3 on k kill n2", "k TakenOver 17"),
+        ("1 on j kill n1; 3 on k kill n2", "j TakenOver 19"),
+        (
+            "1 on j kill n1; 18 on q client expire app a; 19 off q",
+            "q TakenOver 2",
+        ),
         (
             "1 on p pause a; 2 off p; 9 on q pause a",
             "p Kept 1, q TakenOver 11",
@@ -139,5 +146,26 @@ fn healed_fault_counts_for_one_session_timeout() {
         let found = records(&format!("1 on k kill n1; 2 off k; {lost} deleted b 0x2"));
         assert_eq!(found.len(), usize::from(lost <= 12), "{lost}");
         assert!(found.iter().all(|one| one.session_ended_ms.is_none()));
+    }
+}
+
+#[test]
+fn partition_disables_an_owner_on_the_minority_side() {
+    let split = "0 node n3; 1 on f partition n1>n2 n1>n3";
+    check(&format!("{split} a>n2 a>n3"), "f Kept 99");
+    check(&format!("{split} a>n1"), "");
+    check(&format!("0 observer n3; {split} a>n1"), "f Kept 99");
+}
+
+#[test]
+fn successor_that_loses_the_path_without_a_fault_is_recorded() {
+    for (later, released_ms) in [
+        ("12 deleted", Some(11e3)),
+        ("12 exited b 0x2", Some(11e3)),
+        ("12 on k kill b; 13 exited b 0x2", None),
+        ("12 off p", None),
+    ] {
+        let found = records(&format!("1 on p pause a; 11 session-ended b 0x2; {later}"));
+        assert_eq!(found[0].released_ms, released_ms, "{later}");
     }
 }

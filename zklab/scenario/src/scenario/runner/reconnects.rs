@@ -20,7 +20,9 @@ fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
     let plan = &case.plan;
     let may_hit_leader = |step: &PlannedStep| {
         let words = Vec::from_iter(step.do_.split_whitespace());
-        step.exec_command().is_none() && owner::path_in_step(&words).is_none()
+        step.exec_command().is_none()
+            && !matches!(words[..], [_, owner::OWNER, ..])
+            && !matches!(words[..], [_, name] if plan.own.apps.iter().any(|app| app.name == name))
     };
     let has_faults = match options.and_then(|options| options.rotation.as_ref()) {
         Some(rotation) => rotation.faults.contains(&ApplicationFault::KillLeader),

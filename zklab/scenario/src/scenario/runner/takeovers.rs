@@ -6,20 +6,28 @@ use tokio::time::sleep;
 
 use super::executor::Executor;
 use super::owners::{POLL_INTERVAL, successor_timeout};
+use crate::clock::ms;
 use crate::fault::owner::OWNER;
 use crate::fault::takeover::{FaultImpact, Takeover, TakeoverOutcome};
 use crate::observe::ownership::is_selected;
 use crate::scenario::spec::expect::{self, ExpectationResult, TAKEOVER_MAX, render_measured};
 
+/// Time for which a fault stays after a takeover that has a limit, in microseconds. A lock passes
+/// to the next session even if its application then fails to become the primary.
+const SUCCESSOR_WATCH_US: u64 = 2_000_000;
+
 impl Executor {
-    /// Returns the patterns in the limits and the steps, each with its limit or 0. The run waits
-    /// only for these: a znode that registers a member never gets a successor.
+    /// Returns the patterns in the limits and the steps, each with its limit or 0.
     pub(super) fn named_owners(&self) -> Vec<(&str, u64)> {
-        let limits = self
-            .limits
-            .takeover_max
-            .iter()
-            .chain(&self.limits.no_owner_max);
+        let gaps = self.limits.no_owner_max.iter();
+        let gaps = gaps.map(|(path, us)| (path.as_str(), *us));
+        gaps.chain(self.contended_owners()).collect()
+    }
+
+    /// Like [`Self::named_owners`], without those that only `no_owner_max` names. A heal waits only
+    /// for these, because a znode that registers a member never gets a successor.
+    fn contended_owners(&self) -> Vec<(&str, u64)> {
+        let limits = self.limits.takeover_max.iter();
         let steps = self
             .plan
             .steps
@@ -62,9 +70,22 @@ impl Executor {
     /// Waits until each fault of an owner has led to a takeover or has timed out. A heal before
     /// that would restart or resume the victim, which could then succeed itself.
     pub(super) async fn await_takeovers(&self) {
-        let is_awaited =
-            |one: &Takeover| one.fault.impact != FaultImpact::Indirect && self.is_awaited(one);
-        let may_have_standby = self.has_contenders() || !self.limits.takeover_max.is_empty();
+        let is_awaited = |one: &Takeover| {
+            let is_watched = one.outcome == TakeoverOutcome::TakenOver
+                && self
+                    .limits
+                    .takeover_max
+                    .keys()
+                    .any(|pattern| is_about(pattern, one))
+                && self.lab.timeline_now_us()
+                    < one.fault.t_us + one.observed_us + SUCCESSOR_WATCH_US;
+            let mut contended = self.contended_owners().into_iter();
+            is_watched
+                || self.is_awaited(one) && contended.any(|(pattern, _)| is_about(pattern, one))
+        };
+        let may_have_standby = self.plan.own.apps.len() > 1
+            || self.lab.existing.is_some()
+            || !self.limits.takeover_max.is_empty();
         while may_have_standby && self.takeovers().await.iter().any(is_awaited) {
             sleep(POLL_INTERVAL).await;
         }
@@ -81,11 +102,13 @@ impl Executor {
     /// `heal_us`.
     pub(super) async fn evaluate_takeovers(&self, heal_us: u64) -> Vec<ExpectationResult> {
         let limits = &self.limits.takeover_max;
+        let has_run_steps = !self.records().effects.is_empty();
         let mut records = loop {
             let records = self.takeovers().await;
             // An application may react to a fault of the servers only after the heal.
             let may_start = |(pattern, limit_us): (&String, &u64)| {
-                !records.iter().any(|one| is_about(pattern, one))
+                has_run_steps
+                    && !records.iter().any(|one| is_about(pattern, one))
                     && self.lab.timeline_now_us().saturating_sub(heal_us) < *limit_us
             };
             let is_open =
@@ -121,7 +144,9 @@ fn longest_takeover_us(records: &[&Takeover], limit_us: u64) -> Result<u64, Stri
         let is_tolerable =
             record.fault.impact != FaultImpact::Disabling || record.observed_us <= limit_us;
         match record.outcome {
-            TakeoverOutcome::TakenOver => longest_us = longest_us.max(Some(record.observed_us)),
+            TakeoverOutcome::TakenOver if !is_abandoned(record) => {
+                longest_us = longest_us.max(Some(record.observed_us))
+            }
             TakeoverOutcome::Kept if is_tolerable => {}
             _ => return Err(describe_missing_takeover(record)),
         }
@@ -130,6 +155,14 @@ fn longest_takeover_us(records: &[&Takeover], limit_us: u64) -> Result<u64, Stri
         Some(record) => describe_missing_takeover(record),
         None => "no takeover (no fault hit an owner of this path)".to_owned(),
     })
+}
+
+/// Returns true if the successor gave the path up during the fault. After the heal, it may hand the
+/// path back to a preferred primary.
+fn is_abandoned(record: &Takeover) -> bool {
+    let healed_us = record.fault.healed_us.unwrap_or(u64::MAX);
+    (record.released_ms)
+        .is_some_and(|at_ms| at_ms < ms(healed_us.saturating_sub(record.fault.t_us)))
 }
 
 fn describe_missing_takeover(record: &Takeover) -> String {
@@ -141,7 +174,8 @@ fn describe_missing_takeover(record: &Takeover) -> String {
         TakeoverOutcome::Regained => {
             format!("no takeover ({victim} was the owner again after {time})")
         }
-        _ => format!("no takeover within {time}"),
+        TakeoverOutcome::TakenOver => "no takeover (the successor gave the path up)".to_owned(),
+        TakeoverOutcome::NoSuccessor => format!("no takeover within {time}"),
     }
 }
 
@@ -159,6 +193,16 @@ mod tests {
             "victim": {"session": "0x1", "znode": "/l", "has_exited": false},
         });
         serde_json::from_value(record).unwrap()
+    }
+
+    #[test]
+    fn successor_must_keep_the_path_until_the_heal() {
+        for released_ms in 1..10 {
+            let mut record = record("taken-over", "disabling", 3);
+            (record.released_ms, record.fault.healed_us) =
+                (Some(f64::from(released_ms)), Some(5000));
+            assert_eq!(longest_takeover_us(&[&record], 5).is_ok(), released_ms >= 5);
+        }
     }
 
     #[test]
