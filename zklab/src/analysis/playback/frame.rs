@@ -32,7 +32,9 @@ impl Phase {
             T::Connect(_) | T::ProposeEpoch(..) | T::AcceptEpoch(..) => Some(Self::Discovery),
             T::Sync | T::Established(..) => Some(Self::Synchronization),
             T::Serve => Some(Self::Broadcast),
-            T::Before | T::Fault | T::Exit | T::Start | T::Withheld(..) | T::Result => None,
+            T::Before | T::Fault | T::Heal | T::Exit | T::Start | T::Withheld(..) | T::Result => {
+                None
+            }
         }
     }
 }
@@ -64,6 +66,9 @@ pub(super) struct Frame {
 pub(super) struct ServerCard {
     pub(super) id: NodeId,
     pub(super) state: &'static str,
+    /// Whether the server leads the newest established epoch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_established: bool,
     /// What the server does, such as `votes for n5`.
     pub(super) activity: String,
     pub(super) epoch: Option<i64>,
@@ -150,6 +155,7 @@ impl ServerCard {
         Self {
             id,
             state: name,
+            is_established: state.leader() == Some(id),
             activity: activity(state, id),
             epoch: server.epoch,
             zxid: server.zxid,
@@ -179,8 +185,8 @@ fn activity(state: &EnsembleState<'_>, id: NodeId) -> String {
         (Stage::Decided, _) => format!("joins {leader}"),
         (Stage::Accepted, _) if is_leader => format!("proposes epoch {epoch}"),
         (Stage::Accepted, _) => format!("accepts epoch {epoch}"),
-        (Stage::Synchronized, _) if is_leader => "sends its history".to_owned(),
-        (Stage::Synchronized, _) => format!("has {leader}'s history"),
+        (Stage::Synchronized, _) if is_leader => "sends its log".to_owned(),
+        (Stage::Synchronized, _) => format!("confirms {leader}'s log"),
         (Stage::Serving, _) if state.leader() == Some(id) => format!("leads epoch {epoch}"),
         (Stage::Serving, _) if is_leader => "outdated leader".to_owned(),
         (Stage::Serving, _) if server.is_observer => format!("observes {leader}"),
@@ -311,19 +317,32 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
         let is_chosen = |one: &ServerState| one.leader == Some(id) && one.stage < Stage::Serving;
         let is_chosen = state.servers.values().any(is_chosen);
         let (label, voters): (_, Vec<_>) = match phase {
-            Phase::Election if state.is_leading(id) && is_chosen => {
+            Phase::Election
+                if state.is_leading(id) && (is_chosen || state.servers[&id].vote.is_some()) =>
+            {
                 (format!("Have {id} as leader"), reached(Stage::Decided))
             }
             Phase::Election => (format!("Vote for {id}"), state.votes_for(id)),
             Phase::Discovery => (format!("Accept {id}'s epoch"), reached(Stage::Accepted)),
             Phase::Synchronization => {
-                let label = format!("Have stored {id}'s history");
+                let label = format!("Confirm that they have {id}'s log");
                 (label, reached(Stage::Synchronized))
             }
             Phase::Broadcast => (format!("Serve under {id}"), reached(Stage::Serving)),
         };
         let is_shown = match phase {
             Phase::Election => !voters.is_empty(),
+            // An established leader has had a quorum, even if the lab did not see who formed it.
+            Phase::Synchronization if state.is_leading(id) && voters.len() < state.quorum() => {
+                false
+            }
+            Phase::Broadcast
+                if state
+                    .voters()
+                    .any(|(_, one)| one.stage == Stage::Serving && one.leader.is_none()) =>
+            {
+                false
+            }
             _ => is_chosen || state.leader() == Some(id) && !has_successor(state, id),
         };
         is_shown.then_some((label, voters))

@@ -75,12 +75,24 @@ struct Scene<'e> {
 
 impl<'e> Scene<'e> {
     /// Starts at the leader's fault. Like the record, the scene includes the first synchronization
-    /// of each server that missed the election.
-    fn of(election: &'e Election, all: &[Election], records: &'e [ElectionRecord]) -> Self {
+    /// of each server that missed the election, unless another fault or a new server comes first.
+    fn of(
+        election: &'e Election,
+        all: &[Election],
+        records: &'e [ElectionRecord],
+        events: &[ParsedEvent],
+    ) -> Self {
         let record = election.record_in(records);
         let next = all
             .iter()
             .find(|one| one.is_won() && one.from_us > election.from_us);
+        let later = &events[events.partition_point(|one| one.t_us <= election.to_us)..];
+        let interruption = later.iter().find(|one| {
+            matches!(
+                one.kind,
+                LabEventKind::FaultOn(_) | LabEventKind::NodeAdded { .. }
+            )
+        });
         let rejoin_end_us = |node: String| {
             let joins = all.iter().filter(|one| one.end == ElectionOutcome::Joined);
             let own = joins.filter(|one| one.looking.contains(&node));
@@ -94,7 +106,8 @@ impl<'e> Scene<'e> {
         let ends = late
             .filter(|node| !election.looking.contains(node))
             .filter_map(rejoin_end_us)
-            .chain(record.and_then(|record| record.caught_up_us));
+            .chain(record.and_then(|record| record.caught_up_us))
+            .filter(|us| interruption.is_none_or(|event| *us < event.t_us));
         Self {
             election,
             record,
@@ -118,7 +131,7 @@ pub(crate) fn playbacks(
     let events = parse(events);
     let scenes = elections
         .iter()
-        .map(|one| Scene::of(one, elections, records));
+        .map(|one| Scene::of(one, elections, records, &events));
     let mut scenes = Vec::from_iter(scenes.enumerate());
     scenes.sort_by_key(|(_, scene)| scene.from_us);
     let mut state = EnsembleState::new(&events, records);
@@ -179,6 +192,7 @@ fn steps<'e>(
         if let LabEventKind::WireMessage(message) = &event.kind
             && (scene.is_about(message.from) || scene.is_about(message.to))
             && state.is_running(message.to)
+            && !state.is_paused(message.to)
         {
             messages.push((event.t_us, message));
         }

@@ -8,7 +8,7 @@ use zkd_proto::ids::Zxid;
 use super::state::{Cause, EnsembleState, Stage, Topic, server_links};
 use super::{Scene, Step};
 use crate::analysis::elections::ElectionOutcome;
-use crate::event::election::{CatchUp, Criterion};
+use crate::event::election::{CatchUp, Criterion, ElectionRecord};
 use crate::event::{DeliveryStatus, FaultDetails, FaultKind};
 use crate::id::NodeId;
 
@@ -49,7 +49,7 @@ pub(super) fn sentence(scene: &Scene<'_>, step: &Step<'_>) -> String {
     let they = |predicate: &str| clause(&actors, predicate);
     let text = match &step.topic {
         Topic::Before => describe_start(state),
-        Topic::Fault => describe_faults(step),
+        Topic::Fault | Topic::Heal => describe_faults(step),
         Topic::Exit => they("[exits|exit]"),
         Topic::Start => they("[starts|start]"),
         Topic::Looking => clauses(&actors, |id| describe_looking(state, id)).join("; "),
@@ -61,7 +61,7 @@ pub(super) fn sentence(scene: &Scene<'_>, step: &Step<'_>) -> String {
         ),
         Topic::Decision(winner) => they(&format!("[takes|take] {winner} as the winner")),
         Topic::Join(leader) => they(&format!(
-            "[finds|find] that {leader} already leads, and [joins|join] it without a new election"
+            "[finds|find] that {leader} already leads, and [joins|join] it"
         )),
         Topic::Connect(leader) => they(&format!(
             "[connects|connect] to {leader}, and [reports its|report their] last accepted epoch"
@@ -80,7 +80,7 @@ pub(super) fn sentence(scene: &Scene<'_>, step: &Step<'_>) -> String {
             clauses(&actors, |id| sync(id).unwrap_or_default()).join("; ")
         }
         Topic::Established(leader, epoch) => {
-            format!("A quorum has stored {leader}'s history, so {leader} now leads epoch {epoch}")
+            format!("A quorum has confirmed {leader}'s log, so {leader} now leads epoch {epoch}")
         }
         Topic::Serve => they("[is|are] up to date, and [serves|serve] clients"),
         Topic::Withheld(name, DeliveryStatus::Held) => format!("The lab holds back {name}"),
@@ -96,7 +96,9 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
     let mut lines = match step.topic {
         Topic::Before => {
             let faults = state.active_faults();
-            Vec::from_iter(faults.map(|one| format!("Already active: {} ({})", one.fault, one.id)))
+            Vec::from_iter(
+                faults.map(|one| format!("The lab has already injected “{}”", short_name(one))),
+            )
         }
         Topic::Looking => {
             let mut reasons = BTreeMap::<&str, Servers>::new();
@@ -105,23 +107,8 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
                     reasons.entry(reason).or_default().extend(action.actor);
                 }
             }
-            let line = |(reason, ids)| format!("Reason for {}: {reason}", names(&ids));
+            let line = |(reason, ids)| format!("{} reported: “{reason}”", names(&ids));
             reasons.into_iter().map(line).collect()
-        }
-        Topic::Vote(id) if state.votes_for(id).len() >= state.quorum() && !state.is_leading(id) => {
-            let text = "Each server counts only the votes that it has received, and may wait \
-                briefly for a better one";
-            vec![text.to_owned()]
-        }
-        Topic::Sync => {
-            let mut syncs = step
-                .actors()
-                .into_iter()
-                .filter_map(|id| state.servers[&id].catch_up);
-            let has_discarded =
-                syncs.any(|one| one.mode == SyncMode::Trunc || one.discarded > Some(0));
-            let text = "Correct servers discard only transactions that were never acknowledged to a client";
-            Vec::from_iter(has_discarded.then(|| text.to_owned()))
         }
         Topic::Result => {
             let ids = state.members().map(|(id, _)| id);
@@ -129,7 +116,7 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
             let others = ids.filter(|id| scene.is_about(*id) && Some(*id) != winner);
             clauses(&others.collect(), |id| describe_outcome(scene, state, id))
         }
-        _ => Vec::new(),
+        _ => Vec::from_iter(explain_protocol(step).map(str::to_owned)),
     };
     if matches!(step.topic, Topic::Sync | Topic::Result)
         && let Some(record) = scene.record
@@ -137,12 +124,43 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
         && Zxid(zxid.0).epoch().0 == record.epoch
     {
         lines.push(format!(
-            "Clients have written since the election, so {}'s log has grown. The player does not \
-             show how servers that already serve receive these writes (zxid ≥)",
+            "{} has logged new transactions since the election. Serving servers receive them by \
+             broadcast, which is not drawn, so their zxids are lower bounds (≥)",
             record.leader
         ));
     }
     lines.into_iter().map(|line| line + ".").collect()
+}
+
+/// Returns the rule of the protocol that a reader needs in order to understand a step.
+fn explain_protocol(step: &Step<'_>) -> Option<&'static str> {
+    let state = &step.state;
+    let mut syncs = (step.actors().into_iter()).filter_map(|id| state.servers[&id].catch_up);
+    let has_discarded = syncs.any(|one| one.mode == SyncMode::Trunc || one.discarded > Some(0));
+    Some(match step.topic {
+        Topic::Vote(id) if state.servers[&id].stage == Stage::Serving => {
+            "This repeats a vote of an election that is already over, with the values of that time"
+        }
+        Topic::Vote(_) => {
+            "A server adopts any better vote that it receives, one at a time. With a quorum, it \
+             may still wait briefly for a better one"
+        }
+        Topic::Decision(_) => {
+            "Each server decides for itself. The winner enters LEADING, but serves only once a \
+             quorum has its log"
+        }
+        Topic::Join(_) => "A leader with a quorum keeps its role, whatever a late server votes",
+        Topic::ProposeEpoch(..) => "Each leader has its own epoch, the upper half of its zxids",
+        Topic::AcceptEpoch(..) => {
+            "That is a promise to reject older leaders. A learner's own epoch changes only when it \
+             has the new leader's log"
+        }
+        Topic::Sync if has_discarded => {
+            "Correct servers discard only transactions that were never acknowledged to a client"
+        }
+        Topic::Sync => "NEWLEADER ends the transfer, and the learner then confirms it with an ACK",
+        _ => return None,
+    })
 }
 
 fn describe_start(state: &EnsembleState<'_>) -> String {
@@ -151,6 +169,14 @@ fn describe_start(state: &EnsembleState<'_>) -> String {
         None => "no leader is known".to_owned(),
     };
     let (quorum, voters) = (state.quorum(), state.voters().count());
+    let down = state
+        .members()
+        .map(|(id, _)| id)
+        .filter(|id| !state.is_running(*id));
+    let start = match Servers::from_iter(down) {
+        down if down.is_empty() => start,
+        down => format!("{start}, and {}", clause(&down, "[is|are] down")),
+    };
     format!("At first, {start}; a quorum is {quorum} of the {voters} voters")
 }
 
@@ -196,7 +222,7 @@ fn describe_faults(step: &Step<'_>) -> String {
         let (fault, verb) = match &action.cause {
             Cause::FaultOn(fault) => (fault, describe_injection(fault)),
             Cause::FaultOff(fault) if fault.what == FaultKind::Pause => (fault, "resumes ".into()),
-            Cause::FaultOff(fault) => (fault, format!("heals “{}”", fault.fault)),
+            Cause::FaultOff(fault) => (fault, format!("heals “{}”", short_name(fault))),
             _ => continue,
         };
         let nodes = fault.nodes.iter().filter(|_| fault.what.is_of_process());
@@ -209,6 +235,11 @@ fn describe_faults(step: &Step<'_>) -> String {
     format!("The lab {}", Vec::from_iter(parts).join(", then "))
 }
 
+/// Returns a fault's description without the details after the colon, as the timeline does.
+fn short_name(fault: &FaultDetails) -> &str {
+    fault.fault.split(": ").next().unwrap_or_default()
+}
+
 fn describe_injection(fault: &FaultDetails) -> String {
     match fault.what {
         FaultKind::Kill => "kills ".to_owned(),
@@ -216,9 +247,9 @@ fn describe_injection(fault: &FaultDetails) -> String {
         FaultKind::Stop => "stops ".to_owned(),
         FaultKind::Restart => "restarts ".to_owned(),
         FaultKind::Partition if server_links(fault).next().is_some() => {
-            format!("cuts the links marked ✕: “{}”", fault.fault)
+            format!("cuts the links marked ✕: “{}”", short_name(fault))
         }
-        _ => format!("injects “{}”", fault.fault),
+        _ => format!("injects “{}”", short_name(fault)),
     }
 }
 
@@ -234,14 +265,33 @@ fn describe_sync(sync: &CatchUp) -> String {
     let (discarded, received) = (transactions(sync.discarded), transactions(sync.received));
     let discards = format!("[discards|discard] {discarded} that the leader does not have");
     let receives = format!("[receives|receive] {received} that [it|they] lacked");
-    let replaces = "[replaces its|replace their] data with a snapshot of the leader's";
+    let replaces = "[replaces its|replace their] data with the leader's snapshot";
     match (sync.mode, sync.discarded, sync.received) {
         (SyncMode::Diff, _, Some(0)) => "already [has|have] the leader's log (empty DIFF)".into(),
         (SyncMode::Diff, ..) => format!("{receives} (DIFF)"),
-        (SyncMode::Trunc, _, Some(1..)) => format!("{discards} (TRUNC), and {receives}"),
+        (SyncMode::Trunc, _, None | Some(1..)) => format!("{discards} (TRUNC), and {receives}"),
         (SyncMode::Trunc, ..) => format!("{discards} (TRUNC)"),
         (SyncMode::Snap, Some(1..), _) => format!("{discards}, and {replaces} (SNAP)"),
         (SyncMode::Snap, ..) => format!("{replaces} (SNAP)"),
+    }
+}
+
+/// Says why the winner won, and among which servers: one that took no part may have been better.
+fn describe_victory(record: &ElectionRecord) -> String {
+    let (leader, all) = (record.leader, &record.candidates);
+    let among = names(&all.iter().map(|one| one.id).collect());
+    match record.decided_by {
+        None => record.explain(),
+        Some(Criterion::Id) => {
+            let tied =
+                (all.iter()).filter(|one| (one.epoch, one.zxid) == (all[0].epoch, all[0].zxid));
+            let tied = names(&tied.map(|one| one.id).collect());
+            format!(
+                "{leader} won: of those that took part, {tied} tied with the newest epoch and \
+                 zxid, and {leader} has the highest id of them"
+            )
+        }
+        Some(_) => format!("Among {among}, {}", record.explain()),
     }
 }
 
@@ -249,7 +299,7 @@ fn describe_result(scene: &Scene<'_>) -> String {
     let looking = scene.election.looking.iter();
     let looking = looking.filter_map(|name| name.parse().ok()).collect();
     match (scene.record, &scene.election.end) {
-        (Some(record), _) => record.explain(),
+        (Some(record), _) => describe_victory(record),
         (None, ElectionOutcome::Joined) => clause(&looking, "joined the existing leader"),
         (None, _) => clause(&looking, "found no leader in this time"),
     }

@@ -17,8 +17,8 @@ use crate::id::{NodeId, VotingRole};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     Before,
-    /// A fault has started or ended.
     Fault,
+    Heal,
     Exit,
     Start,
     Looking,
@@ -111,8 +111,8 @@ pub(super) struct ServerState {
     pub(super) is_observer: bool,
     pub(super) is_member: bool,
     has_feed: bool,
-    /// Whether the server's last message went to an observer.
-    has_responded_to_observer: bool,
+    /// Whether the server's last message, if it looked like a vote, was of an earlier election.
+    has_sent_old_vote: bool,
     /// The epoch of the last leader that the server followed or was.
     pub(super) epoch: Option<i64>,
     /// The epoch that the server has proposed or accepted since its last election.
@@ -211,9 +211,12 @@ impl<'e> EnsembleState<'e> {
         self.voters().count() / 2 + 1
     }
 
-    /// Returns the voters whose last vote names `candidate`.
+    /// Returns the voters whose last vote names `candidate`, and that have no other leader.
     pub(super) fn votes_for(&self, candidate: NodeId) -> Vec<NodeId> {
-        let is_for = |server: &ServerState| server.vote.is_some_and(|vote| vote.2 == candidate);
+        let is_for = |server: &ServerState| {
+            server.vote.is_some_and(|vote| vote.2 == candidate)
+                && server.leader.is_none_or(|leader| leader == candidate)
+        };
         let voters = self.voters().filter(|(_, server)| is_for(server));
         voters.map(|(id, _)| id).collect()
     }
@@ -268,7 +271,11 @@ impl<'e> EnsembleState<'e> {
             _ => return self.on_node_event(event.node?, event),
         };
         Some(Action {
-            topic: Topic::Fault,
+            topic: if matches!(cause, Cause::FaultOn(_)) {
+                Topic::Fault
+            } else {
+                Topic::Heal
+            },
             actor: None,
             is_routine: false,
             cause,
@@ -285,7 +292,11 @@ impl<'e> EnsembleState<'e> {
                 self.servers.get_mut(id)?.reset(Stage::Down("killed"));
             }
         }
-        self.faults.retain(|one| one.0.id != fault.id);
+        // A fault's event is repeated whenever the fault changes.
+        if let Some(known) = self.faults.iter_mut().find(|one| one.0.id == fault.id) {
+            known.0 = fault;
+            return None;
+        }
         if !fault.what.ends_processes() {
             self.faults.push((fault, true));
         }
@@ -301,7 +312,19 @@ impl<'e> EnsembleState<'e> {
         }
         let is_to_observer = self.is_observer(to);
         let sender = self.servers.get_mut(&from)?;
-        sender.has_responded_to_observer = is_to_observer;
+        // Apache responds to an observer with its previous vote. A healed link delivers old votes,
+        // whose epoch is older than any that the sender could vote for now.
+        let is_old = !sender.is_observer && message.epoch.is_some() && message.epoch < sender.epoch;
+        sender.has_sent_old_vote =
+            message.state == Some(Role::Looking) && (is_to_observer || is_old);
+        // After a reconfiguration, a learner can change its leader without an election.
+        if message.msg == "ACKEPOCH"
+            && sender.stage == Stage::Serving
+            && message.epoch > sender.epoch
+        {
+            sender.reset(Stage::Decided);
+            sender.leader = Some(to);
+        }
         // A message that arrives after its sender has given up that leader changes nothing.
         let (topic, learner) = match (message.msg.as_str(), sender.leader?) {
             ("LEADERINFO", leader) if leader == from => {
@@ -347,12 +370,15 @@ impl<'e> EnsembleState<'e> {
             }
             LabEventKind::LeaderElected { epoch } => return self.on_established(id, *epoch),
             LabEventKind::Sync { .. } => return self.on_sync(id, event),
-            // Earlier releases recorded Apache's response to an observer as a vote.
-            LabEventKind::ElectionVote { .. }
-                if event.src == EventSource::Wire && server.has_responded_to_observer => {}
+            LabEventKind::ElectionVote { .. } | LabEventKind::ElectionStarted { .. }
+                if event.src == EventSource::Wire && server.has_sent_old_vote => {}
+            LabEventKind::ElectionEnded { .. }
+                if event.src == EventSource::Wire && server.stage == Stage::Serving => {}
             kind => {
                 let is_best = self.is_best_source(id, event.src);
-                return is_best.then(|| self.on_progress(id, kind)).flatten();
+                return is_best
+                    .then(|| self.on_progress(id, event.src, kind))
+                    .flatten();
             }
         }
         None
@@ -373,13 +399,17 @@ impl<'e> EnsembleState<'e> {
         (self.voters()).all(|(to, _)| to == id || !self.is_running(to) || cuts.contains(&(id, to)))
     }
 
-    fn on_progress(&mut self, id: NodeId, kind: &LabEventKind) -> Option<Action> {
+    fn on_progress(&mut self, id: NodeId, src: EventSource, kind: &LabEventKind) -> Option<Action> {
         let server = self.servers.get_mut(&id)?;
         match *kind {
             LabEventKind::NodeRecovered { zxid, .. } => server.zxid = Some(zxid),
             LabEventKind::ElectionStarted { ref reason } if server.stage != Stage::Looking => {
+                // Packets and polls only suggest a reason.
+                let cause = match src == EventSource::Zkd && server.stage != Stage::Starting {
+                    true => Cause::Reported(reason.clone()),
+                    false => Cause::Unknown,
+                };
                 server.reset(Stage::Looking);
-                let cause = Cause::Reported(reason.clone());
                 return Some(Action::new(Topic::Looking, id).because(cause));
             }
             LabEventKind::ElectionVote {
@@ -420,18 +450,32 @@ impl<'e> EnsembleState<'e> {
                 return self.on_established(id, epoch);
             }
             LabEventKind::NodeServing { epoch, .. } | LabEventKind::UpToDate { epoch, .. } => {
-                let record = self.records.iter().find(|one| one.epoch == epoch);
-                server.leader = server.leader.or(record.map(|one| one.leader));
-                server.advance(Stage::Serving, epoch);
-                return Some(Action::routine(Topic::Serve, id));
+                return self.on_serving(id, src, epoch);
             }
             _ => {}
         }
         None
     }
 
+    fn on_serving(&mut self, id: NodeId, src: EventSource, epoch: i64) -> Option<Action> {
+        let leader = (self.records.iter())
+            .find(|one| one.epoch == epoch)
+            .map(|one| one.leader);
+        // A poll shows the epoch of the last zxid, which may be that of an earlier leader.
+        let is_known = src != EventSource::Probe || leader.is_some() && leader == self.leader();
+        let server = self.servers.get_mut(&id)?;
+        server.advance(Stage::Serving, epoch);
+        server.leader = leader.or(server.leader).filter(|_| is_known);
+        server.epoch = is_known.then_some(epoch);
+        Some(Action::routine(Topic::Serve, id))
+    }
+
     fn on_vote(&mut self, id: NodeId, ballot: Option<Ballot>) -> Option<Action> {
-        let previous = std::mem::replace(&mut self.servers.get_mut(&id)?.vote, ballot);
+        let voter = self.servers.get_mut(&id)?;
+        if voter.stage != Stage::Looking {
+            voter.reset(Stage::Looking);
+        }
+        let previous = std::mem::replace(&mut voter.vote, ballot);
         let new @ (epoch, zxid, candidate) = ballot?;
         // A vote carries its candidate's values, even if that server's own vote was not recorded.
         let named = self.servers.get_mut(&candidate)?;

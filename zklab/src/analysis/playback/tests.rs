@@ -92,14 +92,14 @@ fn failover_runs_from_the_fault_to_the_last_synchronization() {
         n2 proposes epoch 2, which is newer than any in its quorum.
         n1 accepts epoch 2, and reports its last zxid to n2.
         n1 receives 3 transactions that it lacked (DIFF).
-        A quorum has stored n2's history, so n2 now leads epoch 2.
+        A quorum has confirmed n2's log, so n2 now leads epoch 2.
         n1 is up to date, and serves clients.
         The lab heals “[a|b]”.
         n3 has no leader, and enters LOOKING.
-        n3 finds that n2 already leads, and joins it without a new election.
+        n3 finds that n2 already leads, and joins it.
         n3 discards 2 transactions that the leader does not have (TRUNC), and receives 4 \
             transactions that it lacked.
-        n2 won: its zxid 0x100000005 was the newest (n1 lacked 3 transactions).";
+        Among n1 and n2, n2 won: its zxid 0x100000005 was the newest (n1 lacked 3 transactions).";
     assert_eq!(
         texts(&playback),
         Vec::from_iter(expected.lines().map(str::trim))
@@ -176,6 +176,17 @@ fn events_that_show_no_progress_add_no_step() {
             "- fault fault.on id=k2 fault=app what=kill effective_us=0",
         ),
         ("#serving", "n1 probe election.started reason=late"),
+        (
+            "#voted",
+            r#"- fault fault.on id=f1 fault=[a|b] what=partition links=["n3>n2"] effective_us=0"#,
+        ),
+        (
+            "#serving",
+            "n1 wire wire.message to=n3 msg=VOTE state=looking for=n1 epoch=1
+            n1 wire election.started reason=old
+            n1 wire election.vote round=2 for=n1 epoch=1 zxid=0x0
+            n1 wire election.ended winner=n2 round=2 votes=0 early=false",
+        ),
         ("#serving", "n2 zkd leader.elected epoch=2"),
         ("#serving", "n1 wire wire.message to=n3 msg=FOLLOWERINFO"),
     ] {
@@ -198,9 +209,47 @@ fn dropped_message_is_marked_and_has_no_effect() {
 }
 
 #[test]
+fn later_fault_is_no_part_of_the_election() {
+    let kill = r#"- fault fault.on id=k2 fault=kill what=kill nodes=["n1"] effective_us=0"#;
+    assert_eq!(
+        last_card(&play_with("#serving", kill).frames, 1).activity,
+        "follows n2"
+    );
+}
+
+#[test]
+fn server_that_joins_a_leader_leaves_the_tally_of_its_vote() {
+    let joins = "n3 wire election.ended";
+    let vote = format!("n3 wire election.vote round=2 for=n3 epoch=1 zxid=0x100000007\n{joins}");
+    let frames = play_with(joins, &vote).frames;
+    assert_eq!([12, 13].map(|at| frames[at].tally.len()), [2, 1]);
+}
+
+#[test]
+fn serving_learner_never_gets_the_leader_of_an_earlier_epoch() {
+    for (line, activity) in [
+        ("n1 zkd node.serving role=follower epoch=2", "follows n2"),
+        (
+            "n1 probe node.serving role=follower epoch=1",
+            "follows a leader",
+        ),
+    ] {
+        let script = format!(
+            "n3 probe leader.elected epoch=1
+            n1 probe node.serving role=follower epoch=1 zxid=0x0
+            n3 proc node.exited expected=true
+            n2 probe leader.elected epoch=2
+            {line} zxid=0x0"
+        );
+        let playback = play_all(&events_of(&script, 100)).remove(1);
+        assert_eq!(last_card(&playback.frames, 1).activity, activity);
+    }
+}
+
+#[test]
 fn quorum_follows_the_membership() {
-    let playback = play_with("#serving", "n5 lab node.added membership=voter");
-    assert_eq!([10, 11].map(|at| playback.frames[at].quorum), [2, 3]);
+    let playback = play_with("#voted", "n5 lab node.added membership=voter");
+    assert_eq!([3, 4].map(|at| playback.frames[at].quorum), [2, 3]);
 }
 
 #[test]

@@ -25,12 +25,13 @@
   // Places the servers clockwise from the top, in rows that leave space for arrows between them.
   function layOut(ids, isNarrow) {
     const count = ids.length, rows = Math.floor(count / 2);
-    const width = isNarrow ? 430 : count > 5 ? 860 : 760;
-    const height = Math.max(rows * (isNarrow || count <= 5 ? 166 : 138), count > 1 ? 250 : 0) + CARD.height + 8;
+    const width = isNarrow ? 430 : count > 5 ? 900 : 760;
+    const height = Math.max(rows * (isNarrow || count <= 5 ? 166 : 146), count > 1 ? 250 : 0) + CARD.height + 8;
     const places = new Map(ids.map((id, index) => {
       const sine = Math.sin(2 * Math.PI * index / count), row = Math.min(index, count - index);
       const side = isNarrow ? Math.sign(Math.round(sine * 100)) : sine;
-      const y = CARD.height / 2 + 4 + (rows && row / rows) * (height - CARD.height - 8);
+      const depth = (row) => isNarrow ? row : row / rows + 1 - Math.cos(2 * Math.PI * row / count);
+      const y = CARD.height / 2 + 4 + (rows && depth(row) / depth(rows)) * (height - CARD.height - 8);
       return [id, { x: width / 2 + side * (width - CARD.width - 8) / 2, y, ...CARD }];
     }));
     return { width, height, places };
@@ -55,12 +56,12 @@
 
   function drawServer(stage, server, at, zxids, classes) {
     const { width, height } = CARD;
-    const card = add(stage, "g", { class: `server ${server.state} ${classes}`, transform: translate({ x: at.x - width / 2, y: at.y - height / 2 }) });
+    const card = add(stage, "g", { class: `server ${server.state} ${server.is_established ? "established " : ""}${classes}`, transform: translate({ x: at.x - width / 2, y: at.y - height / 2 }) });
     add(card, "rect", { class: "box", width, height, rx: 9 });
     add(card, "path", { class: "cap", d: `M0 26V9a9 9 0 0 1 9-9H${width - 9}a9 9 0 0 1 9 9V26Z` });
     add(card, "rect", { class: "edge", width, height, rx: 9 });
     add(card, "text", { class: "sid", x: 10, y: 19 }, server.id);
-    add(card, "text", { class: "state", x: width - 10, y: 17.5 }, (server.state === "LEADING" ? "★ " : "") + server.state);
+    add(card, "text", { class: "state", x: width - 10, y: 17.5 }, (server.is_established ? "★ " : "") + server.state);
     add(card, "text", { class: "activity", x: 10, y: 44 }, server.activity);
     add(card, "text", { x: 10, y: 60 }, `epoch ${server.epoch ?? "?"}`);
     const isOpen = server.log.some(([kind]) => kind === "unknown");
@@ -100,7 +101,7 @@
     for (const all of links.values()) {
       const { from, to, fate, is_earlier } = all[0], labels = all.filter((one) => one.is_main).map((one) => one.label);
       if (fate) labels.push(`✕ ${fate}`);
-      if (is_earlier) labels.push("came earlier");
+      if (is_earlier) labels.push("(past step)");
       const [a, receiver] = linkEnds(layout, from, to, 6), b = fate ? between(a, receiver, 0.6) : receiver;
       const kind = `wire${labels.length ? " main" : ""}${fate ? " lost" : ""}${is_earlier ? " earlier" : ""}`, arrow = add(arrows, "g", { class: kind });
       line(arrow, a, b);
@@ -109,6 +110,9 @@
       if (!fate) add(arrow, "path", { d: labels.length ? "M2 0l-12-5v10Z" : "M1 0l-8-3v6Z", transform: `${translate(tip)} rotate(${angle})` });
       const size = { width: Math.max(0, ...labels.map((label) => label.length * (/[a-z]/.test(label) ? 6.8 : 8.4))) + 12, height: labels.length * 13 + 6 };
       const spots = [0.75, 0.65, 0.55, 0.45, 0.35, 0.25].map((share) => ({ ...between(a, b, fate ? 1 : share), ...size }));
+      // A label that would hide a short arrow goes beside it.
+      const middle = between(a, b, 0.5);
+      if (labels.length) spots.push(...[-1, 1].map((side) => ({ x: middle.x + side * (size.width / 2 + 16), y: middle.y, ...size })));
       const cost = (spot) => [...taken, { ...b, width: 24, height: 24 }].reduce((sum, other) => sum + overlap(spot, other), 0);
       const at = spots.reduce((best, spot) => cost(spot) < cost(best) ? spot : best);
       const holder = add(labels.length ? stage : arrows, "g", { class: kind, transform: translate(at) });
@@ -153,7 +157,7 @@
       const isReached = voters.length >= frame.quorum, row = add(tally, "div", { class: isReached ? "reached" : "" });
       add(row, "b", {}, label);
       for (let seat = 0; seat < Math.max(voters.length, frame.quorum); seat++) add(row, "i", {}, voters[seat]);
-      add(row, "span", {}, isReached ? "✓ quorum" : `${voters.length} of ${frame.quorum} needed`);
+      add(row, "span", {}, isReached ? "✓ quorum" : `needs ${frame.quorum - voters.length} more`);
     }
     const others = new Map();
     for (const one of frame.messages.filter((one) => !one.is_main)) others.set(one.label, [...others.get(one.label) ?? [], `${one.from}→${one.to}`]);
