@@ -21,7 +21,7 @@ import zlib
 from pathlib import Path
 
 DEFECT = os.environ["DEFECT"]
-CREATE, GET, SET, MULTI = 1, 4, 5, 14
+CREATE, GET, SET, PING, MULTI = 1, 4, 5, 11, 14
 CONFIG = Path(sys.argv[2]).read_text()
 DATA = Path(re.findall(r"dataDir=(.*)", CONFIG)[0])
 SID = int((DATA / "myid").read_text())
@@ -131,6 +131,8 @@ class ProxiedConnection:
                 return b""
         if DEFECT == "hangs-client" and op == SET and self.has_triggered:
             return b""
+        if DEFECT == "ignores-pings" and op == PING:
+            return b""
         if DEFECT == "closes-on-multi" and op == MULTI:
             raise ConnectionError
         if DEFECT == "half-multi" and op == MULTI:
@@ -157,6 +159,8 @@ class ProxiedConnection:
             return frame.replace(b"....", b"XXXX")
         if DEFECT == "wrong-czxid" and op == GET and len(frame) > 68:
             return frame[:-68] + frame[-60:-52] + frame[-60:]
+        if DEFECT == "wrong-mtime" and op == GET and len(frame) > 68:
+            return frame[:-44] + frame[-52:-44] + frame[-36:]
         if DEFECT == "wrong-length" and op == GET and len(frame) > 68:
             return frame[:-16] + bytes(4) + frame[-12:]
         if DEFECT == "caches-reads" and op == GET:

@@ -428,6 +428,18 @@ impl BuiltinClient {
         }
     }
 
+    fn validate(&self, request: &LoadRequest, body: &ResponseBody) {
+        let (kind, path) = (request.kind.as_str(), &request.path);
+        if let Some(field) = request.find_wrong_field(body) {
+            self.record_malformed(&format!("a wrong {field} for `{kind} {path}`"));
+        } else if let Some(field) = body
+            .stat
+            .and_then(|it| self.recorder.compare_stat(path, it))
+        {
+            self.record_malformed(&format!("a changed {field} for the same write of {path}"));
+        }
+    }
+
     fn record_malformed(&self, what: &str) {
         let server = self.server.map(|it| it.to_string()).unwrap_or_default();
         self.recorder.record_malformed(format!(
@@ -478,10 +490,7 @@ impl BuiltinClient {
         let Some(pending) = self.pending.remove(index) else {
             return Ok(());
         };
-        if let Some(field) = pending.request.find_wrong_field(&body) {
-            let (kind, path) = (pending.request.kind.as_str(), &pending.request.path);
-            self.record_malformed(&format!("a wrong {field} for `{kind} {path}`"));
-        }
+        self.validate(&pending.request, &body);
         if header.zxid > Zxid::ZERO {
             self.session.last_zxid = header.zxid;
         }

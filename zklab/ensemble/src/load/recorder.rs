@@ -1,5 +1,6 @@
 //! Writes the history for all clients of a workload and collects statistics.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::Mutex;
 
 use zkd_proto::error::ErrorCode;
+use zkd_proto::record::data::Stat;
 
 use super::handle::LoadHandle;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
@@ -39,6 +41,8 @@ struct RecorderState {
     file: BufWriter<Box<dyn HistorySink>>,
     text: String,
     counts: OpStats,
+    /// The last `Stat` that any client has received for each path.
+    stats: HashMap<String, Stat>,
     /// First error that occurred while writing the history.
     error: Option<io::Error>,
 }
@@ -64,6 +68,7 @@ impl Recorder {
             state: Mutex::new(RecorderState {
                 file: BufWriter::with_capacity(1 << 16, Box::new(file)),
                 text: String::new(),
+                stats: HashMap::new(),
                 counts: OpStats::default(),
                 error: None,
             }),
@@ -89,6 +94,22 @@ impl Recorder {
             state.counts.add(op);
             state.append(&HistoryLine::Op(op.clone()));
         });
+    }
+
+    /// Remembers a znode's `Stat`. Names a field in which it differs from the previous one, although
+    /// the same transaction has set that field. The history lacks these fields.
+    pub(super) fn compare_stat(&self, path: &str, new: Stat) -> Option<&'static str> {
+        let mut old = None;
+        self.with_state(|state| old = state.stats.insert(path.to_owned(), new));
+        let old = old.filter(|old| old.czxid == new.czxid)?;
+        let differences = [
+            ("ctime", old.ctime != new.ctime),
+            (
+                "mtime",
+                (old.mzxid, old.version) == (new.mzxid, new.version) && old.mtime != new.mtime,
+            ),
+        ];
+        differences.into_iter().find(|it| it.1).map(|it| it.0)
     }
 
     pub(super) fn record_malformed(&self, description: String) {

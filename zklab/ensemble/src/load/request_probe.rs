@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use zkd_proto::error::ErrorCode;
 use zkd_proto::jute::Reader;
+use zkd_proto::record::opcode::OpCode;
 
 use super::request::{LoadRequest, RequestPart};
 use crate::history::OpKind;
@@ -38,6 +39,8 @@ pub async fn probe_requests(
             result => result.map_err(|error| (kind.as_str(), error))?,
         }
     }
+    let ping = session.call(OpCode::Ping, |_| ()).await;
+    ping.map_err(|error| ("ping", error))?;
     // A server may close the connection before it sends this response.
     let _ = session.close().await;
     Ok(())

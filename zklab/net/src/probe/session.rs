@@ -297,7 +297,10 @@ impl Session {
         op: OpCode,
         body: impl FnOnce(&mut Writer<'_>),
     ) -> Result<(Zxid, Vec<u8>), SessionError> {
-        let xid = Xid(self.next_xid);
+        let xid = match op {
+            OpCode::Ping => zkd_proto::record::proto::xid::PING,
+            _ => Xid(self.next_xid),
+        };
         self.next_xid += 1;
         let request = request(xid, op, body);
         let exchange = async {
