@@ -56,14 +56,10 @@ pub fn schema() -> Value {
     });
     let mut with_apache = expect.clone();
     with_apache["apache"] = table(expect);
-    let mut check = json!({
-        "sessions": { "type": "boolean" }, "logs": { "type": "boolean" },
-        "availability": { "type": "boolean" }, "errors": { "type": "boolean" },
-        "repairs": { "type": "boolean" },
-        "digest": { "enum": [true, false, "every-zxid"] },
-    });
-    for rule in Rule::ALL {
-        check[rule_key(rule)] = json!({ "type": "boolean" });
+    let mut check = json!({ "digest": { "enum": [true, false, "every-zxid"] } });
+    let others = ["sessions", "logs", "availability", "errors", "repairs"].map(str::to_owned);
+    for key in Rule::ALL.into_iter().map(rule_key).chain(others) {
+        check[key] = json!({ "type": "boolean" });
     }
     let mut top = table(json!({
         "$schema": { "type": "string", "description": "Location of this schema, for editors" },
