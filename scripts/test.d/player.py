@@ -83,6 +83,11 @@ def check_preferences(browser: Browser, report: Path) -> None:
         assert is_moving == (motion != "reduce"), motion
         colors.add(browser.evaluate('getComputedStyle(part(".box")).fill'))
     assert len(colors) == 2, colors
+    assert browser.evaluate("""new Promise((done) => {
+      const details = document.querySelector("[open] .messages");
+      details.ontoggle = () => done(details.querySelector("svg text").getBBox().width > 0);
+      details.open = true;
+    })"""), "the diagram is missing"
     browser.call("Emulation.setScriptExecutionDisabled", value=True)
     browser.open(report)
     for selector, is_present in [(".player", False), ("[open] .logs", True), ("[open] .diagram", True)]:

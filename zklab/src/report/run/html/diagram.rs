@@ -164,7 +164,10 @@ fn write_messages(page: &mut Markup, election: &Election, nodes: &[&str], fits: 
     page.open("details", &[("class", &"messages")]);
     page.element("summary", &[], "Messages");
     if fits {
+        // Parsing all diagrams would take seconds, so the script does that when one is opened.
+        page.open("noscript", &[]);
         diagram(page, election, nodes);
+        page.close("noscript");
         if election.rows.len() > ROWS_MAX {
             let more = election.rows.len() - ROWS_MAX;
             page.element(

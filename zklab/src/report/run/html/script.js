@@ -2,6 +2,9 @@
 // Makes the timeline move. Everything it shows is on the page without it, only smaller.
 (() => {
   const svg = document.getElementById("tl");
+  for (const diagram of document.querySelectorAll(".messages > noscript")) {
+    diagram.parentNode.addEventListener("toggle", () => { diagram.outerHTML = diagram.textContent; }, { once: true });
+  }
   for (const code of document.querySelectorAll(".commands code")) {
     const button = document.createElement("button");
     button.type = "button";
