@@ -38,6 +38,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("leader", &["status", "isolate leader"]),
     ("throttle bandwidth rate limit", &["throttle leader 64kbit", "throttle n1:n2 1mbit --for 10s"]),
     ("link links net network netem tc qdisc toxic", &["link set n1:n2 --delay 100ms --loss 5%", "link reset n1"]),
+    ("qdisc-show qdisc-ls network-ls network-inspect", &["link show", "status"]),
     ("latency lag slow jitter", &["link set n1 --delay 100ms --jitter 10ms", "link set n1:n2 --delay 50ms --for 10s"]),
     ("loss packet-loss lossy", &["link set n1 --loss 5%", "link set n1:n2 --loss 5% --for 10s"]),
     ("duplicate dup reorder", &["link set n1:n2 --dup 1% --reorder 5%"]),
@@ -50,7 +51,8 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("drop-request", &["drop-request setData /config"]),
     ("drop-response", &["drop-response create '/locks/*'"]),
     ("delay", &["link set n1:all --delay 100ms --jitter 10ms", "delay response 2s getData /config"]),
-    ("disconnect reset_peer", &["disconnect --outage 2s", "isolate n2"]),
+    ("disconnect", &["disconnect --outage 2s", "isolate n2"]),
+    ("reset_peer", &["isolate n2 --style reset --for 1s", "disconnect --outage 2s"]),
     ("expire expire-session kill-session", &["expire --all", "expire --owner /locks"]),
     ("pause-client", &["pause-client --owner /locks"]),
     ("route", &["route n2"]),
@@ -189,10 +191,44 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
     if let Some((_, more)) = later.and_then(|word| row(word)) {
         examples += &format!("\n  zklab {}", more[0]);
     }
+    examples += &command
+        .map(|command| further_advice(root, command, words))
+        .unwrap_or_default();
     match text.rsplit_once("\nFor more information") {
         Some((cause, rest)) => format!("{cause}\n{examples}\n\nFor more information{rest}"),
         None => format!("{text}\n{examples}\n"),
     }
+}
+
+/// Returns lines on the other mistakes of a command line, because clap reports only the first.
+fn further_advice(root: &Command, command: &Command, words: &[&str]) -> String {
+    let mut advice = String::new();
+    let takes_nodes = command
+        .get_positionals()
+        .any(|it| it.get_id().as_str().starts_with("node"));
+    if takes_nodes
+        && words
+            .iter()
+            .any(|word| *word == "--all" || word.parse::<u8>().is_ok())
+    {
+        advice +=
+            "\n\nName a node as n1, n2 and so on, or use a role: leader, any-follower or all.";
+    }
+    let has = |command: &Command, name| {
+        command
+            .get_arguments()
+            .any(|it| it.get_long() == Some(name))
+    };
+    for name in words.iter().filter_map(|word| word.strip_prefix("--")) {
+        let owners = Vec::from_iter(root.get_subcommands().filter(|it| has(it, name)));
+        if let [owner] = owners[..]
+            && !has(command, name)
+            && !command.has_subcommands()
+        {
+            advice += &format!("\n\n--{name} is an option of `zklab {}`.", owner.get_name());
+        }
+    }
+    advice
 }
 
 /// Returns the command's name for the unknown option in an error.
@@ -211,4 +247,20 @@ fn find_option(error: &clap::Error, command: &Command) -> Option<&'static str> {
         .into_iter()
         .filter(|(name, _)| names.contains(name));
     known.find_map(|(name, others)| others.split(' ').any(|one| one == invalid).then_some(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_covers_node_names_and_options_of_other_commands() {
+        let root = crate::cli::command_with_grouped_help();
+        let advice =
+            |words: &[&str]| further_advice(&root, root.find_subcommand(words[0]).unwrap(), words);
+        assert!(advice(&["kill", "-s", "KILL", "2"]).contains("n1, n2"));
+        assert!(advice(&["start", "--all"]).contains("or all"));
+        assert!(advice(&["run", "--intensity"]).contains("`zklab chaos`"));
+        assert_eq!(advice(&["kill", "-s", "KILL", "n2"]), "");
+    }
 }

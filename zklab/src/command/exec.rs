@@ -14,15 +14,31 @@ use crate::cli::ExecArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::proxy::extend_environment;
 use crate::net::{NamespacePaths, mount_own_proc};
+use crate::node::kind::on_path;
 use crate::supervisor::protocol::{EndpointAccess, Request};
+
+const MISSING_PROGRAM_HINT: &str = "`exec` runs a program from this host's PATH. For the commands of \
+    zkCli.sh, use `zklab cli n1 ls /`; for a server's state, use `zklab status --wide`";
 
 /// Runs the program and exits with its exit code, or with 128 plus the signal number. Returns only
 /// if the program could not be started.
 pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> {
-    let access: EndpointAccess = context.request_supervisor(&Request::Door {
-        node: args.node.clone(),
-    })?;
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
+    // Users of containers expect the server's tools here.
+    let explain = |mut error: LabError| {
+        if program
+            .to_str()
+            .is_some_and(|name| !name.contains('/') && on_path(name).is_none())
+        {
+            let earlier = error.hint.map(|hint| hint + ". ").unwrap_or_default();
+            error.hint = Some(earlier + MISSING_PROGRAM_HINT);
+        }
+        error
+    };
+    let request = Request::Door {
+        node: args.node.clone(),
+    };
+    let access: EndpointAccess = context.request_supervisor(&request).map_err(explain)?;
     let cannot = || format!("cannot run {}", program.display());
     let mut command = Command::new(program);
     if let Some(paths) = &access.namespaces {
@@ -37,7 +53,8 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
         .args(arguments)
         .env("ZKLAB_NODE", &args.node)
         .status()
-        .doing(cannot)?;
+        .doing(cannot)
+        .map_err(explain)?;
     let code = status
         .code()
         .unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
