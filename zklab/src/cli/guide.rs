@@ -47,7 +47,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("hold", &["hold COMMIT --to any-follower --for 5s"]),
     ("disk fsync slow-disk disk-full io", &["disk n2 --slow-fsync 50ms", "disk n2 --full --for 10s"]),
     ("clock skew clock-skew time", &["clock n2 --jump +1h", "clock leader --rate 1.5 --for 10s"]),
-    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle network-connect toxic-remove toxic-delete qdisc-del network-heal network-reset", &["heal", "link reset n3"]),
+    ("heal reset restore recover repair clear undo reconnect unpartition unthrottle network-connect toxic-remove toxic-delete qdisc-del network-heal network-reset", &["heal", "heal net"]),
     ("drop-request", &["drop-request setData /config"]),
     ("drop-response", &["drop-response create '/locks/*'"]),
     ("delay", &["link set n1:all --delay 100ms --jitter 10ms", "delay response 2s getData /config"]),

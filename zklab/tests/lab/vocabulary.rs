@@ -94,6 +94,7 @@ fn quorum_counts_only_the_voters_that_reach_the_leader() {
         }
     }
     assert!(lab.expect(0, "partition n1 n2").contains("n3 is another"));
+    assert!(lab.expect(0, "link reset n1").contains("is still active"));
     let text = lab.expect(0, "status");
     for expected in [
         "no quorum: 1 of 3 voters",

@@ -352,6 +352,15 @@ pub async fn reset(lab: &FaultContext, selectors: &[String]) -> Result<FaultRepo
     let (at_us, _, _) = record_healed(ensemble, healed).await?;
     let what = format!("link reset {}", selectors.join(" "));
     let mut report = fault_report(ensemble, "link reset", what, link_names(ensemble, &links));
+    for fault in ensemble.active_faults() {
+        if fault.links.iter().any(|link| report.links.contains(link)) {
+            let (id, text) = (&fault.id, &fault.fault);
+            "reset".clone_into(&mut report.done);
+            report.notes.push(format!(
+                "{text} is still active; `zklab heal {id}` removes it"
+            ));
+        }
+    }
     report.effective_us = at_us.saturating_sub(begin);
     Ok(report)
 }
