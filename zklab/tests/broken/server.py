@@ -98,7 +98,10 @@ class ProxiedConnection:
             while True:
                 frame = receive(source, int.from_bytes(receive(source, 4), "big"))
                 self.keep_silent()
-                if DEFECT == "forgets-sessions" and is_handshake and source is self.client:
+                is_resumed = is_handshake and source is self.client and any(frame[16:24])
+                if DEFECT == "refuses-resume" and is_resumed:
+                    raise ConnectionError
+                if DEFECT == "forgets-sessions" and is_resumed:
                     frame = frame[:28] + bytes(16) + frame[44:]  # the password
                 if frame := frame if is_handshake else change(frame):
                     target.sendall(struct.pack(">i", len(frame)) + frame)

@@ -15,7 +15,7 @@ use crate::probe::session::{Session, SessionError};
 /// responds only after a quorum has committed its error transaction.
 const ABSENT_PATH: &str = "/zklab-absent/znode";
 
-/// Opens a session, sends each kind of request, and closes the session. Fails with the name and
+/// Opens and resumes a session, sends each kind of request, and closes it. Fails with the name and
 /// the error of the first request that does not get its correct response within `timeout`.
 pub async fn probe_requests(
     address: SocketAddr,
@@ -23,7 +23,9 @@ pub async fn probe_requests(
 ) -> Result<(), (&'static str, SessionError)> {
     use OpKind::{Children, Create, Delete, Exists, Get, Multi, Set};
     let session = Session::open(address, timeout, None, timeout).await;
-    let mut session = session.map_err(|error| ("connect", error))?;
+    let state = session.map_err(|error| ("connect", error))?.session_state();
+    let session = Session::open(address, timeout, Some(&state), timeout).await;
+    let mut session = session.map_err(|error| ("reconnect", error))?;
     for kind in [
         Create,
         Set,
