@@ -129,7 +129,7 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
     let record: Value = serde_json::from_str(&record).unwrap();
     assert_eq!(record["seed"], "000007");
     let checks = record["checks"].as_array().unwrap();
-    assert_eq!(checks.len(), 11, "{record}");
+    assert_eq!(checks.len(), 13, "{record}");
     assert!(checks.iter().all(|check| check["verdict"] != "fail"));
     let schedule = std::fs::read_to_string(run_dir.join("schedule.ndjson")).unwrap();
     assert_eq!(
