@@ -38,7 +38,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("leader", &["status", "isolate leader"]),
     ("throttle bandwidth rate limit", &["throttle leader 64kbit", "throttle n1:n2 1mbit --for 10s"]),
     ("link links net network netem tc qdisc toxic", &["link set n1:n2 --delay 100ms --loss 5%", "link reset n1"]),
-    ("qdisc-show qdisc-ls network-ls network-inspect", &["link show", "status"]),
+    ("qdisc-show qdisc-ls network-ls network-inspect", &["status", "status --wide"]),
     ("latency lag slow jitter", &["link set n1 --delay 100ms --jitter 10ms", "link set n1:n2 --delay 50ms --for 10s"]),
     ("loss packet-loss lossy", &["link set n1 --loss 5%", "link set n1:n2 --loss 5% --for 10s"]),
     ("duplicate dup reorder", &["link set n1:n2 --dup 1% --reorder 5%"]),
