@@ -7,6 +7,7 @@
 
 mod bash;
 mod client;
+mod container;
 mod running_server;
 mod scripts;
 mod trust;
@@ -19,13 +20,15 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{User, getuid};
 
 pub use self::client::{ClientConfigError, ClientOptions, load_client_login};
+use self::container::{ContainerServer, ContainerVariables};
 pub use self::running_server::compare_with_running_apache;
 pub use self::scripts::script_assignments;
 use self::volumes::Volumes;
+use crate::auth::sasl::NonceKey;
+use crate::client::SaslCredentials;
 use crate::config::{
-    Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, Jaas, ParsedConfig,
-    Property, SourceLocation, apply_variables_of_other_images, check_variables_of_other_images,
-    client_flags, jvm_flags, system_properties,
+    Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
+    ParsedConfig, Property, SourceLocation, client_flags, jvm_flags, system_properties,
 };
 
 #[doc(hidden)]
@@ -48,6 +51,8 @@ struct LoadOptions<'a> {
     my_id: Option<&'a str>,
     /// A missing `myid` is only a warning if `dataDir` does not exist either.
     tolerates_missing_data_dir: bool,
+    /// The variables of the container, if the configuration is that of the image.
+    image: Option<&'a ImageVariables>,
 }
 
 /// Configuration used without a file: standalone on the loopback address, with data in
@@ -62,7 +67,8 @@ pub fn env_var(name: &str) -> Option<String> {
 }
 
 /// Loads the configuration in `file`. Without a file, uses the variables of the container image,
-/// and without those the embedded default.
+/// and without those the embedded default. [`LoadMode::Look`] prefers the configuration of the
+/// server that runs in this container.
 ///
 /// # Errors
 /// A file cannot be read or is invalid.
@@ -75,8 +81,48 @@ pub fn load(
         mode,
         my_id: None,
         tolerates_missing_data_dir: false,
+        image: None,
     };
-    load_with(file, &options, variables)
+    match mode {
+        LoadMode::Start => load_with(file, &options, ContainerVariables::new(variables, None)),
+        LoadMode::Look => load_for_tool(file, &options, variables),
+    }
+}
+
+/// Returns the configuration of the server that runs in this container, if `dir` is its `dataDir`.
+#[must_use]
+pub fn load_for_data_dir(dir: &Path, variables: EnvLookup<'_>) -> Option<Config> {
+    ContainerServer::find(variables)?;
+    let config = load(None, LoadMode::Look, variables).ok()?.config;
+    running_server::is_same_file(dir, &config.data_dir).then_some(config)
+}
+
+/// Loads the SASL credentials that Bitnami's variables give the clients in a container.
+///
+/// # Errors
+/// If the file with the client's user name or password is unreadable.
+pub fn load_image_login(
+    variables: EnvLookup<'_>,
+) -> Result<Option<SaslCredentials>, ClientConfigError> {
+    let mut variables = ContainerVariables::new(variables, None);
+    if let Err(mut error) = variables.read_files() {
+        error
+            .problems
+            .retain(|it| it.place.name.starts_with("ZOO_CLIENT_"));
+        if !error.problems.is_empty() {
+            return Err(error.into());
+        }
+    }
+    let Some((user, password)) = variables.of_image().client_login() else {
+        return Ok(None);
+    };
+    let mut nonces = NonceKey::default();
+    getrandom::fill(&mut nonces.0).map_err(ClientConfigError::NoRandomness)?;
+    Ok(Some(SaslCredentials {
+        user,
+        password,
+        nonces,
+    }))
 }
 
 /// Loads a configuration as [`LoadMode::Start`] does, with one exception: if `dataDir` does not
@@ -92,8 +138,9 @@ pub fn load_for_check(
         mode: LoadMode::Start,
         my_id: None,
         tolerates_missing_data_dir: true,
+        image: None,
     };
-    let mut parsed = load_with(file, &options, variables)?;
+    let mut parsed = load_for_tool(file, &options, variables)?;
     trust::screen_krb5_conf(&mut parsed.config.auth.kerberos.file)?;
     Ok(parsed)
 }
@@ -113,20 +160,48 @@ pub fn load_client_jaas(
     Jaas::parse_expanded(&read(file)?, &name, &properties, &[section])
 }
 
-fn load_with(
+/// Loads `file`, or else the configuration of this container's server. The path of the image's
+/// `zoo.cfg` also stands for the latter if that file is missing, because the image writes none.
+fn load_for_tool(
     file: Option<&Path>,
     options: &LoadOptions<'_>,
     variables: EnvLookup<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
-    if let Some(file) = file {
-        return load_file(file, options, variables);
+    let of_image = variables("ZOO_CONF_DIR").map(|dir| Path::new(&dir).join("zoo.cfg"));
+    let file = file.filter(|file| file.exists() || Some(*file) != of_image.as_deref());
+    let server = file.is_none().then(|| ContainerServer::find(variables));
+    let Some(server) = server.flatten() else {
+        return load_with(file, options, ContainerVariables::new(variables, None));
+    };
+    let variables = ContainerVariables::new(variables, Some(&server));
+    let mut parsed = load_with(server.file.as_deref(), options, variables)?;
+    for dir in [&mut parsed.config.data_dir, &mut parsed.config.data_log_dir] {
+        *dir = server.working_dir.join(&dir);
     }
-    let Some(image) = ContainerEnvConfig::from_env(variables)? else {
+    Ok(parsed)
+}
+
+fn load_with(
+    file: Option<&Path>,
+    options: &LoadOptions<'_>,
+    mut container: ContainerVariables<'_>,
+) -> Result<ParsedConfig, ConfigError> {
+    if let Some(file) = file {
+        return load_file(file, options, &|name| container.get_for_scripts(name));
+    }
+    let unread = container.read_files().err();
+    let unread = unread
+        .map(|error| downgrade_to_warnings(error, options.mode))
+        .transpose()?;
+    let variables = &|name: &str| container.get_for_scripts(name);
+    let Some(image) = ContainerEnvConfig::from_env(&|name| container.get(name))? else {
         let (flags, warnings) = load_flags(None, options.mode, variables)?;
         let properties = system_properties(&flags, "");
         return load_referenced_files(load_default(flags)?, warnings, &properties, options);
     };
-    load_image(image, options, variables)
+    let mut parsed = load_image(image, &container.of_image(), options, variables)?;
+    parsed.warnings.extend(unread.unwrap_or_default());
+    Ok(parsed)
 }
 
 /// Returns the names in this process's environment, because an [`EnvLookup`] cannot be listed.
@@ -140,13 +215,15 @@ fn variable_names() -> Vec<String> {
 /// Loads the container image's `zoo.cfg`, or its variables if that file is missing.
 fn load_image(
     mut image: ContainerEnvConfig,
+    of_image: &ImageVariables,
     options: &LoadOptions<'_>,
     variables: EnvLookup<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
-    let (names, volumes) = (variable_names(), Volumes::of_this_process());
-    let image_flags = apply_variables_of_other_images(&names, variables, &mut image);
+    let volumes = Volumes::of_this_process();
+    let image_flags = of_image.apply(&mut image);
     let options = LoadOptions {
         my_id: Some(&image.my_id),
+        image: Some(of_image),
         ..*options
     };
     let (mut file, mut warnings) = (Path::new(&image.folder).join("zoo.cfg"), Vec::new());
@@ -169,8 +246,12 @@ fn load_image(
         warnings.extend(volumes.select(&mut parsed.config)?);
         load_referenced_files(parsed, warnings, &properties, &options)?
     };
+    // The user did not write the target's defaults, so it does not matter if one has no effect.
+    parsed
+        .warnings
+        .retain(|it| it.place.name != ImageVariables::TARGET);
     if options.mode == LoadMode::Start {
-        let ignored = check_variables_of_other_images(&names, variables, &parsed.config, has_file);
+        let ignored = of_image.check(&parsed.config, has_file);
         parsed.warnings.extend(ignored?);
     }
     Ok(parsed)
@@ -259,17 +340,12 @@ fn load_referenced_files(
         (config, more) = config.with_dynamic(&read(&dynamic)?, &name)?;
         warnings.extend(more);
     }
-    if let Some(jaas) = config.auth.jaas_file.clone() {
-        let name = jaas.display().to_string();
-        let mut defined = standard_properties();
-        defined.extend(properties.clone());
-        match read(&jaas).and_then(|it| config.clone().with_expanded_jaas(&it, &name, &defined)) {
-            Ok((with_jaas, more)) => {
-                config = with_jaas;
-                warnings.extend(more);
-            }
-            Err(error) => warnings.extend(downgrade_to_warnings(error, options.mode)?),
+    match load_users(config.clone(), properties, options.image) {
+        Ok((with_users, more)) => {
+            config = with_users;
+            warnings.extend(more);
         }
+        Err(error) => warnings.extend(downgrade_to_warnings(error, options.mode)?),
     }
     if config.auth.audit
         && let Ok(Some(user)) = User::from_uid(getuid())
@@ -286,6 +362,27 @@ fn load_referenced_files(
     };
     parsed.mark_inactive_lines();
     Ok(parsed)
+}
+
+/// Adds the SASL users from the container's variables and from the JAAS file.
+fn load_users(
+    mut config: Config,
+    properties: &BTreeMap<String, String>,
+    image: Option<&ImageVariables>,
+) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
+    if let Some(image) = image {
+        let added = image.add_users(config)?;
+        if image.is_source_of_users(&added.0) {
+            return Ok(added);
+        }
+        config = added.0;
+    }
+    let Some(jaas) = config.auth.jaas_file.clone() else {
+        return Ok((config, Vec::new()));
+    };
+    let mut defined = standard_properties();
+    defined.extend(properties.clone());
+    config.with_expanded_jaas(&read(&jaas)?, &jaas.display().to_string(), &defined)
 }
 
 /// Determines which server of the member list this one is.

@@ -31,10 +31,13 @@ pub(super) struct DataDirs {
 
 impl DataDirs {
     /// Resolves `path`, which is a configuration file or a `dataDir` that also holds the
-    /// transaction logs. Without a path, uses the configuration that `serve` would use.
+    /// transaction logs. Without a path, uses the configuration that `serve` would use. The
+    /// `dataDir` of this container's running server leads to its `dataLogDir` too.
     pub(super) fn find(path: Option<&Path>) -> Result<Self, CommandError> {
         if let Some(dir) = path.filter(|path| path.is_dir()) {
-            return Ok(Self::from_dir(dir));
+            let dirs = Self::from_dir(dir);
+            let config = config_files::load_for_data_dir(&dirs.data, &config_files::env_var);
+            return Ok(config.map_or(dirs, |config| Self::from_config(&config)));
         }
         let config = config_files::load(path, LoadMode::Look, &config_files::env_var)?.config;
         Ok(Self::from_config(&config))

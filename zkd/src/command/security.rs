@@ -10,6 +10,7 @@ use zkd::client::SaslCredentials;
 use zkd::config::ClientSettings;
 use zkd::config_files::{
     ClientConfigError, ClientOptions, env_var, load_client_jaas, load_client_login,
+    load_image_login,
 };
 use zkd::runtime::{KerberosClient, TlsClient};
 
@@ -123,7 +124,11 @@ fn load_kerberos(settings: &ClientSettings) -> Result<Option<KerberosClient>, Co
 
 /// Loads the SASL user name and password, if SASL is enabled.
 fn load_login(settings: &ClientSettings) -> Result<Option<SaslCredentials>, CommandError> {
-    let error = match load_client_login(settings, &env_var) {
+    let login = match settings.jaas {
+        None if settings.logs_in => load_image_login(&env_var),
+        _ => load_client_login(settings, &env_var),
+    };
+    let error = match login {
         Ok(login) => return Ok(login),
         Err(error) => error,
     };

@@ -227,9 +227,10 @@ impl Node {
 
     fn command(&self, fifo: &Path) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zkd"));
+        let is_container = self.environment.iter().any(|it| it.0 == "ZOO_CONF_DIR");
         command
             .arg("serve")
-            .arg(self.config_file())
+            .args((!is_container).then(|| self.config_file()))
             .arg("--events")
             .arg(fifo)
             .args(&self.args)

@@ -17,6 +17,7 @@ mod file_pattern;
 mod four_letter;
 mod harness;
 mod identity;
+mod images;
 mod kubernetes;
 mod large_session_close;
 mod limits;

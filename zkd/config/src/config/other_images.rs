@@ -8,6 +8,11 @@
 //!
 //! No variable of these images moves the data. `config_files::volumes` finds their volumes.
 
+mod authentication;
+mod vendor;
+
+use self::authentication::{CLIENT_SWITCH, JAAS_KEY, QUORUM_SWITCH, SASL_PROVIDER};
+use self::vendor::{BITNAMI, TARGET_VAR, VENDORS, Vendor};
 use super::env::{self, ContainerEnvConfig, SERVERS_VAR};
 use super::error::{ConfigError, ConfigWarning, SourceLocation};
 use super::{Config, EnvLookup, Property, settings, unknown_keys};
@@ -39,40 +44,95 @@ const KEYS: &[(&str, &str)] = &[
 /// Bitnami's variables that take `yes` or `no`, each with its boolean key.
 const SWITCHES: &[(&str, &str)] = &[
     ("ZOO_ENABLE_ADMIN_SERVER", "admin.enableServer"),
+    ("ZOO_FIPS_MODE", "fips-mode"),
     ("ZOO_LISTEN_ALLIPS_ENABLED", "quorumListenOnAllIPs"),
     ("ZOO_RECONFIG_ENABLED", "reconfigEnabled"),
     ("ZOO_TLS_QUORUM_ENABLE", "sslQuorum"),
 ];
 
-/// Bitnami's features: the variable that enables each one, and its settings as `VARIABLE:key`, with
-/// an optional `=default`.
-const FEATURES: &[(&str, &str)] = &[
-    (
-        "ZOO_ENABLE_PROMETHEUS_METRICS",
-        "ZOO_PROMETHEUS_METRICS_PORT_NUMBER:metricsProvider.httpPort=7000 \
-         :metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
-    ),
-    (
-        "ZOO_TLS_CLIENT_ENABLE",
-        "ZOO_TLS_PORT_NUMBER:secureClientPort=3181 \
-         ZOO_TLS_CLIENT_AUTH:ssl.clientAuth \
-         ZOO_TLS_CLIENT_KEYSTORE_FILE:ssl.keyStore.location \
-         ZOO_TLS_CLIENT_KEYSTORE_PASSWORD:ssl.keyStore.password \
-         ZOO_TLS_CLIENT_KEYSTORE_TYPE:ssl.keyStore.type \
-         ZOO_TLS_CLIENT_TRUSTSTORE_FILE:ssl.trustStore.location \
-         ZOO_TLS_CLIENT_TRUSTSTORE_PASSWORD:ssl.trustStore.password \
-         ZOO_TLS_CLIENT_TRUSTSTORE_TYPE:ssl.trustStore.type",
-    ),
-    (
-        "ZOO_TLS_QUORUM_ENABLE",
-        "ZOO_TLS_QUORUM_CLIENT_AUTH:ssl.quorum.clientAuth \
-         ZOO_TLS_QUORUM_KEYSTORE_FILE:ssl.quorum.keyStore.location \
-         ZOO_TLS_QUORUM_KEYSTORE_PASSWORD:ssl.quorum.keyStore.password \
-         ZOO_TLS_QUORUM_KEYSTORE_TYPE:ssl.quorum.keyStore.type \
-         ZOO_TLS_QUORUM_TRUSTSTORE_FILE:ssl.quorum.trustStore.location \
-         ZOO_TLS_QUORUM_TRUSTSTORE_PASSWORD:ssl.quorum.trustStore.password \
-         ZOO_TLS_QUORUM_TRUSTSTORE_TYPE:ssl.quorum.trustStore.type",
-    ),
+/// Group of settings that one of Bitnami's variables enables.
+struct Feature {
+    switch: &'static str,
+    /// Further variables, each with the key that takes its value.
+    variables: &'static [(&'static str, &'static str)],
+    /// Keys, each with the value that it has unless one of `variables` sets it.
+    defaults: &'static [(&'static str, &'static str)],
+}
+
+const FEATURES: &[Feature] = &[
+    Feature {
+        switch: CLIENT_SWITCH,
+        variables: &[],
+        defaults: &[("authProvider.sasl", SASL_PROVIDER)],
+    },
+    Feature {
+        switch: QUORUM_SWITCH,
+        variables: &[],
+        defaults: &[
+            ("quorum.auth.enableSasl", "true"),
+            ("quorum.auth.learnerRequireSasl", "true"),
+            ("quorum.auth.serverRequireSasl", "true"),
+        ],
+    },
+    Feature {
+        switch: "ZOO_ENABLE_PROMETHEUS_METRICS",
+        variables: &[(
+            "ZOO_PROMETHEUS_METRICS_PORT_NUMBER",
+            "metricsProvider.httpPort",
+        )],
+        defaults: &[
+            ("metricsProvider.httpPort", "7000"),
+            (
+                "metricsProvider.className",
+                "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+            ),
+        ],
+    },
+    Feature {
+        switch: "ZOO_TLS_CLIENT_ENABLE",
+        variables: &[
+            ("ZOO_TLS_PORT_NUMBER", "secureClientPort"),
+            ("ZOO_TLS_CLIENT_AUTH", "ssl.clientAuth"),
+            ("ZOO_TLS_CLIENT_KEYSTORE_FILE", "ssl.keyStore.location"),
+            ("ZOO_TLS_CLIENT_KEYSTORE_PASSWORD", "ssl.keyStore.password"),
+            ("ZOO_TLS_CLIENT_KEYSTORE_TYPE", "ssl.keyStore.type"),
+            ("ZOO_TLS_CLIENT_TRUSTSTORE_FILE", "ssl.trustStore.location"),
+            (
+                "ZOO_TLS_CLIENT_TRUSTSTORE_PASSWORD",
+                "ssl.trustStore.password",
+            ),
+            ("ZOO_TLS_CLIENT_TRUSTSTORE_TYPE", "ssl.trustStore.type"),
+        ],
+        defaults: &[("secureClientPort", "3181")],
+    },
+    Feature {
+        switch: "ZOO_TLS_QUORUM_ENABLE",
+        variables: &[
+            ("ZOO_TLS_QUORUM_CLIENT_AUTH", "ssl.quorum.clientAuth"),
+            (
+                "ZOO_TLS_QUORUM_KEYSTORE_FILE",
+                "ssl.quorum.keyStore.location",
+            ),
+            (
+                "ZOO_TLS_QUORUM_KEYSTORE_PASSWORD",
+                "ssl.quorum.keyStore.password",
+            ),
+            ("ZOO_TLS_QUORUM_KEYSTORE_TYPE", "ssl.quorum.keyStore.type"),
+            (
+                "ZOO_TLS_QUORUM_TRUSTSTORE_FILE",
+                "ssl.quorum.trustStore.location",
+            ),
+            (
+                "ZOO_TLS_QUORUM_TRUSTSTORE_PASSWORD",
+                "ssl.quorum.trustStore.password",
+            ),
+            (
+                "ZOO_TLS_QUORUM_TRUSTSTORE_TYPE",
+                "ssl.quorum.trustStore.type",
+            ),
+        ],
+        defaults: &[],
+    },
 ];
 
 /// Confluent's lists, each with the prefix of the numbered keys of its entries.
@@ -84,16 +144,6 @@ const LISTS: &[(&str, &str)] = &[
 
 /// Variables that zkd does not apply, separated by spaces, and what to set instead.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    (
-        "ZOO_CLIENT_PASSWORD ZOO_CLIENT_USER ZOO_ENABLE_AUTH ZOO_QUORUM_LEARNER_PASSWORD \
-         ZOO_QUORUM_LEARNER_USER ZOO_QUORUM_SERVER_PASSWORDS ZOO_QUORUM_SERVER_USERS \
-         ZOO_SERVER_PASSWORDS ZOO_SERVER_USERS",
-        "-Djava.security.auth.login.config in JVMFLAGS",
-    ),
-    (
-        "ZOO_ENABLE_QUORUM_AUTH",
-        "the quorum.auth.* keys in ZOO_CFG_EXTRA",
-    ),
     ("ZOO_HEAP_SIZE", "the container's memory limit"),
     (
         "ZOO_LOG_LEVEL ZOOKEEPER_LOG4J_LOGGERS ZOOKEEPER_LOG4J_ROOT_LOGLEVEL",
@@ -101,77 +151,22 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
 ];
 
-/// The variables that are set, with their values.
-struct Variables(Vec<(String, String)>);
+/// The variables that are set in a container, with their values.
+pub struct ImageVariables(Vec<(String, String)>);
 
-/// Adds the settings from the variables among `names` to `image`, and returns their JVM flags.
-pub fn apply_variables_of_other_images(
-    names: &[String],
-    variables: EnvLookup<'_>,
-    image: &mut ContainerEnvConfig,
-) -> Vec<Property> {
-    let variables = Variables::new(names, variables);
-    if let Some(id) = ID_VARIABLES.iter().find_map(|name| variables.get(name)) {
-        id.clone_into(&mut image.my_id);
-    }
-    let (mut official, mut added) = (std::mem::take(&mut image.properties), variables.settings());
-    official.retain(|it| !(env::is_image_default(it) && has_key(&added, &it.key)));
-    if !variables.has_official_members() {
-        official.retain(|it| it.place.name != SERVERS_VAR);
-        let port = added.iter().rfind(|it| it.key == "clientPort");
-        let members = variables.members(port.map_or(DEFAULT_CLIENT_PORT, |it| &it.value));
-        added.extend(members);
-    } else if official.iter().any(has_client_address) {
-        added.retain(|it| it.key != "clientPort");
-    }
-    added.extend(official);
-    variables.add_default_member_and_port(&mut added);
-    let mut flags = Vec::new();
-    if variables.is_for_bitnami() && !has_key(&added, WHITELIST_KEY) {
-        let flag = format!("-Dzookeeper.{WHITELIST_KEY}=srvr,mntr");
-        flags.extend(env::split_flags("the defaults of Bitnami's image", &flag));
-    }
-    for name in FLAG_VARIABLES {
-        flags.extend(env::split_flags(name, variables.get(name).unwrap_or("")));
-    }
-    image.properties = added;
-    flags
-}
-
-/// Returns a warning for each variable among `names` that has no effect on `config`. `has_file` is
-/// true if `config` comes from a `zoo.cfg`, which takes precedence over the variables.
-///
-/// # Errors
-/// If `config` lacks a protection that such a variable requests.
-pub fn check_variables_of_other_images(
-    names: &[String],
-    variables: EnvLookup<'_>,
-    config: &Config,
-    has_file: bool,
-) -> Result<Vec<ConfigWarning>, ConfigError> {
-    let variables = Variables::new(names, variables);
-    let (mut warnings, mut problems) = (Vec::new(), Vec::new());
-    for (name, value) in &variables.0 {
-        let reason = variables.reason_to_ignore(name, value, config, has_file);
-        let ignored = "ignoring this variable of another ZooKeeper image";
-        if let Some(missing) = missing_protection(name, value, config) {
-            let reason = reason.as_deref().unwrap_or("another setting overrides it");
-            let what = format!("{ignored} would leave the server without {missing}; {reason}");
-            problems.extend(ConfigError::without_line_number(name, what).problems);
-        } else if let Some(reason) = reason {
-            let place = SourceLocation::without_line(name);
-            let what = format!("{ignored}; {reason}");
-            warnings.push(ConfigWarning { place, what });
-        }
-    }
-    match problems.is_empty() {
-        true => Ok(warnings),
-        false => Err(ConfigError { problems }),
+impl std::fmt::Debug for ImageVariables {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ImageVariables").finish_non_exhaustive()
     }
 }
 
-impl Variables {
-    fn new(names: &[String], variables: EnvLookup<'_>) -> Self {
+impl ImageVariables {
+    /// The variable that names the image's target. It is also the place of the target's defaults.
+    pub const TARGET: &str = TARGET_VAR;
+
+    /// Reads the variables among `names`.
+    #[must_use]
+    pub fn new(names: &[String], variables: EnvLookup<'_>) -> Self {
         let pairs = names
             .iter()
             .filter_map(|name| Some((name.clone(), variables(name)?.trim().to_owned())));
@@ -179,7 +174,118 @@ impl Variables {
         let pairs = pairs.filter(|(_, value)| !value.is_empty() && !value.starts_with("tcp://"));
         let mut pairs = Vec::from_iter(pairs);
         pairs.sort();
+        pairs.dedup();
         Self(pairs)
+    }
+
+    /// Returns true if zkd's image gives the variable `name` this value, so that no user chose it.
+    #[must_use]
+    pub fn is_preset(name: &str, value: &str) -> bool {
+        let is_conf_dir = ["/conf", "/opt/bitnami/zookeeper/conf"].contains(&value);
+        value.is_empty() || is_conf_dir || env::is_image_default(&property(name, "", value))
+    }
+
+    /// Returns each variable NAME whose value is in a file, with the path from `NAME_FILE`.
+    pub fn files(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().filter_map(|(name, path)| {
+            let name = name.strip_suffix("_FILE").filter(|_| !is_applied(name))?;
+            let is_known = is_applied(name)
+                || env::is_image_setting(name)
+                || authentication::is_credential(name)
+                || [SERVERS_VAR, "JVMFLAGS", "ALLOW_ANONYMOUS_LOGIN"].contains(&name);
+            is_known.then_some((name, path.as_str()))
+        })
+    }
+
+    /// Adds the settings from the variables to `image`, and returns their JVM flags.
+    pub fn apply(&self, image: &mut ContainerEnvConfig) -> Vec<Property> {
+        if let Some(id) = ID_VARIABLES.iter().find_map(|name| self.get(name)) {
+            id.clone_into(&mut image.my_id);
+        }
+        let (mut official, mut added) = (std::mem::take(&mut image.properties), self.settings());
+        let is_unset = |it: &Property| self.get(&it.place.name).is_none();
+        let target = VENDORS.iter().find(|vendor| self.is_target_of(vendor));
+        for (key, value) in target.iter().flat_map(|vendor| vendor.defaults) {
+            if !has_key(&added, key) && official.iter().all(|it| it.key != *key || is_unset(it)) {
+                added.push(property(TARGET_VAR, key, value));
+            }
+        }
+        official.retain(|it| {
+            !((is_unset(it) || env::is_image_default(it)) && has_key(&added, &it.key))
+        });
+        if !self.has_official_members() {
+            official.retain(|it| it.place.name != SERVERS_VAR);
+            let port = added.iter().rfind(|it| it.key == "clientPort");
+            let members = self.members(port.map_or(DEFAULT_CLIENT_PORT, |it| &it.value));
+            added.extend(members);
+        } else if official.iter().any(has_client_address) {
+            added.retain(|it| it.key != "clientPort");
+        }
+        added.extend(official);
+        self.add_default_member_and_port(&mut added);
+        let mut flags = Vec::from_iter(self.jaas_flag());
+        let is_for_bitnami = self.is_target_of(&BITNAMI) || self.variable_of(&BITNAMI).is_some();
+        if is_for_bitnami && !has_key(&added, WHITELIST_KEY) {
+            let flag = format!("-Dzookeeper.{WHITELIST_KEY}=srvr,mntr");
+            flags.extend(env::split_flags("the defaults of Bitnami's image", &flag));
+        }
+        for name in FLAG_VARIABLES {
+            flags.extend(env::split_flags(name, self.get(name).unwrap_or("")));
+        }
+        image.properties = added;
+        flags
+    }
+
+    /// Returns a warning for each variable that has no effect on `config`. `has_file` is true if
+    /// `config` comes from a `zoo.cfg`, which takes precedence over the variables.
+    ///
+    /// # Errors
+    /// If `config` lacks a protection that such a variable requests.
+    pub fn check(
+        &self,
+        config: &Config,
+        has_file: bool,
+    ) -> Result<Vec<ConfigWarning>, ConfigError> {
+        let (mut warnings, mut problems) = (Vec::from_iter(self.better_target()), Vec::new());
+        for (name, value) in &self.0 {
+            let reason = self.reason_to_ignore(name, value, config, has_file);
+            let ignored = "ignoring this variable of another ZooKeeper image";
+            if let Some(missing) = missing_protection(name, value, config) {
+                let reason = match has_file {
+                    true => format!("{} takes precedence", config.file),
+                    false => reason.unwrap_or("another setting overrides it".to_owned()),
+                };
+                let what = format!("{ignored} would leave the server without {missing}; {reason}");
+                problems.extend(ConfigError::without_line_number(name, what).problems);
+            } else if let Some(reason) = reason {
+                warnings.push(warning(name, &format!("{ignored}; {reason}")));
+            }
+        }
+        match self.check_anonymous_access() {
+            Ok(found) => warnings.extend(found.map(|(name, what)| warning(name, what))),
+            Err(error) => problems.extend(error.problems),
+        }
+        match problems.is_empty() {
+            true => Ok(warnings),
+            false => Err(ConfigError { problems }),
+        }
+    }
+
+    /// Names the target for the vendor whose variables are set, unless this image is such a target.
+    fn better_target(&self) -> Option<ConfigWarning> {
+        let mut used = VENDORS
+            .iter()
+            .filter_map(|it| Some((it, self.variable_of(it)?)));
+        if used.clone().any(|(vendor, _)| self.is_target_of(vendor)) {
+            return None;
+        }
+        let (own, (Vendor { name, target, .. }, variable)) = (self.get(TARGET_VAR)?, used.next()?);
+        let what = format!(
+            "this variable is for {name}'s image, but zkd's image was built with `--target {own}`. \
+             To replace {name}'s image, build with `--target {target}`, which has its volumes, \
+             user, entry point and defaults"
+        );
+        Some(warning(variable, &what))
     }
 
     fn get(&self, name: &str) -> Option<&str> {
@@ -192,10 +298,18 @@ impl Variables {
         self.get(SERVERS_VAR).is_some_and(|it| it.contains('='))
     }
 
-    fn is_for_bitnami(&self) -> bool {
-        ["ALLOW_ANONYMOUS_LOGIN", "ZOO_PORT_NUMBER", "ZOO_SERVER_ID"]
-            .iter()
-            .any(|name| self.get(name).is_some())
+    fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(is_on)
+    }
+
+    fn is_target_of(&self, vendor: &Vendor) -> bool {
+        self.get(TARGET_VAR) == Some(vendor.target)
+    }
+
+    /// Returns a variable that shows that the container was set up for the vendor's image.
+    fn variable_of(&self, vendor: &Vendor) -> Option<&'static str> {
+        let mut names = vendor.typical_variables.iter().copied();
+        names.find(|name| self.get(name).is_some())
     }
 
     /// Returns all settings except the member list.
@@ -207,13 +321,15 @@ impl Variables {
             } else if let Some(key) = key_of(name).filter(|key| !is_directory(key)) {
                 found.push(property(name, &key, value));
             }
-            let feature = find(FEATURES, name).filter(|_| is_on(value));
-            for (variable, key, default) in feature.into_iter().flat_map(feature_settings) {
-                found.extend(match self.get(variable) {
-                    Some(value) => Some(property(variable, key, value)),
-                    None => default.map(|value| property(name, key, value)),
-                });
-            }
+        }
+        for feature in FEATURES.iter().filter(|it| self.is_on(it.switch)) {
+            let variables = feature.variables.iter();
+            let set =
+                variables.filter_map(|(name, key)| Some(property(name, key, self.get(name)?)));
+            let set = Vec::from_iter(set);
+            let defaults = feature.defaults.iter().filter(|it| !has_key(&set, it.0));
+            found.extend(defaults.map(|(key, value)| property(feature.switch, key, value)));
+            found.extend(set);
         }
         found
     }
@@ -276,13 +392,12 @@ impl Variables {
         config: &Config,
         has_file: bool,
     ) -> Option<String> {
-        // Bitnami's image reads the value of NAME from the file in NAME_FILE.
-        let direct = name.strip_suffix("_FILE").filter(|_| !is_applied(name));
-        if let Some(instead) = find(UNSUPPORTED, direct.unwrap_or(name)) {
+        if let Some(instead) = find(UNSUPPORTED, name.strip_suffix("_FILE").unwrap_or(name)) {
             return Some(format!("set {instead} instead"));
         }
-        if let Some(direct) = direct.filter(|it| is_applied(it) || *it == SERVERS_VAR) {
-            return Some(format!("set {direct} instead"));
+        // The switch restricts the root even with a zoo.cfg.
+        if authentication::is_credential(name) || name == CLIENT_SWITCH {
+            return self.reason_to_ignore_credential(name, config);
         }
         let key = key_of(name).unwrap_or_default();
         let differs = |actual: Option<String>| actual.as_deref() != Some(value);
@@ -307,14 +422,15 @@ impl Variables {
 
 /// Returns true if zkd applies the variable `name` of another image when there is no `zoo.cfg`.
 fn is_applied(name: &str) -> bool {
-    let mut features = FEATURES.iter().flat_map(|it| feature_settings(it.1));
-    [SWITCHES, FEATURES, LISTS]
+    [SWITCHES, LISTS]
         .iter()
         .any(|table| find(table, name).is_some())
         || key_of(name).is_some()
         || FLAG_VARIABLES.contains(&name)
         || ID_VARIABLES.contains(&name)
-        || features.any(|(variable, ..)| variable == name)
+        || FEATURES
+            .iter()
+            .any(|it| it.switch == name || find(it.variables, name).is_some())
 }
 
 /// Returns the key that takes the value of the variable `name` unchanged.
@@ -345,25 +461,27 @@ fn known_key(name: &str) -> Option<&'static str> {
 }
 
 /// Returns the protection that a variable requests, if `config` lacks it.
-fn missing_protection(name: &str, value: &str, config: &Config) -> Option<&'static str> {
-    let authentication = ("authentication", config.auth.jaas_file.is_some());
-    let (protection, is_present) = match name.strip_suffix("_FILE").unwrap_or(name) {
-        "ZOO_ENABLE_AUTH" => authentication,
-        "EXTRA_ARGS" | "KAFKA_OPTS" if value.contains("java.security.auth.login.config") => {
-            authentication
+fn missing_protection(name: &str, value: &str, config: &Config) -> Option<String> {
+    let settings;
+    let (protection, is_present) = match name {
+        CLIENT_SWITCH | QUORUM_SWITCH => {
+            let missing = authentication::missing_settings(name, config);
+            settings = format!("authentication, which needs {}", missing.join(" and "));
+            (settings.as_str(), missing.is_empty())
         }
-        "ZOO_ENABLE_QUORUM_AUTH" => ("quorum authentication", config.quorum_auth.enabled),
+        "EXTRA_ARGS" | "KAFKA_OPTS" if value.contains(JAAS_KEY) => {
+            ("authentication", config.auth.jaas_file.is_some())
+        }
         "ZOO_TLS_CLIENT_ENABLE" | "ZOOKEEPER_SECURE_CLIENT_PORT" => {
             ("TLS", config.tls.client_port.is_some())
         }
         "ZOO_TLS_QUORUM_ENABLE" | "ZOOKEEPER_SSL_QUORUM" => ("quorum TLS", config.tls.quorum),
-        "ZOO_SERVERS" if name != SERVERS_VAR => ("the other members", config.is_distributed()),
         "ZOOKEEPER_SERVERS" if entries(Some(value), &[';']).count() > 1 => {
             ("the other members", config.is_distributed())
         }
         _ => return None,
     };
-    (is_on(value) && !is_present).then_some(protection)
+    (is_on(value) && !is_present).then(|| protection.to_owned())
 }
 
 /// Returns the second column of the row whose first column lists `name`.
@@ -373,13 +491,9 @@ fn find(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
     row.map(|(_, value)| *value)
 }
 
-/// Returns the variable, the key and the default of each setting in a row of [`FEATURES`].
-fn feature_settings(row: &str) -> impl Iterator<Item = (&str, &str, Option<&str>)> {
-    let settings = row.split(' ').filter_map(|it| it.split_once(':'));
-    settings.map(|(variable, rest)| match rest.split_once('=') {
-        Some((key, default)) => (variable, key, Some(default)),
-        None => (variable, rest, None),
-    })
+fn warning(variable: &str, what: &str) -> ConfigWarning {
+    let (place, what) = (SourceLocation::without_line(variable), what.to_owned());
+    ConfigWarning { place, what }
 }
 
 fn entries<'t>(list: Option<&'t str>, separators: &'t [char]) -> impl Iterator<Item = &'t str> {
@@ -413,211 +527,4 @@ fn property(variable: &str, key: &str, value: &str) -> Property {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::{FourLetterWord, LearnerType};
-    use crate::ids::ServerId;
-
-    /// Loads assignments that are separated by `|`, as the image does with or without `zoo.cfg`.
-    fn load(assignments: &str, zoo_cfg: Option<&str>) -> Result<(Config, String), ConfigError> {
-        let pairs = assignments.split('|').filter_map(|it| it.split_once('='));
-        let pairs = Vec::from_iter(pairs.chain([("ZOO_TICK_TIME", "2000")]));
-        let names = Vec::from_iter(pairs.iter().map(|it| it.0.to_owned()));
-        let variables = |name: &str| Some(pairs.iter().find(|it| it.0 == name)?.1.to_owned());
-        let mut image = ContainerEnvConfig::from_env(&variables)?.unwrap();
-        let flags = apply_variables_of_other_images(&names, &variables, &mut image);
-        let config = match zoo_cfg {
-            Some(text) => Config::parse(text, "zoo.cfg")?.0,
-            None => Config::parse_with_extra("", "", [flags, image.properties].concat())?.config,
-        };
-        let (config, _) = config.with_my_id(&image.my_id, "myid")?;
-        let warnings =
-            check_variables_of_other_images(&names, &variables, &config, zoo_cfg.is_some())?;
-        Ok((config, warnings.iter().map(ToString::to_string).collect()))
-    }
-
-    /// Returns the configuration from variables that must cause no warning.
-    fn config(assignments: &str) -> Config {
-        let (config, warnings) = load(assignments, None).expect(assignments);
-        assert_eq!(warnings, "", "{assignments}");
-        config
-    }
-
-    fn value(assignments: &str, key: &str) -> Option<String> {
-        (settings::find(key).unwrap().format_value)(&config(assignments))
-    }
-
-    #[test]
-    fn every_table_names_a_setting() {
-        let features = FEATURES.iter().flat_map(|it| feature_settings(it.1));
-        let keys = KEYS.iter().chain(SWITCHES).map(|it| it.1);
-        for key in keys.chain(features.map(|it| it.1)) {
-            assert!(settings::find(key).is_some(), "{key}");
-        }
-    }
-
-    #[test]
-    fn every_key_has_a_variable_in_both_images() {
-        for key in settings::all().map(|setting| setting.key) {
-            let name = key.replace(['.', '-'], "_");
-            let confluent = format!("ZOOKEEPER_{}", name.to_ascii_uppercase());
-            assert_eq!(key_of(&confluent).as_deref(), Some(key));
-            assert_eq!(key_of(&format!("ZOO_CFG_{name}")).as_deref(), Some(key));
-        }
-    }
-
-    #[test]
-    fn applies_variables_unless_the_official_ones_are_set() {
-        for row in [
-            "ZOOKEEPER_TICK_TIME=500 -> tickTime=500",
-            "ZOOKEEPER_TICK_TIME=500|ZOO_TICK_TIME=700 -> tickTime=700",
-            "ZOOKEEPER_SNAP_COUNT=5|ZOO_CFG_EXTRA=snapCount=7 -> snapCount=7",
-            "ZOOKEEPER_AUTOPURGE_SNAP_RETAIN_COUNT=9 -> autopurge.snapRetainCount=9",
-            "ZOO_AUTOPURGE_RETAIN_COUNT=8 -> autopurge.snapRetainCount=8",
-            "ZOO_CFG_maxCnxns=4 -> maxCnxns=4",
-            "ZOO_RECONFIG_ENABLED=yes -> reconfigEnabled=true",
-            "ZOO_ADMINSERVER_ENABLED=true|ZOO_ENABLE_ADMIN_SERVER=no -> admin.enableServer=false",
-            "ZOO_ENABLE_PROMETHEUS_METRICS=yes -> metricsProvider.httpPort=7000",
-            "ZOO_ENABLE_PROMETHEUS_METRICS=1|ZOO_PROMETHEUS_METRICS_PORT_NUMBER=9141 -> \
-             metricsProvider.httpPort=9141",
-        ] {
-            let (assignments, line) = row.split_once(" -> ").unwrap();
-            let (key, expected) = line.split_once('=').unwrap();
-            assert_eq!(value(assignments, key).as_deref(), Some(expected), "{row}");
-        }
-        let unused = "ZOO_TLS_CLIENT_ENABLE=no|ZOO_TLS_PORT_NUMBER=1";
-        assert_eq!(config(unused).tls.client_port, None);
-    }
-
-    #[test]
-    fn applies_four_letter_words() {
-        let allows = |assignments, word| config(assignments).four_letter_whitelist.allows(word);
-        assert!(!allows("", FourLetterWord::Mntr));
-        assert!(allows("ALLOW_ANONYMOUS_LOGIN=yes", FourLetterWord::Mntr));
-        for assignments in [
-            "KAFKA_OPTS=-Xmx1g -Dzookeeper.4lw.commands.whitelist=ruok",
-            "ZOOKEEPER_4LW_COMMANDS_WHITELIST=srvr,ruok",
-            "ALLOW_ANONYMOUS_LOGIN=yes|ZOO_4LW_COMMANDS_WHITELIST=srvr, ruok",
-        ] {
-            assert!(allows(assignments, FourLetterWord::Ruok), "{assignments}");
-            assert!(!allows(assignments, FourLetterWord::Mntr), "{assignments}");
-        }
-    }
-
-    #[test]
-    fn every_combination_of_id_members_and_port_has_its_client_port() {
-        for id in ID_VARIABLES {
-            for (members, count) in [
-                ("", 0),
-                ("ZOO_SERVERS=a:1:2", 0),
-                ("ZOO_SERVERS=a:1:2,b:1:2,c:1:2", 3),
-                ("ZOO_SERVERS=a:1:2::7 b:1:2::2", 2),
-                ("ZOO_SERVERS=server.1=a:1:2 server.2=b:1:2", 2),
-                ("ZOOKEEPER_SERVERS=a:1:2; b:1:2;c:1:2;", 3),
-                ("ZOOKEEPER_SERVERS=server.2=b:1:2", 1),
-            ] {
-                for port in ["", "ZOO_PORT", "ZOO_PORT_NUMBER", "ZOOKEEPER_CLIENT_PORT"] {
-                    let assignments = format!("{id}=2|{members}|{port}=32181");
-                    let config = config(&assignments);
-                    let expected = if port.is_empty() { 2181 } else { 32181 };
-                    assert_eq!(config.client_port, Some(expected), "{assignments}");
-                    assert_eq!(config.my_id, Some(ServerId(2)), "{assignments}");
-                    assert_eq!(config.servers.servers.len(), count, "{assignments}");
-                    let host = config.my_spec().map(|it| it.first_address().host.as_str());
-                    assert_eq!(host, (count > 0).then_some("b"), "{assignments}");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn keeps_observers_and_an_ensemble_of_one() {
-        let observer = config("ZOO_SERVER_ID=3|ZOO_SERVERS=a:1:2,b:1:2,[::1]:1:2:observer");
-        assert_eq!(observer.peer_type, LearnerType::Observer);
-        let lines = config("ZOO_STANDALONE_ENABLED=false")
-            .servers
-            .member_lines();
-        assert_eq!(
-            lines,
-            "server.1=localhost:2888:3888:participant;0.0.0.0:2181\n"
-        );
-    }
-
-    #[test]
-    fn a_secure_port_alone_closes_the_plain_one_only_in_confluents_image() {
-        let confluent = "ZOOKEEPER_SECURE_CLIENT_PORT=2182|ZOOKEEPER_SSL_KEYSTORE_LOCATION=/k.jks|\
-                         ZOOKEEPER_SSL_TRUSTSTORE_LOCATION=/t.jks";
-        let bitnami = "ZOO_TLS_CLIENT_ENABLE=yes|ZOO_TLS_CLIENT_KEYSTORE_FILE=/k.jks|\
-                       ZOO_TLS_CLIENT_TRUSTSTORE_FILE=/t.jks";
-        let ports = |config: Config| (config.client_port, config.tls.client_port);
-        assert_eq!(ports(config(confluent)), (None, Some(2182)));
-        assert_eq!(ports(config(bitnami)), (Some(2181), Some(3181)));
-    }
-
-    #[test]
-    fn a_warning_explains_each_ignored_variable() {
-        for (assignments, expected) in [
-            ("ZOO_SERVER_PASSWORDS=secret", "JVMFLAGS"),
-            (
-                "ZOO_TLS_CLIENT_KEYSTORE_PASSWORD_FILE=secret",
-                "set ZOO_TLS",
-            ),
-            ("ZOO_ENABLE_AUTH=no", "JVMFLAGS"),
-            ("ZOO_SKIP_ACL=yes", "skipACL"),
-            ("ZOOKEEPER_LOG4J_ROOT_LOGLEVEL=WARN", "ZKD_LOG"),
-            ("ZOOKEEPER_DATA_DIR=/elsewhere", "ZOO_DATA_DIR"),
-            ("ZOO_MY_ID=1|ZOO_SERVER_ID=2", "ZOO_MY_ID"),
-            ("ZOO_SERVERS=server.1=a:1:2;3|ZOO_PORT=4", "ZOO_SERVERS"),
-        ] {
-            let (config, text) = load(assignments, None).unwrap();
-            assert!(
-                text.contains(expected) && !text.contains("secret"),
-                "{text}"
-            );
-            assert!(!config.skip_acl && config.data_dir.as_os_str() == "/data");
-        }
-        let (_, text) = load("ZOOKEEPER_TICK_TIME=1", Some("dataDir=/d")).unwrap();
-        assert!(text.contains("zoo.cfg takes precedence"), "{text}");
-    }
-
-    #[test]
-    fn variables_of_the_official_image_and_of_kubernetes_change_nothing() {
-        for assignment in [
-            "ZOO_LOG_DIR=/logs",
-            "ZOO_CONF_DIR=/conf",
-            "ZOO_MAX_CLIENT_CNXNS=60",
-            "ZOOKEEPER_PREFIX=/opt",
-            "ZOOKEEPER_SECURE_CLIENT_PORT=tcp://127.0.0.1:2281",
-            "ZOOKEEPER_CLIENT_PORT_2181_TCP_PORT=2181",
-            "ZOO_ENABLE_AUTH=",
-        ] {
-            assert_eq!(config(assignment), config(""), "{assignment}");
-        }
-    }
-
-    #[test]
-    fn a_requested_protection_must_be_configured() {
-        let unsupported = [
-            "ZOO_ENABLE_AUTH=yes",
-            "ZOO_ENABLE_AUTH_FILE=/run/secrets/auth",
-            "ZOO_ENABLE_QUORUM_AUTH=yes",
-            "ZOO_SERVERS_FILE=/run/secrets/servers",
-        ];
-        let custom = "ZOOKEEPER_AUTH_PROVIDER_1=com.example.Provider";
-        for assignment in unsupported.into_iter().chain([custom]) {
-            load(assignment, None).expect_err(assignment);
-        }
-        for assignment in unsupported.into_iter().chain([
-            "KAFKA_OPTS=-Djava.security.auth.login.config=/j",
-            "ZOO_TLS_CLIENT_ENABLE=true",
-            "ZOO_TLS_QUORUM_ENABLE=true",
-            "ZOOKEEPER_SECURE_CLIENT_PORT=2182",
-            "ZOOKEEPER_SSL_QUORUM=true",
-            "ZOOKEEPER_SERVERS=a:1:2;b:1:2",
-        ]) {
-            load(assignment, Some("dataDir=/d")).expect_err(assignment);
-        }
-        let jaas = "KAFKA_OPTS=-Djava.security.auth.login.config=/j";
-        load(&format!("ZOO_ENABLE_AUTH=yes|{jaas}"), None).unwrap();
-    }
-}
+mod tests;

@@ -99,7 +99,7 @@ fn read_text(path: &Path) -> Option<String> {
 }
 
 /// Reads a file of strings that end with NUL. The result is empty if the file cannot be read.
-fn read_list(path: &Path) -> Vec<String> {
+pub(super) fn read_list(path: &Path) -> Vec<String> {
     let bytes = fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(&bytes)
         .split_terminator('\0')
@@ -107,7 +107,7 @@ fn read_list(path: &Path) -> Vec<String> {
         .collect()
 }
 
-fn is_same_file(a: &Path, b: &Path) -> bool {
+pub(super) fn is_same_file(a: &Path, b: &Path) -> bool {
     let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
     id(a).is_some_and(|a| Some(a) == id(b))
 }

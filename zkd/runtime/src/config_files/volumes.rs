@@ -102,7 +102,21 @@ impl Volumes {
             );
             warning(unused, what)
         });
-        Ok(warnings.chain(self.missing_logs(config)).collect())
+        let warnings = warnings.chain(self.missing_logs(config));
+        Ok(warnings.chain(self.hidden_volume()).collect())
+    }
+
+    /// Warns if Confluent's volumes cover those directories of another volume in which the target
+    /// `server` keeps the data. The covered files cannot be inspected.
+    fn hidden_volume(&self) -> Option<ConfigWarning> {
+        let (top, dirs) = OTHER_DIRS[1];
+        let top = self.root.join(top);
+        let is_mounted = |dir: &PathBuf| self.mount_points.contains(dir);
+        let what = "this volume is not used, because other volumes cover its directories data and \
+                    log, as in Confluent's image. If zkd's target `server` has written to it, that \
+                    data is hidden now; go back to that target";
+        let is_hidden = is_mounted(&top) && dirs.iter().all(|dir| is_mounted(&top.join(dir)));
+        is_hidden.then(|| warning(&top, what.to_owned()))
     }
 
     /// Warns if Confluent's image has left only its snapshots. Unless both of its directories are
@@ -124,7 +138,7 @@ impl Volumes {
 
     /// Returns the directories of the other images that are in a volume or have data. If only one
     /// of an image's two directories is, it holds all files, so that no write is lost. The
-    /// transaction logs stay there if the other one is mounted later.
+    /// files stay there if the other one is mounted later.
     fn other_places(&self) -> Vec<DataPlace> {
         let places = OTHER_DIRS.iter().filter_map(|(top, dirs)| {
             let top = self.root.join(top);
@@ -134,7 +148,11 @@ impl Volumes {
             };
             let kept = Vec::from_iter(dirs.iter().map(|dir| top.join(dir)).filter(is_kept));
             let with_logs = kept.iter().rfind(|dir| has_file(dir, "log."));
-            Some([kept.first()?.clone(), with_logs.or(kept.last())?.clone()])
+            let with_snapshots = kept.iter().find(|dir| has_file(dir, "snapshot."));
+            Some([
+                with_snapshots.or(kept.first())?.clone(),
+                with_logs.or(kept.last())?.clone(),
+            ])
         });
         places.collect()
     }
@@ -250,6 +268,19 @@ mod tests {
             }
             assert_eq!(select(&volumes, OFFICIAL_DIRS), selected(dirs, warnings));
         }
+    }
+
+    #[test]
+    fn confluents_target_finds_the_data_of_the_target_server_or_warns() {
+        for used in [DATA, LOG] {
+            let (_dir, volumes) = container(&[DATA, LOG], &[used]);
+            for name in ["snapshot.0", "log.1"] {
+                fs::write(volumes.root.join(used).join("version-2").join(name), "").unwrap();
+            }
+            assert_eq!(select(&volumes, OFFICIAL_DIRS), selected([used, used], 0));
+        }
+        let (_dir, volumes) = container(&["var/lib/zookeeper", DATA, LOG], &[]);
+        assert_eq!(select(&volumes, OFFICIAL_DIRS), selected([DATA, LOG], 1));
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub(crate) mod dynamic_config;
 pub(crate) mod metrics;
 pub(crate) mod oracle;
 mod reconfig;
+mod root_acl;
 pub(crate) mod slow_log;
 mod turn;
 
@@ -524,6 +525,7 @@ impl Driver for RuntimeDriver {
         serving.execute(&self.server, self.leader_serves);
         self.serving_since = clock::now().instant;
         self.identity.on_serving(&self.server);
+        root_acl::warn_if_open(&self.server);
         self.storage
             .push(Job::Serving(self.peer.state(), self.peer.epoch()));
         if let Some(election) = &self.election {

@@ -59,6 +59,8 @@ pub struct AuthConfig {
     /// Enables the audit log. The value is the user recorded for changes that the server makes
     /// itself.
     pub audit: Option<String>,
+    /// SASL users to whom the root of a new database is restricted (Bitnami's `ZOO_SERVER_USERS`).
+    pub root_users: Vec<String>,
 }
 
 impl From<&Config> for AuthConfig {
@@ -95,6 +97,7 @@ impl From<&Config> for AuthConfig {
                 any_user: auth.any_sasl_user.clone(),
             },
             audit: auth.server_audit_user(),
+            root_users: auth.root_users.clone(),
         }
     }
 }

@@ -191,6 +191,8 @@ pub struct AuthSettings {
     /// The OS user of this process, once known. The audit log records it for changes that the
     /// server makes itself.
     pub process_user: String,
+    /// SASL users to whom the root of a new database is restricted (Bitnami's `ZOO_SERVER_USERS`).
+    pub root_users: Vec<String>,
 }
 
 impl Default for AuthSettings {
@@ -212,6 +214,7 @@ impl Default for AuthSettings {
             kerberos: KerberosSettings::default(),
             audit: false,
             process_user: "<NA>".to_owned(),
+            root_users: Vec::new(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Runs [`crate::database`] on the directories that a configuration names.
 
-use crate::config::{Config, SnapshotCompression};
+use crate::config::{Config, ImageVariables, SnapshotCompression};
 use crate::data_state::DataReport;
 use crate::database::{self, DataDirs, Database, StartError, StartSettings};
 use crate::error::ExitStatus;
@@ -66,6 +66,9 @@ fn separate_log_dir(config: &Config) -> Option<String> {
 pub(super) fn start_settings(config: &Config) -> StartSettings {
     let myid = std::fs::read_to_string(config.data_dir.join("myid")).unwrap_or_default();
     let log_volume = std::env::var_os("ZOO_DATA_LOG_DIR");
+    // The target `confluent` declares this volume, which is anonymous unless the user mounts it.
+    let is_confluents = config.data_log_dir.as_os_str() == "/var/lib/zookeeper/log"
+        && std::env::var_os(ImageVariables::TARGET).is_some_and(|it| it == "confluent");
     StartSettings {
         storage: storage_options(config),
         my_id: config.my_id,
@@ -77,7 +80,8 @@ pub(super) fn start_settings(config: &Config) -> StartSettings {
             .then_some(config.snap_retain_count as usize),
         trusts_damaged: config.history_trust_damaged,
         has_disposable_logs: separate_log_dir(config).is_some()
-            && log_volume.is_some_and(|volume| config.data_log_dir.starts_with(volume)),
+            && (is_confluents
+                || log_volume.is_some_and(|volume| config.data_log_dir.starts_with(volume))),
     }
 }
 

@@ -109,6 +109,9 @@ impl RuntimeDriver {
         self.inline_sync.record_submits(submits.len());
         let dequeued = self.metrics.record_queue_wait(submitted_us, &submits);
         let mut now = clock::now();
+        for request in super::root_acl::due_requests(&self.server) {
+            self.peer.step(now, Input::Request(request));
+        }
         for submit in submits {
             let bytes = match &submit {
                 DriverSubmission::Request(request) => request.payload.len(),
