@@ -1,7 +1,9 @@
-# zkd in place of the official, Bitnami's or Confluent's ZooKeeper image, and a second image that also
-# has zklab.
+# zkd in place of the official, Bitnami's or Confluent's ZooKeeper image, and an image that also has
+# zklab.
 #
 #   docker build -t zkd --target server -f configs/container/Dockerfile .
+#   docker build -t zkd-bitnami --target bitnami -f configs/container/Dockerfile .
+#   docker build -t zkd-confluent --target confluent -f configs/container/Dockerfile .
 #   docker build -t zklab --target lab -f configs/container/Dockerfile .
 #
 # To use binaries that are already built, put them into the directory prebuilt/ of the build context
@@ -49,7 +51,8 @@ RUN apt-get update \
  && install -d -o zookeeper -g root -m 775 /data /datalog /logs \
     /bitnami/zookeeper /bitnami/zookeeper/data /var/lib/zookeeper/data /var/lib/zookeeper/log
 # zkd configures itself from these variables, unless /conf/zoo.cfg exists.
-ENV ZOO_CONF_DIR=/conf \
+ENV ZKD_IMAGE_TARGET=server \
+    ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
     ZOO_DATA_LOG_DIR=/datalog \
     ZOO_LOG_DIR=/logs \
@@ -83,6 +86,39 @@ RUN chmod 755 /docker-entrypoint.sh /opt/zkd/bin /opt/zkd/bin/* /usr/local/bin/*
         ln -s /usr/local/bin/confluent-commands "$name"; \
     done
 COPY --from=zkd-binary /zkd /usr/local/bin/
+
+# The vendors' targets empty the variables whose defaults differ; zkd has the vendor's values. They
+# keep /data and /datalog, where a container of the target server may have left its data.
+FROM server AS bitnami
+ENV ZKD_IMAGE_TARGET=bitnami \
+    ZOO_CONF_DIR=/opt/bitnami/zookeeper/conf \
+    ZOOCFGDIR=/opt/bitnami/zookeeper/conf \
+    ZOO_LOG_DIR=/opt/bitnami/zookeeper/logs \
+    ZOO_INIT_LIMIT= \
+    ZOO_SYNC_LIMIT= \
+    ZOO_ADMINSERVER_ENABLED=
+COPY configs/container/bitnami-run /opt/bitnami/scripts/zookeeper/run.sh
+RUN chmod 755 /opt/bitnami/scripts/zookeeper/run.sh \
+ && ln -s /docker-entrypoint.sh /opt/bitnami/scripts/zookeeper/entrypoint.sh \
+ && ln -s /opt/bitnami/scripts/zookeeper/entrypoint.sh /opt/bitnami/scripts/zookeeper/run.sh / \
+ && install -d -o 1001 -g root -m 775 /bitnami/zookeeper /bitnami/zookeeper/data \
+    /opt/bitnami/zookeeper/conf /opt/bitnami/zookeeper/logs
+USER 1001
+ENTRYPOINT ["/opt/bitnami/scripts/zookeeper/entrypoint.sh"]
+CMD ["/opt/bitnami/scripts/zookeeper/run.sh"]
+
+FROM server AS confluent
+ENV ZKD_IMAGE_TARGET=confluent \
+    ZOO_TICK_TIME= \
+    ZOO_INIT_LIMIT= \
+    ZOO_SYNC_LIMIT=
+RUN useradd --non-unique --uid 1000 --gid zookeeper --create-home appuser \
+ && install -d -o zookeeper -g root -m 775 /etc/zookeeper/secrets
+# Compose gives a new container an anonymous volume of the old one only if the image declares it.
+VOLUME ["/var/lib/zookeeper/data", "/var/lib/zookeeper/log", "/etc/zookeeper/secrets"]
+USER 1000
+ENTRYPOINT []
+CMD ["/etc/confluent/docker/run"]
 
 FROM zkd-dependencies AS zklab-binary
 COPY --from=context /stubs/ ./

@@ -41,6 +41,7 @@ if [ "${1##*/}" = zkServer.sh ]; then
     is_valid=yes
     zkd script-settings --for-start >/dev/null 2>&1 || is_valid=
     # An invalid id is not stored, so that correcting the variable is enough. zkd reports it.
+    [ -z "${ZOO_SERVER_ID_FILE:-}" ] || ZOO_SERVER_ID=$(cat "$ZOO_SERVER_ID_FILE" || echo invalid)
     id=${ZOO_MY_ID:-${ZOO_SERVER_ID:-${ZOOKEEPER_SERVER_ID:-}}}
     [ -n "$is_valid" ] || id=${ZOO_MY_ID:-${id:+invalid}}
     data=$(other_volume data_dir)
