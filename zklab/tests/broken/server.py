@@ -21,7 +21,7 @@ import zlib
 from pathlib import Path
 
 DEFECT = os.environ["DEFECT"]
-CREATE, GET, SET, PING, MULTI = 1, 4, 5, 11, 14
+CREATE, DELETE, GET, SET, PING, MULTI, SET_WATCHES = 1, 2, 4, 5, 11, 14, 101
 CONFIG = Path(sys.argv[2]).read_text()
 DATA = Path(re.findall(r"dataDir=(.*)", CONFIG)[0])
 SID = int((DATA / "myid").read_text())
@@ -30,6 +30,7 @@ LOGS = sorted(DATA.glob("version-2/log.*"))
 TRIGGER = DATA.parent.parent / "triggered"
 STARTED = time.time()
 SILENCE_SECONDS = 4
+PASSWORDS: dict[bytes, bytes] = {}
 
 
 def edit_log(log: Path) -> None:
@@ -81,6 +82,7 @@ class ProxiedConnection:
         self.first_responses: dict[bytes, bytes] = {}
         self.is_old = not TRIGGER.exists()
         self.has_triggered = False
+        self.timeout = b""
 
     def forward(self, source: socket.socket, target: socket.socket) -> None:
         change = self.change_request if source is self.client else self.change_response
@@ -98,12 +100,7 @@ class ProxiedConnection:
             while True:
                 frame = receive(source, int.from_bytes(receive(source, 4), "big"))
                 self.keep_silent()
-                is_resumed = is_handshake and source is self.client and any(frame[16:24])
-                if DEFECT == "refuses-resume" and is_resumed:
-                    raise ConnectionError
-                if DEFECT == "forgets-sessions" and is_resumed:
-                    frame = frame[:28] + bytes(16) + frame[44:]  # the password
-                if frame := frame if is_handshake else change(frame):
+                if frame := self.change_handshake(source, frame) if is_handshake else change(frame):
                     target.sendall(struct.pack(">i", len(frame)) + frame)
                 is_handshake = False
         with contextlib.suppress(OSError):
@@ -118,6 +115,25 @@ class ProxiedConnection:
             threading.Event().wait()
         elif DEFECT == "disconnects" and self.is_old and TRIGGER.exists():
             raise ConnectionError
+
+    def change_handshake(self, source: socket.socket, frame: bytes) -> bytes:
+        if source is self.server:
+            PASSWORDS[frame[8:16]] = frame[20:36]
+            if DEFECT == "expires-idle" and any(frame[4:8]):
+                return frame[:4] + self.timeout + frame[8:]
+            return frame
+        self.timeout, session = frame[12:16], frame[16:24]
+        if DEFECT == "refuses-resume" and any(session):
+            raise ConnectionError
+        if DEFECT == "forgets-sessions":
+            return frame[:28] + bytes(16) + frame[44:]  # the password
+        if DEFECT == "ignores-password" and session in PASSWORDS:
+            return frame[:28] + PASSWORDS[session] + frame[44:]
+        if DEFECT == "ignores-last-zxid":
+            return frame[:4] + bytes(8) + frame[12:]
+        if DEFECT == "expires-idle":
+            return frame[:12] + struct.pack(">i", 1500) + frame[16:]
+        return frame
 
     def change_request(self, frame: bytes) -> bytes:
         self.requests[frame[:4]] = frame
@@ -145,6 +161,10 @@ class ProxiedConnection:
             return frame[:-1] + bytes([frame[-1] & 2])
         if DEFECT == "loses-creates" and op == CREATE:
             return frame.replace(b"/s/q-", b"_s_q-").replace(b"/canaries/", b"_canaries_")
+        if DEFECT == "deletes-any-version" and op == DELETE:
+            return frame[:-4] + struct.pack(">i", -1)
+        if DEFECT == "repeats-events" and op == SET_WATCHES:
+            return frame[:8] + bytes(8) + frame[16:]
         if DEFECT == "denies-lock":
             return frame.replace(b"\x08/primary", b"\x0a/zookeeper")
         return frame
@@ -199,6 +219,8 @@ if DEFECT == "needs-n3":
     config += "group.1=1:2:3\nweight.1=1\nweight.2=1\nweight.3=5\n"
 if DEFECT == "expires-late":
     config += "minSessionTimeout=12000\nmaxSessionTimeout=12000\n"
+if DEFECT == "never-expires":
+    config += "minSessionTimeout=3600000\nmaxSessionTimeout=3600000\n"
 if os.environ["HAS_PROXY"] == "true":
     # The node has its address to itself, so the server can move to the next port.
     HOST = re.findall(rf"(?:clientPortAddress=|server\.{SID}=)([\d.]+)", CONFIG)[0]

@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,6 +69,17 @@ pub struct Disconnect {
     pub is_expired: bool,
 }
 
+/// Session of a canary that a server reported as expired.
+#[derive(Clone, Debug)]
+pub struct SessionExpiry {
+    /// The server to which the session was last connected.
+    pub node: NodeId,
+    /// The time from that server's last response until the report.
+    pub silence_us: Range<u64>,
+    /// The timeout that the canary had requested.
+    pub timeout: Duration,
+}
+
 /// Observations of one canary. Times are on the system's monotonic clock.
 #[derive(Debug, Default)]
 pub struct CanaryLog {
@@ -75,6 +87,8 @@ pub struct CanaryLog {
     pub acks_us: Vec<u64>,
     /// The connections that the canary lost.
     pub disconnects: Vec<Disconnect>,
+    /// The sessions that a server reported as expired.
+    pub expiries: Vec<SessionExpiry>,
     /// Number of writes of the burst that were sent.
     pub burst_sent: u64,
     /// Number of writes of the burst that were acknowledged.
@@ -235,6 +249,7 @@ fn create_canaries(
         session: SessionState::default(),
         session_timeout: Duration::from_micros(timeout_us),
         last_xid: 1,
+        last_response_us: 0,
         next_write: Instant::now(),
         log: CanaryLog::default(),
     };
@@ -271,6 +286,8 @@ struct Canary {
     session: SessionState,
     session_timeout: Duration,
     last_xid: i32,
+    /// When the session last got a response without an error.
+    last_response_us: u64,
     next_write: Instant,
     log: CanaryLog,
 }
@@ -337,6 +354,7 @@ impl Canary {
     /// if no server accepts the canary within [`READY_TIMEOUT`] after the workload has stopped.
     async fn reconnect(&mut self) -> Option<Connection> {
         let count = self.context.servers.len();
+        let node = self.context.servers[self.server].0;
         let (session, give_up_at) = (self.session.id, Instant::now() + self.session_timeout);
         while Instant::now() < self.context.workload.deadline() + READY_TIMEOUT {
             sleep(RECONNECT_DELAY).await;
@@ -347,7 +365,16 @@ impl Canary {
             self.server = (self.server + 1) % count;
             match self.connect(self.session_timeout / count as u32).await {
                 Ok(connection) => return Some(connection),
-                Err(SessionError::Expired) => self.session = SessionState::default(),
+                Err(SessionError::Expired) => {
+                    if self.session.id == session {
+                        self.log.expiries.push(SessionExpiry {
+                            node,
+                            silence_us: self.last_response_us..now_us(),
+                            timeout: self.session_timeout,
+                        });
+                    }
+                    self.session = SessionState::default();
+                }
                 Err(_) => {}
             }
         }
@@ -358,6 +385,7 @@ impl Canary {
     /// the session timeout without a request, and gives up after 2/3 without a response.
     async fn use_connection(&mut self, mut connection: Connection) -> ConnectionEnd {
         let third = connection.negotiated_timeout / 3;
+        self.last_response_us = now_us();
         let (mut last_sent, mut last_received) = (Instant::now(), Instant::now());
         let (mut is_write_pending, mut close_xid) = (false, None);
         let lost = |close_xid: Option<Xid>| {
@@ -416,6 +444,9 @@ impl Canary {
     ) -> Option<ReplyHeader> {
         let header = ReplyHeader::decode(&mut Reader::new(bytes)).ok()?;
         self.session.last_zxid = self.session.last_zxid.max(header.zxid);
+        if header.err == 0 {
+            self.last_response_us = at_us;
+        }
         if header.err == 0 && header.xid.0 > 0 && Some(header.xid) != close_xid {
             self.log.acks_us.push(at_us);
             match self.activity {

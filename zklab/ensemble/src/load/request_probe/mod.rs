@@ -1,12 +1,21 @@
-//! Verifies that one server responds to each kind of request.
+//! Probes that show whether one server responds to each kind of request, and responds correctly.
 
+mod abandoned;
+mod model;
+mod script;
+mod script_client;
+
+use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use zkd_proto::error::ErrorCode;
-use zkd_proto::jute::Reader;
+use zkd_proto::ids::SessionId;
+use zkd_proto::jute::{DecodeError, Reader};
 use zkd_proto::record::opcode::OpCode;
 
+pub use self::abandoned::AbandonedSession;
+pub use self::script_client::probe_semantics;
 use super::request::{LoadRequest, RequestPart};
 use crate::history::OpKind;
 use crate::probe::session::{Session, SessionError};
@@ -15,17 +24,55 @@ use crate::probe::session::{Session, SessionError};
 /// responds only after a quorum has committed its error transaction.
 const ABSENT_PATH: &str = "/zklab-absent/znode";
 
+/// Reason why a probe's request did not get its correct response.
+#[derive(Debug)]
+pub enum ProbeError {
+    /// The request failed.
+    Failed(SessionError),
+    /// The server sent this wrong response.
+    Wrong(String),
+}
+
+/// Result of a probe. The error starts with a description of the request.
+pub type ProbeResult = Result<(), (String, ProbeError)>;
+
+impl fmt::Display for ProbeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(error) => error.fmt(f),
+            Self::Wrong(text) => f.write_str(text),
+        }
+    }
+}
+
+impl From<SessionError> for ProbeError {
+    fn from(error: SessionError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<DecodeError> for ProbeError {
+    fn from(error: DecodeError) -> Self {
+        Self::Wrong(SessionError::from(error).to_string())
+    }
+}
+
+/// Returns the path of the top-level znode that a probe's session creates.
+fn probe_path(session: SessionId) -> String {
+    format!("/probe-{:x}", session.0)
+}
+
 /// Opens and resumes a session, sends each kind of request, and closes it. Fails with the name and
 /// the error of the first request that does not get its correct response within `timeout`.
-pub async fn probe_requests(
-    address: SocketAddr,
-    timeout: Duration,
-) -> Result<(), (&'static str, SessionError)> {
+pub async fn probe_requests(address: SocketAddr, timeout: Duration) -> ProbeResult {
     use OpKind::{Children, Create, Delete, Exists, Get, Multi, Set};
+    let failed = |request: &str, error| (request.to_owned(), ProbeError::Failed(error));
     let session = Session::open(address, timeout, None, timeout).await;
-    let state = session.map_err(|error| ("connect", error))?.session_state();
+    let state = session
+        .map_err(|error| failed("connect", error))?
+        .session_state();
     let session = Session::open(address, timeout, Some(&state), timeout).await;
-    let mut session = session.map_err(|error| ("reconnect", error))?;
+    let mut session = session.map_err(|error| failed("reconnect", error))?;
     for kind in [
         Create,
         Set,
@@ -38,11 +85,11 @@ pub async fn probe_requests(
     ] {
         match send(&mut session, kind).await {
             Err(SessionError::Refused(code)) if code == ErrorCode::NoNode.code() => {}
-            result => result.map_err(|error| (kind.as_str(), error))?,
+            result => result.map_err(|error| failed(kind.as_str(), error))?,
         }
     }
     let ping = session.call(OpCode::Ping, |_| ()).await;
-    ping.map_err(|error| ("ping", error))?;
+    ping.map_err(|error| failed("ping", error))?;
     // A server may close the connection before it sends this response.
     let _ = session.close().await;
     Ok(())

@@ -47,24 +47,7 @@ pub(super) async fn measure(
     };
     let results = canaries.finish().await;
     let start_us = executor.lab.start_us;
-    let mut faulty_since_us = BTreeMap::new();
-    executor.lab.events.with(|events| {
-// A server should keep its clients through a pause or partition that ends by itself.
-let is_transient = |fault: &FaultDetails| {
-let mut early = events.iter().filter(|event| convergence.begin_us.is_none_or(|heal_us| event.t_us < heal_us));
-matches!(fault.what, FaultKind::Pause | FaultKind::Partition) && early.any(|event| matches!(&event.kind, LabEventKind::FaultOff(off) if off.id == fault.id))
-};
-        for event in events
-            .iter()
-            .filter(|event| event.t_us >= executor.begin_us)
-        {
-            if let LabEventKind::FaultOn(fault) = &event.kind && !is_transient(fault) {
-                for node in targets(fault) {
-                    faulty_since_us.entry(node).or_insert(start_us + event.t_us);
-                }
-            }
-        }
-    });
+    let faulty_since_us = faulty_since_us(executor, convergence);
     let heal_us = convergence
         .begin_us
         .map_or(u64::MAX, |t_us| start_us + t_us);
@@ -78,6 +61,7 @@ matches!(fault.what, FaultKind::Pause | FaultKind::Partition) && early.any(|even
         .as_ref()
         .and_then(|config| config.burst);
     let sent: u64 = results.logs.iter().map(|log| log.burst_sent).sum();
+    executor.records().canary_logs = results.logs;
     match burst.filter(|burst| sent < burst.count) {
         Some(burst) => {
             let cause = format!(
@@ -88,6 +72,35 @@ matches!(fault.what, FaultKind::Pause | FaultKind::Partition) && early.any(|even
         }
         None => Ok(()),
     }
+}
+
+/// Returns the time of each server's first fault, on the system's monotonic clock. A pause or a
+/// partition that ends by itself does not count: a server should keep its clients through it.
+fn faulty_since_us(executor: &Executor, convergence: &Convergence) -> BTreeMap<NodeId, u64> {
+    let heal_us = convergence.begin_us.unwrap_or(u64::MAX);
+    let mut since_us = BTreeMap::new();
+    executor.lab.events.with(|events| {
+        let ended = Vec::from_iter(events.iter().filter_map(|event| match &event.kind {
+            LabEventKind::FaultOff(fault) if event.t_us < heal_us => Some(&fault.id),
+            _ => None,
+        }));
+        let is_transient = |fault: &FaultDetails| {
+            matches!(fault.what, FaultKind::Pause | FaultKind::Partition)
+                && ended.contains(&&fault.id)
+        };
+        for event in events.iter().filter(|it| it.t_us >= executor.begin_us) {
+            if let LabEventKind::FaultOn(fault) = &event.kind
+                && !is_transient(fault)
+            {
+                for node in targets(fault) {
+                    since_us
+                        .entry(node)
+                        .or_insert(executor.lab.start_us + event.t_us);
+                }
+            }
+        }
+    });
+    since_us
 }
 
 /// Returns the servers that a fault targets. If all links of a network fault have a server in

@@ -11,7 +11,7 @@ use zkd_proto::ids::Zxid;
 use super::executor::Executor;
 use crate::ensemble::select;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::event::{HexZxid, LabEvent, LabEventKind};
+use crate::event::HexZxid;
 use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::probe::readiness;
@@ -214,37 +214,6 @@ impl Executor {
         result.time_to_converge_us = self.wait_converged(None, self.converge_timeout()).await;
         let waited_us = self.probe_converged_servers(result).await;
         result.time_to_converge_us = result.time_to_converge_us.map(|us| us + waited_us);
-    }
-
-    /// Probes the servers if they report that they have converged. Returns how much longer they took.
-    async fn probe_converged_servers(&self, result: &Convergence) -> u64 {
-        let has_faults = self
-            .lab
-            .existing
-            .as_ref()
-            .is_some_and(|lab| lab.had_faults());
-        if !self.plan.check.availability || result.is_unrecovered() || has_faults {
-            return 0;
-        }
-        let events = &self.lab.events;
-        let mut nodes = self.lab.nodes.clone();
-        let is_removal = |event: &&LabEvent| matches!(event.kind, LabEventKind::NodeRemoved { .. });
-        nodes.retain(|id| {
-            events.with(|all| !all.iter().filter(is_removal).any(|it| it.node == Some(*id)))
-        });
-        if self.baseline.config.is_off("leaderServes") {
-            let leader = self
-                .lab
-                .status()
-                .await
-                .ok()
-                .and_then(|status| status.leader);
-            nodes.retain(|id| Some(*id) != leader);
-        }
-        self.probe_servers(&nodes).await.unwrap_or_else(|missed| {
-            self.records().failed_probe = Some(missed);
-            0
-        })
     }
 
     /// Heals all faults, resumes paused nodes and starts stopped ones.

@@ -540,7 +540,11 @@ fn implicit_expectations(execution: &Execution) -> Vec<ExpectationResult> {
                 limit_us: 0,
                 got_us: None,
             },
-            ..missed("all serve".to_owned(), "after the heal", "never".to_owned())
+            ..missed(
+                "all serve".to_owned(),
+                "every server to serve again",
+                "timed out after the heal".to_owned(),
+            )
         });
     }
     match &execution.load {

@@ -23,6 +23,7 @@ use crate::fault::registry::ParsedStep;
 use crate::fault::takeover::Takeover;
 use crate::id::NodeId;
 use crate::load::LoadHandle;
+use crate::load::canaries::CanaryLog;
 use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::record::{ProgramResult, Sample, ScheduleLine};
 use crate::scenario::plan::to_toml::render_condition;
@@ -104,6 +105,10 @@ pub(crate) struct ExecutionRecords {
     pub(super) outage: Option<Outage>,
     /// A request that a server failed although it reported to be serving.
     pub(super) failed_probe: Option<ExpectationResult>,
+    /// What a probe could not check.
+    pub(super) probe_note: Option<String>,
+    /// The observations of the canaries, once they have stopped.
+    pub(super) canary_logs: Vec<CanaryLog>,
     /// The first difference between the data trees.
     pub(super) different_trees: Option<TreeComparison>,
     /// When the last timed fault heals, in microseconds on the event timeline.

@@ -15,20 +15,18 @@ use crate::event::LabEventKind;
 use crate::fault::LinkChange;
 use crate::fault::PartitionStyle;
 use crate::id::NodeId;
-use crate::load::{self, OpMix};
+use crate::load::OpMix;
 use crate::observe::stall::LostTime;
-use crate::probe::session::SessionError;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::action;
 use crate::scenario::spec::expect::{ExpectationResult, Period, Timing};
 use crate::scenario::verdict::client_experience::{ClientExperience, Silence};
-use crate::scenario::verdict::errors;
 use crate::scenario::verdict::health::{self, LinkImpact};
 use crate::scenario::verdict::outages::{Outage, OutageRules, seconds};
 use crate::scenario::verdict::server_config::{Allowance, ServerConfig};
 use crate::supervisor::protocol::{Fault, NetworkRequest};
 
-/// Interval between two checks of an outage, and between two attempts to probe a server.
+/// Interval between two checks of an outage.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Mean intervals between writes after which a client has sent one, except with the chance e^-20.
 const IDLE_INTERVALS: f64 = 20.0;
@@ -39,7 +37,7 @@ pub(crate) struct Baseline {
     pub(super) config: ServerConfig,
     pub(super) allowed: Allowance,
     /// A setting with which the servers may turn away some clients.
-    limiting_setting: Option<&'static str>,
+    pub(super) limiting_setting: Option<&'static str>,
     /// The length of each server log of an existing lab.
     pub(super) log_lengths: HashMap<NodeId, usize>,
     /// The addresses at which the workload reaches the nodes.
@@ -78,9 +76,16 @@ impl Baseline {
         } else {
             u64::MAX
         };
+        let mut allowed = config.allowance(plan.session_timeout_us, lab.nodes.len());
+        for timeout_us in plan.canaries.iter().flat_map(|it| &it.session_timeouts_us) {
+            let of_canary = config.allowance(*timeout_us, lab.nodes.len());
+            allowed.shortest_timeout_us = allowed
+                .shortest_timeout_us
+                .min(of_canary.shortest_timeout_us);
+        }
         Self {
             limiting_setting: config.limiting_setting(connections),
-            allowed: config.allowance(plan.session_timeout_us, lab.nodes.len()),
+            allowed,
             config,
             log_lengths: earlier.map(|id| (*id, lab.server_log(*id).len())).collect(),
             addresses: Vec::new(),
@@ -116,7 +121,7 @@ impl Baseline {
 }
 
 /// Returns an unmet expectation in which the host's lost time has already been allowed for.
-fn missed(what: &str, got: String, wanted: String) -> ExpectationResult {
+pub(super) fn missed(what: &str, got: String, wanted: String) -> ExpectationResult {
     let timing = Timing::Duration {
         during: Period::Workload,
         limit_us: 0,
@@ -231,43 +236,6 @@ impl Executor {
         }
     }
 
-    /// Verifies that each of `nodes` responds to every kind of request, whatever its status says.
-    /// Returns the time that was spent on failed attempts.
-    pub(super) async fn probe_servers(&self, nodes: &[NodeId]) -> Result<u64, ExpectationResult> {
-        let Baseline {
-            config,
-            allowed,
-            addresses,
-            ..
-        } = &self.baseline;
-        let timeout = Duration::from_micros(allowed.outage_us);
-        let mut wasted_us = 0;
-        for (node, address) in addresses.iter().filter(|(id, _)| nodes.contains(id)) {
-            let begin_us = self.lab.timeline_now_us();
-            let mut attempt_us = begin_us;
-            while let Err((request, error)) = load::probe_requests(*address, timeout / 2).await {
-                let is_final = match error {
-                    SessionError::Refused(code) if errors::is_configured(code, config) => break,
-                    SessionError::Refused(code) => !errors::is_session_error(code),
-                    _ if self.baseline.limiting_setting.is_some()
-                        || self.excused_nodes().contains(node) =>
-                    {
-                        break;
-                    }
-                    _ => false,
-                };
-                if is_final || self.has_timed_out(begin_us, timeout) {
-                    let got = format!("failed on {node} after the heal ({request}: {error})");
-                    return Err(missed("requests", got, "a correct response".to_owned()));
-                }
-                sleep(POLL_INTERVAL).await;
-                attempt_us = self.lab.timeline_now_us();
-            }
-            wasted_us += attempt_us - begin_us;
-        }
-        Ok(wasted_us)
-    }
-
     /// Evaluates the history. Lost connections and sessions count only with `checks_sessions`.
     pub(super) fn evaluate_liveness(
         &self,
@@ -279,6 +247,7 @@ impl Executor {
             missed: Vec::from_iter(self.records().failed_probe.clone()),
             ..LivenessResult::default()
         };
+        result.notes.extend(self.records().probe_note.clone());
         let (Ok(file), Some(stop_us), true) = (
             std::fs::File::open(history),
             self.load.stopped_us(),
@@ -293,6 +262,7 @@ impl Executor {
             lab_start_us,
             during.clone(),
         );
+        clients.interruptions.extend(self.canary_disconnects());
         clients
             .interruptions
             .retain(|(at_us, _)| during.contains(at_us));
@@ -367,6 +337,43 @@ impl Executor {
             }));
     }
 
+    fn canary_disconnects(&self) -> Vec<(u64, String)> {
+        let records = self.records();
+        let all = records.canary_logs.iter().flat_map(|log| &log.disconnects);
+        Vec::from_iter(all.map(|lost| {
+            let text = format!("a canary lost its connection to {}", lost.node);
+            (self.lab.to_timeline_us(lost.at_us), text)
+        }))
+    }
+
+    /// Returns the last silence of a canary whose session expired early. A server responds to pings
+    /// by itself, so they count only if it could pass them on to whichever server led.
+    fn find_early_canary_expiry(&self, rules: &OutageRules) -> Option<Range<u64>> {
+        let leaders = self.lab.events.with(|events| {
+            Vec::from_iter(events.iter().filter_map(|event| match &event.kind {
+                LabEventKind::NodeServing { role, .. } if role.leads() => event.node,
+                _ => None,
+            }))
+        });
+        let records = self.records();
+        let mut all = records.canary_logs.iter().flat_map(|log| &log.expiries);
+        all.find_map(|expiry| {
+            let Range { start, end } = expiry.silence_us;
+            let silence = self.lab.to_timeline_us(start)..self.lab.to_timeline_us(end);
+            let timeout_us = expiry.timeout.as_micros() as u64;
+            let allowed = self
+                .baseline
+                .config
+                .allowance(timeout_us, self.lab.nodes.len());
+            let before = silence.start.saturating_sub(allowed.outage_us)..silence.end;
+            let mut needed = leaders.iter().chain([&expiry.node]);
+            let is_early = end - start < allowed.session_grace_us
+                && needed.all(|node| rules.was_healthy(*node, &before))
+                && !rules.is_near_stall(silence.end);
+            is_early.then_some(silence)
+        })
+    }
+
     fn evaluate_interruptions(
         &self,
         clients: &ClientExperience,
@@ -375,13 +382,13 @@ impl Executor {
     ) {
         // The relay can end any session.
         let may_end_early = super::relay::is_needed(&self.plan);
-        if let Some(lived) = clients
-            .expiries
-            .iter()
-            .find(|it| !may_end_early && rules.is_expiry_early(it))
-        {
+        let early = clients.expiries.iter().find(|it| rules.is_expiry_early(it));
+        let early = early
+            .cloned()
+            .or_else(|| self.find_early_canary_expiry(rules));
+        if let Some(lived) = early.filter(|_| !may_end_early) {
             let got = format!(
-                "of a session {} after its last write (at {})",
+                "of a session {} after a successful request (at {})",
                 seconds(lived.end - lived.start),
                 seconds(lived.end)
             );

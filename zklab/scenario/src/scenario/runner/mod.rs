@@ -17,6 +17,7 @@ pub(crate) mod lab;
 mod liveness;
 pub(crate) mod message;
 mod owners;
+mod probes;
 pub mod program;
 mod reconnects;
 mod relay;
@@ -550,12 +551,7 @@ async fn execute(
     let election = initial_leader::elect(&lab, case.plan.own.leader);
     let elected = round.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(&lab, &case.plan).await;
-    // Like servers in production, those of a new lab have long since written their first files.
-    let has_new_disks = lab.existing.is_none() && case.plan.intercept_mode() != InterceptMode::No;
-    let mut written_back = Ok(());
-    if has_new_disks {
-        written_back = lab.run_action("disk all write-back").await;
-    }
+    let written_back = write_back_new_disks(case, &lab).await;
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
     round.limit(wait_for_setup(&handle, load.as_ref())).await;
@@ -566,9 +562,11 @@ async fn execute(
     scratch.pass_to_programs(&mut programs);
     let mut stage = Executor::new(lab, case.plan.clone(), handle, programs);
     stage.limits = case.plan.expect.for_server(case.servers.has_apache());
-    stage.follow_owners().await;
     let addresses = relay::workload_addresses(case, info).unwrap_or_default();
     stage.baseline.addresses = stage.lab.nodes.iter().copied().zip(addresses).collect();
+    let abandoned = round.limit(stage.abandon_session(case)).await.flatten();
+    stage.begin_us = stage.lab.timeline_now_us();
+    stage.follow_owners().await;
     let stage = Arc::new(stage);
     stage.record_failed_key("lab.leader", elected);
     stage.record_failed_key("lab.apps", started);
@@ -594,7 +592,9 @@ async fn execute(
         if matches!(&outcome, Ok(Some(ran)) if ran.result.step.is_empty()) {
             options.service.verify(&stage).await;
         }
-        stop_load_and_compare_trees(case, &stage, load, convergence).await
+        let ended = stop_load_and_compare_trees(case, &stage, load, convergence).await;
+        stage.verify_semantics(case, &ended.0, abandoned).await;
+        ended
     };
     let finish = (!is_interrupted && outcome.is_ok()).then_some(finish);
     let finished = async { round.limit(finish?).await }.await;
@@ -617,6 +617,14 @@ async fn execute(
         load,
         is_interrupted,
     })
+}
+
+/// Writes back the first files of a new lab's servers, as those in production have long since done.
+async fn write_back_new_disks(case: &Case, lab: &Lab) -> Result<(), LabError> {
+    if lab.existing.is_none() && case.plan.intercept_mode() != InterceptMode::No {
+        lab.run_action("disk all write-back").await?;
+    }
+    Ok(())
 }
 
 /// Ends the workload at once, waits until its history is complete, and restores an existing lab.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::client_experience::Silence;
 use super::health::HealthPeriod;
 use super::server_config::Allowance;
+use crate::id::NodeId;
 use crate::observe::stall::LostTime;
 use crate::observe::waterfall::join_names;
 
@@ -171,6 +172,18 @@ impl OutageRules {
         let lost_us = self.lost.iter().map(|lost| lost.total_us(&before)).max();
         lived.end - lived.start + lost_us.unwrap_or(0) < grace_us
             && periods.all(|it| it.health.must_serve && it.health.degraded.is_empty())
+    }
+
+    /// Returns true if `node` belonged to a majority that had to serve throughout `during`, while
+    /// no server was degraded.
+    pub(crate) fn was_healthy(&self, node: NodeId, during: &Range<u64>) -> bool {
+        let periods = self
+            .periods
+            .iter()
+            .filter(|it| !overlap(&it.during, during).is_empty());
+        periods
+            .map(|it| &it.health)
+            .all(|it| it.must_serve && it.degraded.is_empty() && it.healthy.contains(&node))
     }
 
     /// Returns the longest part of `wait` throughout which there was a healthy majority that the

@@ -21,6 +21,8 @@ pub(crate) struct Allowance {
     /// Additional time after a change of the faults: for an election connection that times out,
     /// an attempt to follow the wrong leader, and a client's attempts at the absent servers.
     pub(crate) retries_us: u64,
+    /// The shortest timeout that a server grants a session.
+    pub(crate) min_session_us: u64,
     /// The shortest silence that ends a session or a leadership.
     pub(crate) shortest_timeout_us: u64,
     /// The least time for which a session outlives a write. A follower may fail before it reports
@@ -87,8 +89,9 @@ impl ServerConfig {
         let tick_us = us("tickTime").unwrap_or(0);
         let [init_us, sync_us] =
             ["initLimit", "syncLimit"].map(|key| number(key).unwrap_or(0) * tick_us);
+        let min_session_us = us("minSessionTimeout").unwrap_or(2 * tick_us);
         let session_us = session_timeout_us
-            .max(us("minSessionTimeout").unwrap_or(2 * tick_us))
+            .max(min_session_us)
             .min(us("maxSessionTimeout").unwrap_or(20 * tick_us));
         let delays = [
             "leaderGapMaxMs",
@@ -101,6 +104,7 @@ impl ServerConfig {
             .unwrap_or(1_400_000);
         Allowance {
             failover_us,
+            min_session_us,
             session_grace_us: (session_us * 2 / 3).saturating_sub(tick_us),
             outage_us: failover_us + session_us + CONNECT_TIMEOUT_US,
             retries_us: us("cnxTimeout").unwrap_or(5_000_000)
