@@ -196,12 +196,17 @@ impl Leader {
     }
 
     /// Makes a new connection that starts with a HEARTBEAT the heartbeat link of its learner.
+    ///
+    /// Until then, the learner counted as a server without leases. If that changes the common
+    /// grace, the other learners get their last echo again. They would otherwise replace a leader
+    /// that falls silent before their next heartbeat only after `syncLimit`.
     pub(super) fn on_first_heartbeat(
         &mut self,
         id: LinkId,
         packet: &QuorumPacket,
     ) -> Result<(), String> {
         let heartbeat = Heartbeat::decode(packet).map_err(|error| error.to_string())?;
+        let earlier_grace = self.common_grace();
         let mut links = self.links.values_mut();
         let owner = links
             .find(|link| link.sid == heartbeat.learner && link.phase == LinkPhase::Serving)
@@ -209,7 +214,13 @@ impl Leader {
         let replaced = owner.heartbeat.replace((id, heartbeat));
         self.out.close.extend(replaced.map(|(old, _)| old));
         self.links.remove(&id);
-        self.echo(id, heartbeat);
+        self.on_heartbeat(id, heartbeat);
+        if self.common_grace() != earlier_grace {
+            let latest = self.links.values().filter_map(|link| link.heartbeat);
+            for (other, last) in Vec::from_iter(latest.filter(|(other, _)| *other != id)) {
+                self.echo(other, last);
+            }
+        }
         Ok(())
     }
 
@@ -220,7 +231,7 @@ impl Leader {
         };
         let sid = link.sid;
         let result = match packet.kind {
-            packet::HEARTBEAT => Heartbeat::decode(&packet).map(|it| self.echo(id, it)),
+            packet::HEARTBEAT => Heartbeat::decode(&packet).map(|it| self.on_heartbeat(id, it)),
             packet::LEASE => LearnerMessage::decode(id, sid, packet)
                 .map(|message| self.messages_for_pipeline.push_back(message)),
             packet::PING => return self.on_ping_reply(main, packet.zxid),
@@ -231,12 +242,20 @@ impl Leader {
         }
     }
 
-    fn echo(&mut self, id: LinkId, mut heartbeat: Heartbeat) {
+    fn on_heartbeat(&mut self, id: LinkId, heartbeat: Heartbeat) {
         let now = self.now;
         if let Some((_, link)) = self.owner_of(id) {
             link.heartbeat = Some((id, heartbeat));
             link.heartbeat_at = now;
             link.has_sent_heartbeat = true;
+        }
+        self.echo(id, heartbeat);
+    }
+
+    /// Sends `heartbeat` back on the link `id`, with the leader's current state.
+    fn echo(&mut self, id: LinkId, mut heartbeat: Heartbeat) {
+        let now = self.now;
+        if let Some((_, link)) = self.owner_of(id) {
             heartbeat.is_lagging = link.is_lagging(now);
         }
         heartbeat.grace = self.common_grace();

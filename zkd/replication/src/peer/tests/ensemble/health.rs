@@ -329,3 +329,21 @@ fn a_stall_and_its_end_are_logged_once_and_a_transfer_logs_no_failure() {
     assert_eq!(after.matches("this server has recovered").count(), 1);
     assert!(!log.contains("transfer is not possible"), "{log}");
 }
+
+#[test]
+fn a_new_leader_is_replaced_early_unless_a_follower_lacks_heartbeats() {
+    for cut_after_ms in [0, 50, 99, 100, 400] {
+        for apache_sid in [None, Some(1), Some(4)] {
+            let mut zk = Ensemble::with_five_voters();
+            if let Some(sid) = apache_sid {
+                zk.host(sid).lacks_heartbeats = true;
+            }
+            zk.run(cut_after_ms);
+            assert_eq!(zk.peer(5).state(), ServerState::Leading);
+            zk.host(5).is_partitioned = true;
+            zk.run(3000);
+            let is_replaced = (1..5).any(|sid| zk.peer(sid).state() == ServerState::Leading);
+            assert_eq!(is_replaced, apache_sid.is_none(), "{cut_after_ms} ms");
+        }
+    }
+}
