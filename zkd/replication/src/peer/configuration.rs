@@ -78,7 +78,7 @@ impl PeerCore {
             return false;
         }
         if !self.is_reconfig_enabled() || version_of(text) == Some(self.config.view.version()) {
-            self.warn_if_quorum_rule_differs(from, text);
+            self.on_differing_list(from, text);
             return false;
         }
         let Some(view) = self.parse_view_if_newer(text) else {
@@ -90,7 +90,7 @@ impl PeerCore {
             || self.config.next_view.as_ref().is_some_and(is_member)
             || self.config.my_id.and_then(|me| view.server(me)).is_some();
         if !is_related {
-            self.warn_if_quorum_rule_differs(from, text);
+            self.on_differing_list(from, text);
             return false;
         }
         if is_looking {
@@ -106,9 +106,7 @@ impl PeerCore {
     pub(super) fn on_committed_list(&mut self, leader: ServerId, text: &Arc<str>) {
         match self.parse_view_if_newer(text) {
             Some(view) => _ = self.activate(view),
-            None if text != self.config.view.text() => {
-                self.warn_if_quorum_rule_differs(leader, text)
-            }
+            None if text != self.config.view.text() => self.on_differing_list(leader, text),
             None => {}
         }
     }
@@ -207,32 +205,44 @@ impl PeerCore {
         }));
     }
 
-    /// Logs a warning if `from` counts votes by another rule than this server.
-    fn warn_if_quorum_rule_differs(&mut self, from: ServerId, text: &Arc<str>) {
+    /// Handles a list of `from` that differs from this server's, and that it does not adopt.
+    fn on_differing_list(&mut self, from: ServerId, text: &Arc<str>) {
+        let Some(theirs) = self.record_differing_list(from, text) else {
+            return;
+        };
+        match describe_voting_difference(self.config.view.members(), &theirs) {
+            Some(difference) => warn_of_voting_difference(from, &difference),
+            None => self.admit_static_list_version(theirs.version),
+        }
+    }
+
+    /// Records the list of `from`. Returns it if it is valid and was newly recorded.
+    fn record_differing_list(&mut self, from: ServerId, text: &Arc<str>) -> Option<Membership> {
         let known = self.lists.differing_lists.get(&from);
         if known == Some(text)
             || known.is_none() && self.lists.differing_lists.len() >= DIFFERING_PEERS_MAX
         {
-            return;
+            return None;
         }
         self.lists.differing_lists.insert(from, Arc::clone(text));
-        let Ok(theirs) = Membership::parse_text(text) else {
-            return;
-        };
-        match describe_voting_difference(self.config.view.members(), &theirs) {
-            Some(difference) => log::warn!(
-                "server {from} has another list of servers than this one: {difference} in the \
-                 list of server {from}. Servers that count votes differently can elect two \
-                 leaders and lose acknowledged writes: give all servers the same server, group \
-                 and weight lines, and restart them"
-            ),
-            None if !self.is_reconfig_enabled() => {
-                self.lists.static_list_peer_version =
-                    self.lists.static_list_peer_version.max(theirs.version);
-            }
-            None => {}
+        Membership::parse_text(text).ok()
+    }
+
+    /// Raises the list version up to which a server with a static list admits learners.
+    fn admit_static_list_version(&mut self, version: i64) {
+        if !self.is_reconfig_enabled() {
+            self.lists.static_list_peer_version = self.lists.static_list_peer_version.max(version);
         }
     }
+}
+
+fn warn_of_voting_difference(from: ServerId, difference: &str) {
+    log::warn!(
+        "server {from} has another list of servers than this one: {difference} in the list of \
+         server {from}. Servers that count votes differently can elect two leaders and lose \
+         acknowledged writes: give all servers the same server, group and weight lines, and \
+         restart them"
+    );
 }
 
 /// Returns the version in the last line of a configuration's canonical text.
