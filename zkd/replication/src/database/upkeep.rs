@@ -248,7 +248,7 @@ impl Upkeep {
         let (zxid, bytes) = (tree.last_processed_zxid(), snapshot_bytes(&tree));
         drop(tree);
         let last_applied = self.epoch_start.map(|start| start.last_txn_at(zxid));
-        let reason = server.metrics().data.facts().reason;
+        let reason = server.data_status().facts().reason;
         if reason.state() == DataState::Incomplete || server.is_diverged() {
             return;
         }
@@ -277,7 +277,7 @@ impl Upkeep {
             && let Some(base) = spare_log::clear(storage.disk())
             && (base >= last || is_small && write_spare_log(storage.disk(), base, last))
         {
-            server.metrics().data.facts().stopped_at = Some(last);
+            server.data_status().facts().stopped_at = Some(last);
             if is_spare
                 && base == last
                 && let Err(error) = spare_snapshot::mark(storage.disk(), last)

@@ -121,7 +121,7 @@ impl PeerCore {
     /// and then used their zxids for sessions, so only the trees can be compared.
     pub(super) fn servers_requiring_snap(&self) -> BTreeSet<ServerId> {
         match has_no_client_changes(&self.server.tree().read()) {
-            true => self.server.metrics().data.facts().servers_with_id.clone(),
+            true => self.server.data_status().facts().servers_with_id.clone(),
             false => BTreeSet::new(),
         }
     }
@@ -129,7 +129,7 @@ impl PeerCore {
     /// Protects the writes of a server that has served, like those of a starting one, if `leader`
     /// lacks the id. A leader with the id may have restored an empty tree on purpose.
     pub(super) fn protect_writes_from(&mut self, leader: ServerId) {
-        let facts = self.server.metrics().data.facts();
+        let facts = self.server.data_status().facts();
         let lacks_id = facts.ensemble_id.is_some() && !facts.servers_with_id.contains(&leader);
         drop(facts);
         if lacks_id
@@ -435,7 +435,7 @@ impl QuorumPeer {
         }
         let reason = core.data_reason();
         core.conflicts.published = Some((reason, is_synchronized));
-        core.server.metrics().data.update(|facts| {
+        core.server.data_status().update(|facts| {
             facts.reason = reason;
             facts.conflict_zxid = core.conflicts.quarantined_at;
             facts.is_synchronized = is_synchronized;

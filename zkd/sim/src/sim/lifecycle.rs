@@ -164,7 +164,7 @@ impl World {
         // The others cannot tell which side is right while they have no quorum.
         let has_stale_server = self.servers.iter().any(|it| it.has_other_history);
         let in_conflict = self.servers.iter().find_map(|server| {
-            let status = &server.process.as_ref()?.zk.metrics().data;
+            let status = server.process.as_ref()?.zk.data_status();
             let facts = status.facts();
             let is_needless = facts.reason.state() == DataState::Conflict
                 && !server.has_other_history
@@ -203,7 +203,7 @@ impl World {
             return;
         };
         if let Some(process) = &mut server.process {
-            let status = &process.zk.metrics().data;
+            let status = process.zk.data_status();
             process.identity_files.update(&process.dirs, status);
         }
     }

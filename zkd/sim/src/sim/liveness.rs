@@ -93,7 +93,7 @@ impl World {
         };
         running().any(|(it, process)| it.paused && process.peer.zab_leader().is_some())
             && running().any(|(it, process)| {
-                it.has_other_history && process.zk.metrics().data.facts().conflict_zxid.is_none()
+                it.has_other_history && process.zk.data_status().facts().conflict_zxid.is_none()
             })
     }
 

@@ -285,8 +285,8 @@ impl SimServer {
         let mut database = Database::open(&dirs, &settings, &mut DroppedFiles)?;
         let options = server_options(self.id, profile, self.settings);
         let zk = Arc::new(ZkServer::new(options, started));
-        database.publish_state(&zk.metrics().data);
-        database.files.update(&dirs, &zk.metrics().data);
+        database.publish_state(zk.data_status());
+        database.files.update(&dirs, zk.data_status());
         let recovered = database.recovered;
         let torn = |note: &RecoveryNote| matches!(note, RecoveryNote::TornTail { .. });
         let recovery = Recovery {
@@ -380,7 +380,7 @@ impl Process {
         is_memory_tight: bool,
     ) -> Self {
         let identity = IdentityExchange::new(SharedIdentity {
-            status: Arc::clone(&zk.metrics().data),
+            status: Arc::clone(zk.data_status()),
             ..SharedIdentity::default()
         });
         Self {

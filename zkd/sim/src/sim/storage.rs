@@ -244,7 +244,7 @@ impl Process {
                     (self.identity_files).clear_clean_stop_before(
                         &writes,
                         &self.dirs,
-                        &zk.metrics().data,
+                        zk.data_status(),
                     );
                     if self.upkeep.must_preserve_files_from(&writes) {
                         let disk = worker.storage().disk();

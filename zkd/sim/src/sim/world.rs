@@ -372,7 +372,7 @@ impl World {
     fn admitted_servers(&self) -> impl Iterator<Item = &SimServer> {
         let is_reported = self.checks.has_violated("KeptOut");
         let is_in_conflict = |process: &Process| {
-            process.zk.metrics().data.report().reason.state() == DataState::Conflict
+            process.zk.data_status().report().reason.state() == DataState::Conflict
                 || self.is_kept_out_by_id(process)
         };
         let servers = self.servers.iter();
@@ -382,7 +382,7 @@ impl World {
     /// Returns true if the server does not serve, and one that does has another ensemble id. A server
     /// without a vote may get no message that shows this.
     fn is_kept_out_by_id(&self, process: &Process) -> bool {
-        let id = |it: &Process| it.zk.metrics().data.facts().ensemble_id.clone();
+        let id = |it: &Process| it.zk.data_status().facts().ensemble_id.clone();
         let running = self.servers.iter().filter_map(|it| it.process.as_ref());
         let mut serving = running.filter(|it| it.zk.is_tree_committed());
         !process.zk.is_tree_committed()

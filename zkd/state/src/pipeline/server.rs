@@ -42,6 +42,7 @@ use super::read::cache::ResponseCache;
 use super::stats::{BatchStats, ConnectionStats, ServerStats};
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
+use crate::data_state::DataStatus;
 use crate::event::ServerState;
 use crate::ids::{ConnId, Epoch, SessionId, Zxid};
 use crate::metrics::Metrics;
@@ -242,6 +243,14 @@ impl ZkServer {
     #[must_use]
     pub fn with_metrics(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics, ..self }
+    }
+
+    /// Returns the state of the server's data, on which replication bases decisions that protect
+    /// writes. The metrics share it only to report it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn data_status(&self) -> &Arc<DataStatus> {
+        &self.metrics.data
     }
 
     /// Returns the server's metrics.

@@ -260,7 +260,7 @@ impl World {
 /// Returns true if the server runs, and has an ensemble id in its files.
 pub(super) fn has_stored_id(server: &SimServer) -> bool {
     server.process.as_ref().is_some_and(|process| {
-        let facts = process.zk.metrics().data.facts();
+        let facts = process.zk.data_status().facts();
         facts.ensemble_id.is_some() && !facts.is_id_unstored
     })
 }

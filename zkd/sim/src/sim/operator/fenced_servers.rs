@@ -50,7 +50,7 @@ impl World {
     /// Discards the old files once no server reports them. Any later conflict is needless.
     pub(super) fn discard_fenced_servers(&mut self, ids: Vec<ServerId>) -> StepOutcome {
         let may_report = |server: &SimServer| {
-            let status = server.process.as_ref().map(|it| &it.zk.metrics().data);
+            let status = server.process.as_ref().map(|it| it.zk.data_status());
             server.paused || status.is_some_and(|it| it.facts().has_met_other_ensemble)
         };
         if self.servers.iter().any(may_report) {
