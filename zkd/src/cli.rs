@@ -6,8 +6,8 @@ use zkd::error::ExitStatus;
 
 use crate::command::kerberos;
 use crate::command::{
-    backup, check, data, du, end_session, history, init, manual, purge, script_settings, serve,
-    shell, snapshot, status, step_down, top, tree, txnlog,
+    backup, check, data, du, end_session, history, init, manual, purge, restore, script_settings,
+    serve, shell, snapshot, status, step_down, top, tree, txnlog,
 };
 
 /// The version of zkd, the Apache ZooKeeper version that it is compatible with, and the commit.
@@ -93,8 +93,8 @@ pub(crate) enum Command {
     Purge(purge::PurgeArgs),
     /// Back up a server's database to a directory.
     Backup(backup::BackupArgs),
-    /// Restore a backup to a server that has no data.
-    Restore(backup::RestoreArgs),
+    /// Restore a backup to a stopped server.
+    Restore(restore::RestoreArgs),
     /// Print a shell completion script: eval "$(zkd completions bash)"
     Completions(manual::CompletionsArgs),
     /// Generate man pages.
@@ -155,7 +155,7 @@ impl Command {
             Self::Du(args) => du::run(args),
             Self::Purge(args) => purge::run(args),
             Self::Backup(args) => backup::run_backup(args),
-            Self::Restore(args) => backup::run_restore(args),
+            Self::Restore(args) => restore::run(args),
             Self::Completions(args) => manual::completions(args, Cli::command()),
             Self::Man(args) => manual::man(args, Cli::command()),
             Self::ScriptSettings(args) => script_settings::run(args),

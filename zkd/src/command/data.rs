@@ -82,7 +82,7 @@ fn resolve(action: &DataAction) -> Result<ExitStatus, CommandError> {
 
 /// Makes root continue as the owner of the data, so that the server can use the new files. They
 /// are private, except to a group that has access to the directory.
-fn become_owner_of(data_dir: &Path) -> Result<(), CommandError> {
+pub(super) fn become_owner_of(data_dir: &Path) -> Result<(), CommandError> {
     let failed = |error| CommandError::invalid(format!("{}: {error}", data_dir.display()));
     let metadata = data_dir
         .join(VERSION_DIR)

@@ -20,6 +20,7 @@ pub(crate) mod kerberos;
 pub(crate) mod manual;
 mod progress;
 pub(crate) mod purge;
+pub(crate) mod restore;
 pub(crate) mod script_settings;
 mod security;
 pub(crate) mod serve;

@@ -14,7 +14,7 @@ use super::{await_running_commands, text, zkd};
 const LOG: &str = "data/version-2/log.100000001";
 
 /// Returns a temporary directory with the first server's logs and snapshots in `data/version-2`.
-fn server_dir() -> TempDir {
+pub(super) fn server_dir() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("data/version-2");
     fs::create_dir_all(&copy).unwrap();
@@ -37,7 +37,7 @@ fn testdata(name: &str) -> PathBuf {
 }
 
 /// Runs a zkd command line and returns its exit code, stdout and stderr.
-fn run(dir: &TempDir, line: &str) -> (i32, String, String) {
+pub(super) fn run(dir: &TempDir, line: &str) -> (i32, String, String) {
     let args: Vec<&str> = line.split(' ').collect();
     let out = zkd(&args, dir.path());
     let [stdout, stderr] = [&out.stdout, &out.stderr].map(|bytes| text(bytes).to_owned());

@@ -2,6 +2,7 @@
 
 mod files;
 mod history;
+mod restore;
 
 use std::fs;
 use std::path::Path;

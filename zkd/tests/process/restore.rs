@@ -21,8 +21,7 @@ fn back_up(node: &Node) -> String {
 
 /// Follows the manual's steps, and returns the output of `zkd restore`.
 fn restore(node: &Node, args: &str) -> String {
-    zkd(node, "data discard", 0);
-    zkd(node, &format!("restore {args}"), 0)
+    zkd(node, &format!("restore --replace {args}"), 0)
 }
 
 fn set_epochs(node: &Node, epoch: &str) {
@@ -78,7 +77,7 @@ fn a_voter_that_missed_a_restore_cannot_win_an_election() {
 }
 
 #[test]
-fn a_repeated_restore_is_rejected_unless_it_has_another_name() {
+fn a_restore_that_has_served_is_repeated_only_under_another_name() {
     let mut node = Node::standalone("");
     node.start();
     create(&node, "/backed-up");
@@ -97,6 +96,35 @@ fn a_repeated_restore_is_rejected_unless_it_has_another_name() {
             assert!(has(&node, "/backed-up"));
             node.stop();
         }
+    }
+}
+
+#[test]
+fn servers_that_were_restored_under_different_names_report_it_and_can_be_restored_again() {
+    let (mut ensemble, _) = used_ensemble("/backed-up");
+    let backup = back_up(&ensemble.nodes[0]);
+    let args = |name| format!("--new-ensemble={name} {backup}");
+    for (node, name) in ensemble.nodes.iter_mut().zip(["a", "b", "c"]) {
+        restore(node, &args(name));
+        node.spawn();
+    }
+    for node in &mut ensemble.nodes {
+        node.await_log("conflict (other-ensemble)");
+        let message = zkd(node, "status --timeout=30s", 1);
+        assert!(message.contains("under different names"), "{message}");
+        assert!(!node.log().contains("Check the addresses"));
+    }
+    stop(&mut ensemble.nodes);
+    // The first server has run under this name, but without a quorum.
+    for node in &ensemble.nodes {
+        restore(node, &args("a"));
+    }
+    ensemble.start_all();
+    assert!(ensemble.nodes.iter().all(|node| has(node, "/backed-up")));
+    stop(&mut ensemble.nodes);
+    for node in &ensemble.nodes {
+        let refusal = zkd(node, &format!("restore --replace {}", args("a")), 2);
+        assert!(refusal.contains(&args("a-2")), "{refusal}");
     }
 }
 

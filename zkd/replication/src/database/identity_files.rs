@@ -15,7 +15,7 @@ use zkd_proto::log::warn;
 
 use super::{DataDirs, SetAside, StartSettings};
 use crate::data_state::{DataReason, DataStatus, are_different_ids};
-use crate::identity::is_ensemble_id;
+use crate::identity::{RestoreOrigin, is_ensemble_id, shorten_restore_name};
 use crate::ids::Zxid;
 use crate::prng::Prng;
 use crate::storage::disk::{read_full, write_atomically};
@@ -53,6 +53,9 @@ pub struct IdentityRecord {
     /// The file identities of the newest snapshot and its spare log at the last clean stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     spare_file_ids: Option<(u64, u64)>,
+    /// The restore that wrote this database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreOrigin>,
 }
 
 impl IdentityRecord {
@@ -147,6 +150,8 @@ impl IdentityFiles {
             // An operator who copies the data to other servers has chosen it.
             conflict_at: stored.conflict_at.filter(|_| stored.server == server),
             stopped_at: None,
+            // The copy in `dataDir` may describe a database that was removed by hand.
+            restore: inner.restore.clone(),
             ..stored
         };
         Self {
@@ -398,11 +403,12 @@ pub fn restored_ensemble_id(tree: &DataTree, name: &str) -> String {
     format!("{id:016x}")
 }
 
-/// Gives `id` to directories into which a restore is being written.
-///
-/// # Errors
-/// If the disk fails.
-pub fn store_restored_id(dirs: &DataDirs<impl Disk>, id: &str) -> Result<(), StorageError> {
+/// Gives an id to directories into which `tree` is being restored under `name`.
+pub(super) fn store_restored_id(
+    dirs: &DataDirs<impl Disk>,
+    tree: &DataTree,
+    name: &str,
+) -> Result<(), StorageError> {
     let old = IdentityRecord::read(&dirs.parents, Dir::Snap).unwrap_or_default();
     let mut record = IdentityRecord {
         stateful_set: old.stateful_set,
@@ -410,7 +416,13 @@ pub fn store_restored_id(dirs: &DataDirs<impl Disk>, id: &str) -> Result<(), Sto
     };
     // Only the copy beside the snapshot gets the id: a repeated restore removes both together.
     copies(dirs).try_for_each(|(disk, dir)| record.store(disk, dir))?;
-    record.ensemble = Some(id.to_owned());
+    let ensemble = restored_ensemble_id(tree, name);
+    record.ensemble = Some(ensemble.clone());
+    record.restore = Some(RestoreOrigin {
+        ensemble,
+        name: shorten_restore_name(name),
+        zxid: tree.last_processed_zxid().0,
+    });
     record.store(&dirs.disk, Dir::Snap)
 }
 
@@ -440,7 +452,7 @@ fn find_replaced_logs(log_copy: &IdentityRecord, others: [&IdentityRecord; 2]) -
 }
 
 /// Returns true if `dir` has a complete file whose name starts with `prefix`.
-fn has_file(disk: &impl Disk, dir: Dir, prefix: &str) -> bool {
+pub(super) fn has_file(disk: &impl Disk, dir: Dir, prefix: &str) -> bool {
     let mut names = disk.list(dir).into_iter().flatten();
     names.any(|name| name.starts_with(prefix) && !name.ends_with(".tmp"))
 }

@@ -5,6 +5,7 @@
 //! wrote the directories. Threads and timers belong to the driver.
 
 mod identity_files;
+pub mod restore;
 mod set_aside;
 mod upkeep;
 
@@ -12,8 +13,7 @@ use std::io::ErrorKind;
 
 use zkd_proto::log;
 
-pub use self::identity_files::{IdentityFiles, IdentityRecord};
-pub use self::identity_files::{restored_ensemble_id, store_restored_id};
+pub use self::identity_files::{IdentityFiles, IdentityRecord, restored_ensemble_id};
 pub use self::set_aside::{SetAside, replace_database};
 pub use self::upkeep::{COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS};
 pub use self::upkeep::{SnapshotActivity, SnapshotPlan, Upkeep};
@@ -317,6 +317,7 @@ pub fn assess<D: Disk>(
         details: verdict.details,
         is_fatal: !verdict.may_start,
         is_access_denied: verdict.reason != DataReason::Intact && has_forbidden_file(&dirs.disk),
+        is_restore_mismatch: false,
     }
 }
 
@@ -349,8 +350,19 @@ pub fn discard<D: Disk>(
     dirs: &DataDirs<D>,
     aside: &mut impl SetAside<D>,
 ) -> Result<(), StorageError> {
+    if let Err(error) = restore::settle_current_id(dirs) {
+        log::warn!("{error}; continuing without this file");
+    }
+    discard_except(dirs, aside, |_| false)
+}
+
+fn discard_except<D: Disk>(
+    dirs: &DataDirs<D>,
+    aside: &mut impl SetAside<D>,
+    stays: impl Fn(&str) -> bool,
+) -> Result<(), StorageError> {
     let files = IdentityFiles::read(dirs, &StartSettings::default());
-    set_aside::move_database(&dirs.disk, aside, |_| false)?;
+    set_aside::move_database(&dirs.disk, aside, stays)?;
     files.store_as_empty(dirs)
 }
 

@@ -130,7 +130,9 @@ impl IdentityExchange {
                 "closed a quorum connection: the other server belongs to another ensemble \
                  ({theirs}) than this server ({own}); check the addresses of both"
             );
-            self.own.status.record_other_ensemble();
+            self.own
+                .status
+                .record_other_ensemble(own.describe_restore_mismatch(&theirs));
             self.actions.push(IdentityAction::Close(link));
             return false;
         }

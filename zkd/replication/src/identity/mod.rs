@@ -15,11 +15,24 @@ use serde::{Deserialize, Serialize};
 use zkd_proto::log;
 
 pub use self::exchange::{IdentityAction, IdentityExchange};
-use crate::data_state::{DataStatus, are_different_ids};
-use crate::ids::ServerId;
+use crate::data_state::{DataStatus, RESTORE_MISMATCH_ADVICE, are_different_ids};
+use crate::ids::{ServerId, Zxid};
 
 /// The last bytes of a message with a trailer. Invalid as UTF-8, so no member list ends with them.
 const MAGIC: &[u8] = b"\xffzkd-id\xff";
+/// Limit on a restore's name in a trailer, which is part of every vote.
+const RESTORE_NAME_CHARS_MAX: usize = 100;
+
+/// The `zkd restore --new-ensemble` that wrote an ensemble id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreOrigin {
+    /// The id that the restore wrote. The server may have given it up since.
+    pub(crate) ensemble: String,
+    /// The start of the restore's name, for messages.
+    pub(crate) name: String,
+    /// The last zxid of the backup.
+    pub(crate) zxid: i64,
+}
 
 /// The ensemble that a server belongs to, as far as the server can prove it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +49,9 @@ struct Identity {
     /// True if a crash of the sender would lose its id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_unstored: bool,
+    /// The restore that wrote the id. It only explains a rejection, and never causes one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restore: Option<RestoreOrigin>,
 }
 
 impl Identity {
@@ -51,6 +67,27 @@ impl Identity {
             || are_different_ids(self.stateful_set.as_ref(), other.stateful_set.as_ref())
             || has_left(self, other)
             || has_left(other, self)
+    }
+
+    /// Describes the difference if the servers' restores share only the backup or only the name.
+    /// Restores that share neither are unrelated.
+    fn describe_restore_mismatch(&self, other: &Self) -> Option<String> {
+        let (own, theirs) = self.restore.as_ref().zip(other.restore.as_ref())?;
+        match (own.zxid == theirs.zxid, own.name == theirs.name) {
+            (true, false) => Some(format!(
+                "the servers were restored under different names: {:?} here, and {:?} on the \
+                 other server",
+                own.name,
+                shorten_restore_name(&theirs.name)
+            )),
+            (false, true) => Some(format!(
+                "the servers were restored from different backups: up to zxid {} here, and up to \
+                 {} on the other server",
+                Zxid(own.zxid),
+                Zxid(theirs.zxid)
+            )),
+            _ => None,
+        }
     }
 
     /// Returns `message` followed by this identity as a trailer.
@@ -69,6 +106,11 @@ impl Identity {
         let is_valid = ids.all(|id| is_ensemble_id(id));
         is_valid.then_some((&rest[..start], identity))
     }
+}
+
+/// Returns the part of a restore's name that is stored, announced and logged.
+pub(crate) fn shorten_restore_name(name: &str) -> String {
+    name.chars().take(RESTORE_NAME_CHARS_MAX).collect()
 }
 
 /// Returns true if `text` has the form of an ensemble id.
@@ -95,6 +137,8 @@ pub struct SharedIdentity {
     pub stateful_set: Option<String>,
     /// The id that `zkd data keep --new-ensemble` has given up.
     pub left: Option<String>,
+    /// The last restore of this server's data.
+    pub restore: Option<RestoreOrigin>,
 }
 
 impl SharedIdentity {
@@ -105,6 +149,8 @@ impl SharedIdentity {
             is_unstored: facts.is_id_unstored,
             stateful_set: self.stateful_set.clone(),
             left: self.left.clone(),
+            restore: (self.restore.clone())
+                .filter(|it| Some(&it.ensemble) == facts.ensemble_id.as_ref()),
         }
     }
 
@@ -139,13 +185,19 @@ impl SharedIdentity {
         } else {
             format!("staying out of the ensemble of server {sid}")
         };
+        let mismatch = own.describe_restore_mismatch(&theirs);
+        let explanation = match &mismatch {
+            Some(mismatch) => format!(", because {mismatch}. {RESTORE_MISMATCH_ADVICE}"),
+            None => ". Check the addresses and the volumes of both. To discard a server's data \
+                     and let it join, stop it and run `zkd data discard`"
+                .to_owned(),
+        };
         log::warn!(
             %peer,
-            "{outcome}: it belongs to another ensemble ({theirs}) than this server ({own}). Check \
-             the addresses and the volumes of both. To discard a server's data and let it join, \
-             stop it and run `zkd data discard`"
+            "{outcome}: it belongs to another ensemble ({theirs}) than this server \
+             ({own}){explanation}"
         );
-        self.status.record_other_ensemble();
+        self.status.record_other_ensemble(mismatch);
         true
     }
 }
@@ -169,6 +221,37 @@ mod tests {
         assert!(own.conflicts_with(&identity(Some("a"), Some("staging/zk"))));
         assert!(!own.conflicts_with(&identity(None, Some("prod/zk"))));
         assert!(!own.conflicts_with(&Identity::default()));
+    }
+
+    #[test]
+    fn a_rejection_names_the_restores_only_if_they_are_related() {
+        let server = |id: &str, restored_id: &str, name: &str, zxid| {
+            let mut own = SharedIdentity::default();
+            own.status.facts().ensemble_id = Some(id.to_owned());
+            let (ensemble, name) = (restored_id.to_owned(), name.to_owned());
+            own.restore = Some(RestoreOrigin {
+                ensemble,
+                name,
+                zxid,
+            });
+            own
+        };
+        for (other, expected) in [
+            (
+                server("b", "b", "y\n", 1),
+                r#"names: "x" here, and "y\n" on"#,
+            ),
+            (server("b", "b", &"y".repeat(9000), 1), "different names"),
+            (server("b", "b", "x", 2), "backups: up to zxid 0x1 here"),
+            (server("b", "b", "y", 2), "addresses"),
+            (server("c", "b", "y", 1), "addresses"),
+        ] {
+            let (own, vote) = (server("a", "a", "x", 1), other.sign_payload(b"").unwrap());
+            assert!(own.rejects_frame(&vote, ServerId(2), ""));
+            let text = own.status.report().to_string();
+            assert!(text.contains(expected) && text.len() < 1000, "{text}");
+            assert_ne!(text.contains("addresses"), text.contains("--replace"));
+        }
     }
 
     #[test]

@@ -6,17 +6,19 @@
 //!
 //! | marker | meaning |
 //! |---|---|
+//! | `replace.incomplete` | A restore is moving the old database aside. No server starts. |
 //! | `copy.incomplete` | A backup or restore has begun. No server starts; it can be repeated. |
 //! | `backup.complete` | The snapshot is the whole database. |
 //! | `backup.restored` | The directory is a server's, so its logs may hold later transactions. |
 //!
-//! Each step renames the marker, so exactly one exists. Apache ZooKeeper ignores these files.
+//! Each step renames the marker, so a database has exactly one. Apache ZooKeeper ignores them.
 
 use super::disk::{Dir, Disk, DiskFile};
 use super::{IDENTITY_FILE, StorageError, epoch, snapshot, write_database};
 use crate::ids::Zxid;
 use crate::tree::DataTree;
 
+pub(crate) const REPLACING_MARKER_FILE: &str = "replace.incomplete";
 const INCOMPLETE_MARKER_FILE: &str = "copy.incomplete";
 const COMPLETE_MARKER_FILE: &str = "backup.complete";
 const RESTORED_MARKER_FILE: &str = "backup.restored";
@@ -91,18 +93,25 @@ pub fn begin<D: Disk>(disk: &D) -> Result<(), StorageError> {
             what: "refusing to overwrite existing data".to_owned(),
         });
     }
-    let failed = |action, name: &str, e| StorageError::io(action, &disk.path(Dir::Snap, name), e);
-    disk.create(Dir::Snap, INCOMPLETE_MARKER_FILE)
-        .and_then(|marker| marker.sync())
-        .and_then(|()| disk.sync_dir(Dir::Snap))
-        .map_err(|e| failed("create", INCOMPLETE_MARKER_FILE, e))?;
+    create_marker(disk, INCOMPLETE_MARKER_FILE)?;
     for name in list(disk, Dir::Snap)? {
-        if name != INCOMPLETE_MARKER_FILE {
+        if name != INCOMPLETE_MARKER_FILE && !name.starts_with(super::SET_ASIDE_PREFIX) {
             disk.remove(Dir::Snap, &name)
-                .map_err(|e| failed("remove", &name, e))?;
+                .map_err(|e| StorageError::io("remove", &disk.path(Dir::Snap, &name), e))?;
         }
     }
     Ok(())
+}
+
+/// Like [`begin`], for directories that `move_old_files` empties. The marker differs meanwhile, so
+/// that no later attempt removes an old snapshot as a leftover.
+pub(crate) fn begin_replacing<D: Disk>(
+    disk: &D,
+    move_old_files: impl FnOnce() -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    create_marker(disk, REPLACING_MARKER_FILE)?;
+    move_old_files()?;
+    rename_marker(disk, REPLACING_MARKER_FILE, INCOMPLETE_MARKER_FILE)
 }
 
 /// Makes the next leader of a restored ensemble choose an epoch above that of the configuration
@@ -150,7 +159,9 @@ pub fn finish<D: Disk>(
 /// Fails if a backup or restore into the directory did not finish.
 pub(super) fn reject_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
     let names = list(disk, Dir::Snap)?;
-    let marker = names.iter().find(|name| *name == INCOMPLETE_MARKER_FILE);
+    let marker = names
+        .iter()
+        .find(|name| [INCOMPLETE_MARKER_FILE, REPLACING_MARKER_FILE].contains(&name.as_str()));
     // Earlier builds wrote no marker, and left only the unfinished snapshot. A server would have
     // written `snapshot.0` or its epochs before any other snapshot.
     let unfinished = match &names[..] {
@@ -173,6 +184,13 @@ pub(super) fn mark_in_use<D: Disk>(disk: &D) -> Result<(), StorageError> {
         rename_marker(disk, COMPLETE_MARKER_FILE, RESTORED_MARKER_FILE)?;
     }
     Ok(())
+}
+
+fn create_marker<D: Disk>(disk: &D, name: &str) -> Result<(), StorageError> {
+    disk.create(Dir::Snap, name)
+        .and_then(|marker| marker.sync())
+        .and_then(|()| disk.sync_dir(Dir::Snap))
+        .map_err(|e| StorageError::io("create", &disk.path(Dir::Snap, name), e))
 }
 
 fn rename_marker<D: Disk>(disk: &D, from: &str, to: &str) -> Result<(), StorageError> {

@@ -16,7 +16,7 @@ use crate::jute::Record;
 use crate::record::persistence::FileHeader;
 
 /// Start of the names of spare logs, and of the markers of spare snapshots.
-pub(super) const PREFIX: &str = "spare.";
+pub(crate) const PREFIX: &str = "spare.";
 /// Number of bytes that are copied at a time.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 

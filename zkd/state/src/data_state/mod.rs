@@ -16,7 +16,7 @@ mod report;
 mod tests;
 
 pub use client_writes::{ClientWrites, has_no_client_changes};
-pub use report::{DataReport, DataStatus};
+pub use report::{DataReport, DataStatus, RESTORE_MISMATCH_ADVICE};
 
 use crate::ids::Epoch;
 use crate::quorum::QuorumVerifier;

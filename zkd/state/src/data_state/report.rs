@@ -12,6 +12,11 @@ use crate::ids::{ServerId, Zxid};
 /// Maximum size of [`DataFacts::servers_with_id`], because a sender chooses its own server id.
 const SERVERS_WITH_ID_MAX: usize = 4096;
 
+/// What to do about servers that were restored under different names or from different backups.
+pub const RESTORE_MISMATCH_ADVICE: &str = "If a quorum serves the wanted data, stop the other \
+    servers and run `zkd data discard` on them. Otherwise stop all servers, and run `zkd restore \
+    --replace --new-ensemble=NAME` on each, with the same backup and the same new NAME";
+
 impl DataState {
     /// Returns the stable name, as metrics and the manual have it.
     pub fn name(self) -> &'static str {
@@ -74,6 +79,8 @@ pub struct DataReport {
     pub is_fatal: bool,
     /// True if the server's user may not read one of the files.
     pub is_access_denied: bool,
+    /// True if the conflict is between servers that were restored differently.
+    pub is_restore_mismatch: bool,
 }
 
 impl DataReport {
@@ -99,6 +106,7 @@ impl fmt::Display for DataReport {
                 "This user may not read all of the files. Stop the server, and give dataDir and \
                  dataLogDir to its user with `chown -R`"
             }
+            _ if self.is_restore_mismatch => RESTORE_MISMATCH_ADVICE,
             DataReason::MixedIds => {
                 "If the snapshots are a copy of another ensemble that stays in use, run `zkd data \
                  keep --new-ensemble`. If that ensemble has moved here, run `zkd data keep`. \
@@ -137,6 +145,8 @@ pub struct DataFacts {
     pub was_synchronized: bool,
     /// True if a server with another id was rejected since this one was last synchronized.
     pub has_met_other_ensemble: bool,
+    /// How the restore of the last such server differs from this server's, if that explains its id.
+    pub restore_mismatch: Option<String>,
     /// The last zxid of a history that is in conflict with a leader's.
     pub conflict_zxid: Option<Zxid>,
     /// The last zxid of a stopped server, if `dataDir` alone has the history up to it.
@@ -161,16 +171,22 @@ impl DataStatus {
         } else {
             facts.reason
         };
+        let mismatch = (facts.restore_mismatch.as_ref()).filter(|_| facts.has_met_other_ensemble);
         DataReport {
             reason,
+            details: mismatch.cloned().unwrap_or_default(),
+            is_restore_mismatch: mismatch.is_some(),
             ensemble_id: facts.ensemble_id.clone(),
             ..DataReport::default()
         }
     }
 
     /// Records a rejected server of another ensemble. That is no conflict for a serving quorum.
-    pub fn record_other_ensemble(&self) {
-        self.update(|facts| facts.has_met_other_ensemble = !facts.is_synchronized);
+    pub fn record_other_ensemble(&self, restore_mismatch: Option<String>) {
+        self.update(|facts| {
+            facts.has_met_other_ensemble = !facts.is_synchronized;
+            facts.restore_mismatch = restore_mismatch;
+        });
     }
 
     /// Records whether an accepted message of `sid` had an ensemble id.

@@ -302,6 +302,7 @@ fn peer_handshake(
         status: Arc::clone(&metrics.data),
         stateful_set: pod.map(Pod::stateful_set),
         left: files.record.left_ensemble.clone(),
+        restore: files.record.restore.clone(),
     };
     let writer = IdentityWriter::start(files, dirs.clone(), Arc::clone(&metrics.data))
         .map_err(|error| ServeError::unexpected("failed to start the identity thread", &error))?;

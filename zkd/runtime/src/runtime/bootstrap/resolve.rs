@@ -161,6 +161,27 @@ impl StoppedData {
         Ok(aside.describe())
     }
 
+    /// Like [`Self::discard`], but no server starts until a restore has finished. Calls `report`
+    /// with where the files are, even if only some were moved.
+    ///
+    /// # Errors
+    /// If the disk fails. The call can then be repeated.
+    #[doc(hidden)]
+    pub fn discard_for_restore(
+        config: Option<&Config>,
+        dirs: &database::DataDirs<RealDisk>,
+        report: impl FnOnce(String),
+    ) -> Result<(), StorageError> {
+        let mut aside = DiscardedDirs::default();
+        let foreign_lists = config.map(files_of_other_ensemble).unwrap_or_default();
+        let result = database::restore::begin_replacing(dirs, &mut aside)
+            .and_then(|()| foreign_lists.iter().try_for_each(|it| aside.move_path(it)));
+        if let Some(place) = aside.describe() {
+            report(place);
+        }
+        result
+    }
+
     /// Moves the data aside, readable or not. Returns where the files are, if there were any.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use crate::peer::RestoreState;
 use crate::sim::Violation;
 use crate::sim::check::HistoryPoint;
 use crate::sim::data_faults::is_data_file;
-use crate::sim::profile::{LogPlace, RunProfile};
+use crate::sim::profile::RunProfile;
 use crate::sim::server::SimServer;
 use crate::sim::storage::{DroppedFiles, Job};
 use crate::sim::world::{Event, World};
@@ -36,15 +36,9 @@ impl Backup {
     fn restore_on(&self, server: &SimServer, profile: &RunProfile, name: Option<&str>) {
         let (disk, tree) = (&server.disk, self.tree());
         let views = server.views.as_ref().filter(|_| profile.spares > 0);
-        let version = views.map_or(0, |views| views.view.version());
+        let version = views.map(|views| views.view.version());
         backup::begin(disk)
-            .and_then(|()| backup::raise_epoch_above_config(disk, &tree, version))
-            .and_then(|()| {
-                let id = name.map(|name| database::restored_ensemble_id(&tree, name));
-                id.map(|id| database::store_restored_id(&server.dirs(profile), &id))
-                    .transpose()
-            })
-            .and_then(|_| backup::finish(disk, &tree, profile.log_place != LogPlace::DataDir))
+            .and_then(|()| database::restore::finish(&server.dirs(profile), &tree, name, version))
             .expect("an idle disk has no pending fault");
     }
 }

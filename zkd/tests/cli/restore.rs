@@ -1,0 +1,175 @@
+//! Tests restores that replace data, are refused, fail or are repeated.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use nix::unistd::Uid;
+use tempfile::TempDir;
+use zkd::storage::RealDisk;
+
+use super::files::{run, server_dir};
+use super::{RUNNING_COMMANDS, text};
+
+/// Returns a directory with a server's `data`, its `zoo.cfg` and the backup `copy`.
+fn backed_up_server() -> TempDir {
+    let dir = server_dir();
+    fs::write(
+        dir.path().join("zoo.cfg"),
+        "dataDir=data\nclientPort=2181\n",
+    )
+    .unwrap();
+    succeed(&dir, "backup data copy");
+    dir
+}
+
+fn succeed(dir: &TempDir, line: &str) -> String {
+    let (code, stdout, stderr) = run(dir, line);
+    assert_eq!(code, 0, "{line}: {stderr}");
+    stdout
+}
+
+/// Returns everything below `dir`, by relative path. A directory has no contents.
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let (name, path) = (PathBuf::from(entry.file_name()), entry.path());
+        found.extend(
+            contents(&path)
+                .into_iter()
+                .map(|it| (name.join(it.0), it.1)),
+        );
+        found.insert(name, fs::read(path).ok());
+    }
+    found
+}
+
+fn shell(dir: &TempDir, script: &str) -> Output {
+    let _running = RUNNING_COMMANDS.read().unwrap();
+    let script = format!(r#"zkd() {{ "$0" "$@"; }}; {script}"#);
+    let mut command = Command::new("sh");
+    command.args(["-c", &script, env!("CARGO_BIN_EXE_zkd")]);
+    command.current_dir(dir).output().unwrap()
+}
+
+/// Asserts that `script` fails and changes no file. Returns its error, which contains `expected`.
+fn assert_refused(dir: &TempDir, script: &str, expected: &str) -> String {
+    let before = contents(dir.path());
+    let output = shell(dir, script);
+    let error = text(&output.stderr);
+    assert!(
+        !output.status.success() && error.contains(expected),
+        "{script}: {error}"
+    );
+    assert!(contents(dir.path()) == before, "{script}");
+    error.to_owned()
+}
+
+fn run_suggested_command(dir: &TempDir, error: &str) {
+    let output = shell(dir, error.split('`').nth(1).unwrap());
+    assert!(output.status.success(), "{error}{}", text(&output.stderr));
+    assert_eq!(succeed(dir, "snapshot diff copy data"), "");
+}
+
+#[test]
+fn a_refused_replace_changes_nothing() {
+    let dir = backed_up_server();
+    for (setup, args, expected) in [
+        ("true", "typo zoo.cfg", "typo"),
+        ("true", "copy typo.cfg", "typo.cfg"),
+        ("echo ZKSN >snapshot.5", "snapshot.5 zoo.cfg", "snapshot.5"),
+        (
+            "sed s/=data/=new/ zoo.cfg >new.cfg",
+            "snapshot.5 new.cfg",
+            "snapshot.5",
+        ),
+        (
+            "echo dataLogDir=zoo.cfg/x >>new.cfg",
+            "copy new.cfg",
+            "zoo.cfg/x",
+        ),
+        ("mkdir data/version-2/x", "copy zoo.cfg", "move it away"),
+        ("rm data/version-2/log.*", "copy data", "dataLogDir"),
+    ] {
+        assert!(shell(&dir, setup).status.success());
+        assert_refused(&dir, &format!("zkd restore --replace {args}"), expected);
+    }
+    let data = dir.path().join("data");
+    let _server = RealDisk::open(&data, &data, false).unwrap();
+    assert_refused(&dir, "zkd restore --replace copy zoo.cfg", "running server");
+}
+
+#[test]
+fn a_replace_needs_the_permissions_of_the_owner_and_writes_its_files() {
+    let dir = backed_up_server();
+    let [data, version] = ["data", "data/version-2"].map(|it| dir.path().join(it));
+    let set_mode = |path: &Path, mode| fs::set_permissions(path, PermissionsExt::from_mode(mode));
+    if Uid::effective().is_root() {
+        set_mode(dir.path(), 0o755).unwrap();
+        for path in [&data, &version] {
+            chown(path, Some(4242), Some(4242)).unwrap();
+        }
+    }
+    for path in [&data, &version] {
+        set_mode(path, 0o500).unwrap();
+        assert_refused(&dir, "zkd restore --replace copy zoo.cfg", "write to");
+        set_mode(path, 0o700).unwrap();
+    }
+    succeed(&dir, "restore --replace copy zoo.cfg");
+    let owner = |path: &Path| path.metadata().unwrap().uid();
+    assert_eq!(owner(&version.join("snapshot.300000053")), owner(&data));
+}
+
+#[test]
+fn a_refusal_prints_a_command_that_works() {
+    for flag in ["", "--new-ensemble", r#"--new-ensemble="it's a \$name""#] {
+        for target in ["zoo.cfg", "data"] {
+            let dir = backed_up_server();
+            let script = format!("zkd restore {flag} copy {target}");
+            for _ in 0..3 {
+                run_suggested_command(&dir, &assert_refused(&dir, &script, "--replace"));
+                // A server that serves starts a transaction log.
+                fs::write(dir.path().join("data/version-2/log.300000054"), "").unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn a_restore_that_never_served_can_be_repeated() {
+    let dir = backed_up_server();
+    // Files are set aside there if `version-2` is a volume of its own.
+    fs::create_dir(dir.path().join("data/version-2/discarded.1")).unwrap();
+    for line in [
+        "restore --replace --new-ensemble=a copy zoo.cfg",
+        "restore --replace --new-ensemble=a copy data",
+        "restore --new-ensemble=a copy zoo.cfg",
+        "data discard zoo.cfg",
+        "restore --new-ensemble=a copy zoo.cfg",
+        "restore --replace --new-ensemble=b copy zoo.cfg",
+        "restore --replace --new-ensemble=a copy zoo.cfg",
+    ] {
+        succeed(&dir, line);
+    }
+    assert_refused(
+        &dir,
+        "zkd restore --new-ensemble=b copy zoo.cfg",
+        "contains data",
+    );
+}
+
+#[test]
+fn a_replace_that_fails_to_write_keeps_the_old_files_and_can_be_repeated() {
+    let dir = backed_up_server();
+    let old = contents(&dir.path().join("data/version-2"));
+    let script = "trap '' XFSZ; ulimit -f 1; zkd restore --replace --new-ensemble=a copy zoo.cfg";
+    let output = shell(&dir, script);
+    let error = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(3), "{error}");
+    assert!(error.contains("data/discarded.1"), "{error}");
+    assert_refused(&dir, "zkd check zoo.cfg", "did not finish");
+    run_suggested_command(&dir, error);
+    assert!(contents(&dir.path().join("data/discarded.1")) == old);
+}
