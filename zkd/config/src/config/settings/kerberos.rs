@@ -89,10 +89,10 @@ pub(super) const TABLE: &[Setting] = &[
     ),
     Setting {
         key: "server.realm",
-        source: LenientProperty,
+        source: super::SettingSource::ZooCfgOnly,
         expected_value_text: "the realm of the other servers",
         parse_and_store: |config, value| {
-            config.auth.kerberos.server_realm = Some(text(value)?);
+            config.auth.kerberos.server_realm = text(value);
             Some(())
         },
         format_value: |config| config.auth.kerberos.server_realm.clone(),
