@@ -49,6 +49,36 @@ const DEPENDENCIES: &[FeatureDependentKeys] = &[
         reason: "no client port uses TLS; set secureClientPort or client.portUnification=true",
     },
     FeatureDependentKeys {
+        keys: "ssl.client.keyStore.",
+        is_active: |_| false,
+        reason: "only clients use this store; the server presents ssl.keyStore",
+    },
+    FeatureDependentKeys {
+        keys: "ssl.trustStore.",
+        is_active: |config| config.tls.clients.server_trust_store.location.is_none(),
+        reason: "the server verifies clients with ssl.server.trustStore",
+    },
+    FeatureDependentKeys {
+        keys: "ssl.quorum.client.keyStore. ssl.quorum.server.trustStore.",
+        is_active: |config| config.tls.quorum || config.tls.port_unification,
+        reason: "the admin port uses only ssl.quorum.keyStore and ssl.quorum.trustStore",
+    },
+    FeatureDependentKeys {
+        keys: "ssl.server.trustStore.",
+        is_active: |config| config.tls.clients.server_trust_store.location.is_some(),
+        reason: "ssl.server.trustStore.location is not set",
+    },
+    FeatureDependentKeys {
+        keys: "ssl.quorum.server.trustStore.",
+        is_active: |config| config.tls.servers.server_trust_store.location.is_some(),
+        reason: "ssl.quorum.server.trustStore.location is not set",
+    },
+    FeatureDependentKeys {
+        keys: "ssl.quorum.client.keyStore.",
+        is_active: |config| config.tls.servers.client_key_store.location.is_some(),
+        reason: "ssl.quorum.client.keyStore.location is not set",
+    },
+    FeatureDependentKeys {
         keys: "ssl.crl.location",
         is_active: |config| config.tls.clients.crl,
         reason: "revocation is not checked; ssl.crl=true turns it on",
@@ -181,6 +211,26 @@ mod tests {
         assert!(warnings(&crl)[0].contains("ssl.crl.location has no effect: revocation"));
         assert_eq!(warnings(&format!("{crl}\nssl.crl=true")), [""; 0]);
         assert_eq!(warnings("initLimit=10\nsslQuorum=false"), [""; 0]);
+    }
+
+    #[test]
+    fn a_store_that_no_connection_uses_is_reported() {
+        let clients = "secureClientPort=2\nssl.keyStore.location=/k\nssl.trustStore.location=/t";
+        let stores = "ssl.quorum.keyStore.location=/k\nssl.quorum.trustStore.location=/t";
+        let admin = &*format!("{stores}\nadmin.enableServer=true\nadmin.forceHttps=true");
+        let quorum = &*format!("{stores}\nsslQuorum=true");
+        for (base, key, reason) in [
+            (clients, "client.keyStore.location", "only clients"),
+            (clients, "server.trustStore.location", "verifies clients"),
+            (clients, "server.trustStore.password", "is not set"),
+            (admin, "quorum.server.trustStore.location", "admin port"),
+            (quorum, "quorum.server.trustStore.password", "is not set"),
+            (quorum, "quorum.client.keyStore.password", "is not set"),
+        ] {
+            assert!(!warnings(base).concat().contains(reason), "{key}");
+            let found = warnings(&format!("{base}\nssl.{key}=x")).concat();
+            assert!(found.contains(reason), "{key}: {found}");
+        }
     }
 
     #[test]

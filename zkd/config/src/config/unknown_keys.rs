@@ -83,6 +83,11 @@ const NON_WEAKENING_SETTINGS: &str = "admin.forceHttps=true admin.needClientAuth
     authProvider. client.certReload kerberos.canonicalizeHostNames metricsProvider.httpPort \
     server.realm sslQuorumReloadCertFiles";
 
+/// Keys for which neither Apache nor any release of zkd applies `zookeeper.<key>` in `zoo.cfg`, so
+/// that such a line only causes a warning. An entry that ends with a dot is a prefix.
+const IGNORED_WITH_PREFIX: &str = "forceSync skipACL ssl.client.keyStore. ssl.server.trustStore. \
+    ssl.quorum.client.keyStore. ssl.quorum.server.trustStore.";
+
 /// Prefixes of keys outside the settings table that Apache reads only from `zoo.cfg`.
 const ZOO_CFG_ONLY_PREFIXES: &[&str] = &[
     "electionAlg",
@@ -296,8 +301,8 @@ pub(super) fn classify(property: &Property) -> KeyScope<'_> {
         };
     }
     if !property.is_jvm_flag {
-        // No release has applied these two.
-        return if has_prefix && matches!(name, "skipACL" | "forceSync") {
+        let mut ignored = IGNORED_WITH_PREFIX.split(' ');
+        return if has_prefix && ignored.any(|listed| listed_entry_matches_key(listed, name)) {
             KeyScope::Misplaced(
                 name,
                 "in zoo.cfg, write this key without the prefix \"zookeeper.\"",
@@ -481,7 +486,13 @@ mod tests {
             let error = crate::config::Config::parse(&text, "zoo.cfg").expect_err(line);
             assert!(error.to_string().contains("remove the prefix"), "{error}");
         }
-        for line in ["skipACL=yes", "forceSync=no", "admin.enableServer=false"] {
+        for line in [
+            "skipACL=yes",
+            "forceSync=no",
+            "admin.enableServer=false",
+            "ssl.server.trustStore.location=/t",
+            "ssl.quorum.client.keyStore.location=/k",
+        ] {
             assert_eq!(parse(&format!("zookeeper.{line}")).0, parse("").0, "{line}");
         }
         let overridden = parse("zookeeper.superUser=a\nsuperUser=b");

@@ -74,9 +74,14 @@ impl ClientOptions<'_> {
         let file = self.properties_file.map(read_properties).transpose()?;
         let file = file.as_ref().map(|(name, text)| (&name[..], &text[..]));
         let mut settings = ClientSettings::read(variables, file)?;
+        if self.cert.is_some() {
+            // This property would otherwise take precedence over the option.
+            settings.tls.client_key_store.location = None;
+        }
         for (option, store) in [
             (self.ca, &mut settings.tls.trust_store),
             (self.cert, &mut settings.tls.key_store),
+            (None, &mut settings.tls.client_key_store),
         ] {
             if let Some(file) = option {
                 store.location = Some(file.to_owned());

@@ -74,7 +74,8 @@ impl Default for TlsConfig {
 
 impl TlsConfig {
     /// Returns the admin port's TLS settings, if it has TLS. As in Apache, these are the quorum
-    /// settings with `admin.needClientAuth` in place of `clientAuth`.
+    /// settings with `admin.needClientAuth` in place of `clientAuth`, and without the stores for
+    /// one direction.
     #[must_use]
     pub fn admin_port_settings(&self, admin: &AdminConfig) -> Option<TlsSettings> {
         admin.has_https().then(|| TlsSettings {
@@ -86,6 +87,8 @@ impl TlsConfig {
             } else {
                 ClientAuth::None
             },
+            client_key_store: StoreFile::default(),
+            server_trust_store: StoreFile::default(),
             ..self.servers.clone()
         })
     }
@@ -106,6 +109,11 @@ pub struct TlsSettings {
     pub key_store: StoreFile,
     /// The trusted certificates (`trustStore.…`).
     pub trust_store: StoreFile,
+    /// Replaces `key_store` for outgoing connections, if it has a location (`client.keyStore.…`).
+    pub client_key_store: StoreFile,
+    /// Replaces `trust_store` for incoming connections, if it has a location
+    /// (`server.trustStore.…`).
+    pub server_trust_store: StoreFile,
     /// The highest TLS version to use (`protocol`).
     pub protocol: Option<String>,
     /// Explicit list of the enabled TLS versions (`enabledProtocols`).
@@ -146,6 +154,8 @@ impl TlsSettings {
             auth_line: "ssl.clientAuth=need",
             key_store: StoreFile::default(),
             trust_store: StoreFile::default(),
+            client_key_store: StoreFile::default(),
+            server_trust_store: StoreFile::default(),
             protocol: None,
             enabled_protocols: None,
             cipher_suites: None,
@@ -468,11 +478,19 @@ pub(super) const CLIENT_KEY_STORE_SETTINGS: &[Setting] =
     &store!("ssl.keyStore.", clients, key_store);
 pub(super) const CLIENT_TRUST_STORE_SETTINGS: &[Setting] =
     &store!("ssl.trustStore.", clients, trust_store);
+pub(super) const CLIENT_OUTGOING_KEY_STORE_SETTINGS: &[Setting] =
+    &store!("ssl.client.keyStore.", clients, client_key_store);
+pub(super) const CLIENT_INCOMING_TRUST_STORE_SETTINGS: &[Setting] =
+    &store!("ssl.server.trustStore.", clients, server_trust_store);
 pub(super) const CLIENT_TLS_SETTINGS: &[Setting] = &port_settings!("ssl.", clients);
 pub(super) const QUORUM_KEY_STORE_SETTINGS: &[Setting] =
     &store!("ssl.quorum.keyStore.", servers, key_store);
 pub(super) const QUORUM_TRUST_STORE_SETTINGS: &[Setting] =
     &store!("ssl.quorum.trustStore.", servers, trust_store);
+pub(super) const QUORUM_OUTGOING_KEY_STORE_SETTINGS: &[Setting] =
+    &store!("ssl.quorum.client.keyStore.", servers, client_key_store);
+pub(super) const QUORUM_INCOMING_TRUST_STORE_SETTINGS: &[Setting] =
+    &store!("ssl.quorum.server.trustStore.", servers, server_trust_store);
 pub(super) const QUORUM_TLS_SETTINGS: &[Setting] = &port_settings!("ssl.quorum.", servers);
 
 fn list(value: &str) -> Option<Vec<String>> {
@@ -530,11 +548,12 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
         .admin_port_settings(&config.admin)
         .filter(|_| config.admin.enabled);
     let admin_needs_trust = admin.as_ref().is_some_and(TlsSettings::needs_trust);
+    let has_separate_trust = tls.clients.server_trust_store.location.is_some();
     for (side, has_keys, has_trust, keys) in [
         (
             &tls.clients,
             for_clients,
-            for_clients && tls.clients.needs_trust(),
+            for_clients && tls.clients.needs_trust() && !has_separate_trust,
             &CLIENT_KEY_NAMES,
         ),
         (
@@ -560,6 +579,8 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
             let what = "missing: expected the file with the trusted CA certificates";
             let alternative = if side.is_for_clients() {
                 ", or ssl.clientAuth=none"
+            } else if for_servers && side.server_trust_store.location.is_some() {
+                "; ssl.quorum.server.trustStore applies only to incoming connections"
             } else if for_servers {
                 ""
             } else {
@@ -718,6 +739,15 @@ mod tests {
             assert!(read(bad).is_err(), "{bad}");
         }
         assert!(read("ssl.sslProvider=jdk").is_ok() && read("ssl.sslProvider=other").is_ok());
+    }
+
+    #[test]
+    fn a_server_trust_store_suffices_only_without_outgoing_connections() {
+        let stores = "ssl.keyStore.location=/k\nssl.server.trustStore.location=/t\n";
+        assert!(read(&format!("{stores}secureClientPort=2281")).is_ok());
+        let stores = stores.replace("ssl.", "ssl.quorum.");
+        let error = read(&format!("{stores}sslQuorum=true")).unwrap_err();
+        assert!(error.contains("only to incoming connections"), "{error}");
     }
 
     #[test]

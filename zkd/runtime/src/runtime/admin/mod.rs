@@ -117,13 +117,8 @@ fn client_trust_store(status: &StatusSource) -> Result<Option<Arc<ReloadableTrus
     let config = &status.startup_config;
     let needs_client_auth = config.admin.has_https() && config.admin.need_client_auth;
     let clients = &config.tls.clients;
-    let trust = clients
-        .trust_store
-        .location
-        .as_ref()
-        .filter(|_| needs_client_auth);
-    let trust = trust
-        .map(|_| ReloadableTrust::load_and_watch(clients))
+    let trust = (needs_client_auth && ReloadableTrust::is_configured(clients))
+        .then(|| ReloadableTrust::load_and_watch(clients))
         .transpose();
     trust.map_err(ServeError::invalid_config)
 }

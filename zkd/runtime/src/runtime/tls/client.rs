@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, ClientConnection, Error};
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, CertificateRole};
 use super::identity::Identities;
 use super::load_error::TlsLoadError;
+use super::stores::NamedStore;
 use super::validator::Validator;
 use super::{HostnameRules, algorithm_policy, client_config, error, load_validator};
 use crate::config::TlsSettings;
@@ -30,6 +31,8 @@ const READ_BYTES: usize = 16 << 10;
 pub struct TlsClient {
     config: Arc<ClientConfig>,
     prefix: &'static str,
+    /// The name of the key store, for messages.
+    key_store: String,
     /// Whether the server's certificate must name the host that was dialed.
     verifies_hostname: bool,
 }
@@ -46,16 +49,19 @@ impl TlsClient {
             return Err(TlsLoadError::ContextSupplier { prefix }.into());
         }
         let validator = if settings.trust_store.location.is_some() || settings.crl {
-            load_validator(settings)?
+            load_validator(settings, CertificateRole::Server)?
         } else {
             system_validator(settings)?
         };
-        let has_key = settings.key_store.location.is_some();
-        let identities = has_key.then(|| Identities::load(settings, key).map(Arc::new));
+        let role = CertificateRole::Client;
+        let key_store = NamedStore::key_store(settings, role);
+        let has_key = key_store.file.location.is_some();
+        let identities = has_key.then(|| Identities::load(settings, role, key).map(Arc::new));
         let config = client_config(settings, Arc::new(validator), identities.transpose()?)?;
         Ok(Self {
             config: Arc::new(config),
             prefix,
+            key_store: key_store.key,
             verifies_hostname: settings.hostname_verification,
         })
     }
@@ -91,7 +97,7 @@ impl TlsClient {
             socket,
             session: Arc::new(Mutex::new(session)),
             has_certificate: self.config.client_auth_cert_resolver.has_certs(),
-            prefix: self.prefix,
+            key_store: self.key_store.clone(),
             input: vec![0; READ_BYTES].into(),
             unread: 0..0,
         })
@@ -102,7 +108,7 @@ impl TlsClient {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
         let has_certificate = self.config.client_auth_cert_resolver.has_certs();
         let message = match tls {
-            Some(tls) => describe(tls, self.prefix, has_certificate),
+            Some(tls) => describe(tls, &self.key_store, has_certificate),
             None if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 "the TLS handshake timed out".to_owned()
             }
@@ -130,7 +136,7 @@ fn system_validator(settings: &TlsSettings) -> Result<Validator, TlsLoadError> {
 }
 
 /// Describes a TLS error with advice for the user of a client.
-fn describe(error: &Error, prefix: &str, has_certificate: bool) -> String {
+fn describe(error: &Error, key_store: &str, has_certificate: bool) -> String {
     match error {
         Error::InvalidMessage(_) => format!("the response is not TLS; {NO_TLS_HINT}"),
         Error::AlertReceived(
@@ -139,11 +145,12 @@ fn describe(error: &Error, prefix: &str, has_certificate: bool) -> String {
             | AlertDescription::HandshakeFailure,
         ) if !has_certificate => format!(
             "the server requires a client certificate; name the file with the certificate and \
-             its key ({prefix}keyStore.location)"
+             its key ({key_store}.location)"
         ),
         Error::AlertReceived(alert) if error::is_certificate_rejection(*alert) => format!(
-            "the server rejected the certificate in {prefix}keyStore.location ({}); check that \
-             it is valid and that its CA is in the server's ssl.trustStore.location",
+            "the server rejected the certificate in {key_store}.location ({}); check that \
+             it is valid and that its CA is in the server's ssl.trustStore.location, or in \
+             ssl.server.trustStore.location if that is set",
             error::alert_name(*alert)
         ),
         error if error::is_negotiation_failure(error) => {
@@ -159,7 +166,7 @@ pub struct SecureStream {
     socket: TcpStream,
     session: Arc<Mutex<ClientConnection>>,
     has_certificate: bool,
-    prefix: &'static str,
+    key_store: String,
     /// Buffer of bytes read from the socket, and the range of it that TLS has not consumed yet.
     input: Box<[u8]>,
     unread: std::ops::Range<usize>,
@@ -182,6 +189,7 @@ impl SecureStream {
             session: Arc::clone(&self.session),
             input: vec![0; READ_BYTES].into(),
             unread: 0..0,
+            key_store: self.key_store.clone(),
             ..*self
         })
     }
@@ -212,7 +220,7 @@ impl Read for SecureStream {
                 session.write_tls(&mut self.socket)?;
             }
             read.map_err(|error| {
-                let message = describe(&error, self.prefix, self.has_certificate);
+                let message = describe(&error, &self.key_store, self.has_certificate);
                 io::Error::new(ErrorKind::InvalidData, message)
             })?;
         }

@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription, CertificateError, Error};
 
+use super::certificate::CertificateRole;
+use super::stores::NamedStore;
 use crate::config::TlsSettings;
 
 /// Returns the error for a plaintext connection to a port that requires TLS.
@@ -32,32 +34,37 @@ pub(super) fn not_a_status_command() -> io::Error {
     io::Error::new(ErrorKind::PermissionDenied, message)
 }
 
-/// Turns the error of a failed handshake into a sentence.
-pub(super) fn explain(error: &io::Error, settings: &TlsSettings) -> io::Error {
+/// Turns the error of a failed handshake, in which this server had `role`, into a sentence.
+pub(super) fn explain(
+    error: &io::Error,
+    settings: &TlsSettings,
+    role: CertificateRole,
+) -> io::Error {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
     let Some(tls) = tls else {
         let message = format!("the connection closed during the TLS handshake: {error}");
         return io::Error::new(error.kind(), message);
     };
-    io::Error::new(ErrorKind::InvalidData, describe(tls, settings))
+    io::Error::new(ErrorKind::InvalidData, describe(tls, settings, role))
 }
 
-fn describe(error: &Error, settings: &TlsSettings) -> String {
+fn describe(error: &Error, settings: &TlsSettings, role: CertificateRole) -> String {
     let TlsSettings {
         prefix, auth_line, ..
     } = settings;
+    let key_store = NamedStore::key_store(settings, role).key;
     match error {
         Error::NoCertificatesPresented => {
             format!("the peer presented no certificate, which {auth_line} requires")
         }
         Error::AlertReceived(alert) if is_certificate_rejection(*alert) => format!(
             "the peer rejected this server's certificate ({}); check that the certificate in \
-             {prefix}keyStore is valid, names this host and has a CA that the peer trusts",
+             {key_store} is valid, names this host and has a CA that the peer trusts",
             alert_name(*alert)
         ),
         error if is_negotiation_failure(error) => format!(
             "the peer has no TLS version, cipher suite or key type in common with this server \
-             ({prefix}enabledProtocols, {prefix}ciphersuites, {prefix}keyStore)"
+             ({prefix}enabledProtocols, {prefix}ciphersuites, {key_store})"
         ),
         error => describe_generic(error),
     }

@@ -18,6 +18,7 @@ use super::hosts::HostnameRules;
 use super::keystore::{self, KeyEntry};
 use super::load_error::{StoreError, TlsLoadError};
 use super::signature::SigningKey;
+use super::stores::NamedStore;
 use super::validator::prefix_error_with_subject;
 use crate::config::TlsSettings;
 
@@ -39,15 +40,17 @@ struct Identity {
 }
 
 impl Identities {
-    /// Loads the key store. A PEM key may be in `key_file` instead of next to its certificate.
+    /// Loads the key store for `role`. A PEM key may be in `key_file` instead of next to its
+    /// certificate.
     pub(super) fn load(
         settings: &TlsSettings,
+        role: CertificateRole,
         key_file: Option<&Path>,
     ) -> Result<Self, TlsLoadError> {
-        let key = format!("{}keyStore", settings.prefix);
-        let source = keystore::describe_store_setting(&settings.key_store, &key);
+        let NamedStore { key, file } = NamedStore::key_store(settings, role);
+        let source = keystore::describe_store_setting(file, &key);
         let (mut entries, mut skipped) = (Vec::new(), Vec::new());
-        for entry in keystore::read_private_keys(&settings.key_store, key_file, &key)? {
+        for entry in keystore::read_private_keys(file, key_file, &key)? {
             match entry.and_then(|entry| Identity::new(entry, algorithm_policy(settings))) {
                 Ok(identity) => entries.push(identity),
                 Err(reason) => skipped.push(reason),
@@ -75,15 +78,13 @@ impl Identities {
         &entry.expect("there is at least one entry").chain
     }
 
-    /// Returns warnings about skipped entries and about the purpose of those chosen for `roles`.
-    pub(super) fn warnings(&self, roles: &[CertificateRole]) -> Vec<String> {
+    /// Returns warnings about skipped entries and about the purpose of the one chosen for `role`.
+    pub(super) fn warnings(&self, role: CertificateRole) -> Vec<String> {
         let skipped = self.skipped.iter();
         let skipped = skipped.map(|it| format!("ignoring an entry: {it}"));
-        let misused = roles.iter().filter_map(|&role| {
-            let leaf = &self.preferred_chain(role)[0];
-            let defect = leaf.check_purpose(role).err()?;
-            Some(prefix_error_with_subject(leaf)(defect).to_string())
-        });
+        let leaf = &self.preferred_chain(role)[0];
+        let defect = leaf.check_purpose(role).err();
+        let misused = defect.map(|it| prefix_error_with_subject(leaf)(it).to_string());
         let with_source = |warning| format!("{}: {warning}", self.source);
         skipped.chain(misused).map(with_source).collect()
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
+use super::certificate::CertificateRole;
 use super::identity::Identities;
 use super::{STATUS_PROTOCOL, client_config, own_certificates_validator};
 use crate::config::TlsSettings;
@@ -22,7 +23,7 @@ impl LocalTlsClient {
     /// # Errors
     /// A sentence that names the file that cannot be used, and the reason.
     pub fn from_settings(settings: &TlsSettings) -> Result<Self, String> {
-        let identities = Arc::new(Identities::load(settings, None)?);
+        let identities = Arc::new(Identities::load(settings, CertificateRole::Server, None)?);
         let validator = own_certificates_validator(&identities, settings);
         let config = client_config(settings, validator, Some(identities))?;
         Ok(Self(Arc::new(config)))

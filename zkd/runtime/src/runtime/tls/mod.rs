@@ -28,6 +28,7 @@ mod report;
 mod revocation;
 mod same_subject;
 mod signature;
+mod stores;
 mod subject;
 #[cfg(test)]
 pub(super) mod tests;
@@ -65,6 +66,7 @@ pub(super) use self::reload::{Reloadable, expiry_metric};
 pub(super) use self::report::own_certificate_errors;
 pub use self::report::{TlsReport, check_tls, tls_problems};
 use self::revocation::RevocationLists;
+use self::stores::NamedStore;
 pub(super) use self::subject::subject;
 use self::validator::Validator;
 use self::verifier::PeerVerifier;
@@ -99,13 +101,40 @@ pub(super) struct TlsContext {
     server: Arc<ServerConfig>,
     /// The configuration for [`STATUS_PROTOCOL`], on the client port only.
     status_alpn_config: Option<Arc<ServerConfig>>,
-    /// The configuration for outgoing connections, between servers only.
-    client: Option<Arc<ClientConfig>>,
+    /// The keys for incoming connections.
     identities: Arc<Identities>,
+    /// The trust store for incoming connections, unless `clientAuth` is `none`.
     validator: Option<Arc<Validator>>,
+    /// The state for outgoing connections, between servers only.
+    outgoing: Option<OutgoingTls>,
     handshake_limiter: HandshakeLimiter,
-    /// The ends of a connection that this server can be.
-    roles: &'static [CertificateRole],
+}
+
+/// The configuration for outgoing connections, with the stores that it uses.
+#[derive(Debug)]
+struct OutgoingTls {
+    config: Arc<ClientConfig>,
+    identities: Arc<Identities>,
+    validator: Arc<Validator>,
+}
+
+/// This server's keys for one end of a connection.
+struct OwnCertificate<'a> {
+    role: CertificateRole,
+    identities: &'a Identities,
+    /// The trust store with which a member that has the same settings verifies them, if any.
+    validator: Option<&'a Validator>,
+}
+
+impl OwnCertificate<'_> {
+    /// Returns the reason why a member that has the same settings rejects the certificate.
+    fn rejection(&self) -> Option<ChainError> {
+        let chain = self.identities.preferred_chain(self.role);
+        let ders: Vec<_> = chain.iter().map(|it| it.der.clone()).collect();
+        let (leaf, issuers) = ders.split_first()?;
+        let validator = self.validator?;
+        (validator.validate(leaf, issuers, self.role, ASN1Time::now())).err()
+    }
 }
 
 impl ReloadableTls {
@@ -131,7 +160,7 @@ impl ReloadableTls {
                     TlsMode::TlsOnly => Err(error::tls_required_error(self.settings())),
                 };
             }
-            let explain = |error| error::explain(&error, self.settings());
+            let explain = |error| error::explain(&error, self.settings(), CertificateRole::Server);
             let start = LazyConfigAcceptor::new(Acceptor::default(), stream);
             let start = start.await.map_err(explain)?;
             let context = self.current();
@@ -161,16 +190,16 @@ impl ReloadableTls {
     pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let address = stream.peer_addr()?.ip();
         let context = self.current();
-        let client = context
-            .client
+        let outgoing = context
+            .outgoing
             .as_ref()
             .expect("quorum settings have a client configuration");
-        let connector = TlsConnector::from(Arc::clone(client));
+        let connector = TlsConnector::from(Arc::clone(&outgoing.config));
         let handshake = async {
             let name = ServerName::IpAddress(address.into());
             let secure = connector.connect(name, stream).await;
-            let secure = secure.map_err(|error| error::explain(&error, self.settings()))?;
-            Ok(secure.into())
+            let explain = |error| error::explain(&error, self.settings(), CertificateRole::Client);
+            Ok(secure.map_err(explain)?.into())
         };
         self.with_timeout(handshake).await
     }
@@ -207,7 +236,7 @@ pub(super) type ReloadableTrust = Reloadable<ClientTrust>;
 
 impl FromFiles for ClientTrust {
     fn read(settings: &TlsSettings) -> Result<Self, TlsLoadError> {
-        let validator = load_validator(settings)?;
+        let validator = load_validator(settings, CertificateRole::Client)?;
         Ok(Self { validator })
     }
 
@@ -217,6 +246,12 @@ impl FromFiles for ClientTrust {
 }
 
 impl ReloadableTrust {
+    /// Returns true if `settings` have a trust store for the certificates of clients.
+    pub(super) fn is_configured(settings: &TlsSettings) -> bool {
+        let store = NamedStore::trust_store(settings, CertificateRole::Client);
+        store.file.location.is_some()
+    }
+
     /// Validates a client's chain, leaf first.
     ///
     /// # Errors
@@ -228,16 +263,62 @@ impl ReloadableTrust {
     }
 }
 
+impl TlsContext {
+    /// Loads the stores for outgoing connections. A store that incoming connections use too is not
+    /// read again, because the file could have changed in between.
+    fn read_outgoing(&self, settings: &TlsSettings) -> Result<OutgoingTls, TlsLoadError> {
+        let identities = match settings.client_key_store.location {
+            None => Arc::clone(&self.identities),
+            Some(_) => Arc::new(Identities::load(settings, CertificateRole::Client, None)?),
+        };
+        let validator = match (&self.validator, &settings.server_trust_store.location) {
+            (Some(shared), None) => Arc::clone(shared),
+            _ => Arc::new(load_validator(settings, CertificateRole::Server)?),
+        };
+        let config = client_config(
+            settings,
+            Arc::clone(&validator),
+            Some(Arc::clone(&identities)),
+        )?;
+        Ok(OutgoingTls {
+            config: Arc::new(config),
+            identities,
+            validator,
+        })
+    }
+
+    /// Returns the certificate for incoming connections, and then any for outgoing ones.
+    fn own_certificates(&self) -> impl Iterator<Item = OwnCertificate<'_>> {
+        let as_server = OwnCertificate {
+            role: CertificateRole::Server,
+            identities: &self.identities,
+            validator: self.outgoing.as_ref().map(|it| &*it.validator),
+        };
+        let as_client = self.outgoing.as_ref().map(|outgoing| OwnCertificate {
+            role: CertificateRole::Client,
+            identities: &outgoing.identities,
+            validator: self.validator.as_deref(),
+        });
+        std::iter::once(as_server).chain(as_client)
+    }
+
+    fn validators(&self) -> impl Iterator<Item = &Validator> {
+        let outgoing = self.outgoing.iter().map(|it| &*it.validator);
+        outgoing.chain(self.validator.as_deref())
+    }
+}
+
 impl FromFiles for TlsContext {
     fn read(settings: &TlsSettings) -> Result<Self, TlsLoadError> {
-        let identities = Arc::new(Identities::load(settings, None)?);
-        let validator = settings.needs_trust().then(|| load_validator(settings));
-        let validator = validator.transpose()?.map(Arc::new);
-        let verifier = validator.clone().and_then(|it| match settings.client_auth {
+        let identities = Arc::new(Identities::load(settings, CertificateRole::Server, None)?);
+        let validator = match settings.client_auth {
             ClientAuth::None => None,
-            ClientAuth::Want => Some(PeerVerifier::new(it, false)),
-            ClientAuth::Need => Some(PeerVerifier::new(it, true)),
-        });
+            _ => Some(Arc::new(load_validator(settings, CertificateRole::Client)?)),
+        };
+        let is_mandatory = settings.client_auth == ClientAuth::Need;
+        let verifier = validator
+            .clone()
+            .map(|it| PeerVerifier::new(it, is_mandatory));
         let server = server_config(settings, verifier, &identities)?;
         let status = settings.is_for_clients().then(|| {
             let verifier =
@@ -246,34 +327,28 @@ impl FromFiles for TlsContext {
             config.alpn_protocols = vec![STATUS_PROTOCOL.to_vec()];
             Ok::<_, TlsLoadError>(config)
         });
-        let client = validator.clone().filter(|_| settings.dials);
-        let client = client.map(|it| client_config(settings, it, Some(Arc::clone(&identities))));
-        Ok(Self {
+        let mut context = Self {
             server: Arc::new(server),
             status_alpn_config: status.transpose()?.map(Arc::new),
-            client: client.transpose()?.map(Arc::new),
             identities,
             validator,
+            outgoing: None,
             handshake_limiter: HandshakeLimiter::default(),
-            roles: match settings.dials {
-                true => &[CertificateRole::Server, CertificateRole::Client],
-                false => &[CertificateRole::Server],
-            },
-        })
+        };
+        if settings.dials {
+            context.outgoing = Some(context.read_outgoing(settings)?);
+        }
+        Ok(context)
     }
 
     /// Members usually share a trust store. A certificate that it rejects would go unnoticed until
     /// the next election, and then prevent it.
     fn objection(&self, previous: &Self) -> Option<String> {
-        let validator = self.validator.as_ref().filter(|_| self.client.is_some())?;
-        let rejection = |context: &Self| {
-            let role = CertificateRole::Server;
-            let chain = context.identities.preferred_chain(role);
-            let ders: Vec<_> = chain.iter().map(|it| it.der.clone()).collect();
-            let (leaf, issuers) = ders.split_first()?;
-            (validator.validate(leaf, issuers, role, ASN1Time::now())).err()
-        };
-        let error = rejection(self).filter(|_| rejection(previous).is_none())?;
+        let mut pairs = self.own_certificates().zip(previous.own_certificates());
+        let error = pairs.find_map(|(new, mut old)| {
+            old.validator = new.validator;
+            new.rejection().filter(|_| old.rejection().is_none())
+        })?;
         Some(format!(
             "this server's trust store accepts its previous certificate, but not the new one \
              ({error}); update the trust stores, or send SIGHUP to load it anyway"
@@ -281,16 +356,13 @@ impl FromFiles for TlsContext {
     }
 
     fn validities(&self) -> Vec<Validity> {
-        let mut chains: Vec<_> = (self.roles.iter())
-            .map(|&role| self.identities.preferred_chain(role))
-            .collect();
-        chains.dedup_by_key(|chain| chain.as_ptr());
-        let (source, validator) = (&self.identities.source, self.validator.as_ref());
-        let mut found = validator.map_or_else(Vec::new, |it| it.crl_validities());
-        for chain in chains {
+        let mut found = Vec::from_iter(self.validators().flat_map(Validator::crl_validities));
+        for own in self.own_certificates() {
+            let source = &own.identities.source;
+            let validator = own.validator.or_else(|| self.validators().next());
             let mut kind = ExpiringKind::Certificate;
             // The path ends at the first trusted CA, whatever else the key store lists.
-            for certificate in chain {
+            for certificate in own.identities.preferred_chain(own.role) {
                 found.push(Validity::of_certificate(source, certificate, kind));
                 kind = ExpiringKind::Ca;
                 if let Some(anchor) = validator.and_then(|it| it.issuer_validity(certificate)) {
@@ -299,12 +371,24 @@ impl FromFiles for TlsContext {
                 }
             }
         }
-        found
+        without_duplicates(found)
     }
 
     fn unchanging_warnings(&self) -> Vec<String> {
-        self.identities.warnings(self.roles)
+        let certificates = self.own_certificates();
+        without_duplicates(certificates.flat_map(|own| own.identities.warnings(own.role)))
     }
+}
+
+/// Keeps the first of equal items, which arise where both directions use the same store.
+fn without_duplicates<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut kept = Vec::new();
+    for item in items {
+        if !kept.contains(&item) {
+            kept.push(item);
+        }
+    }
+    kept
 }
 
 fn server_config(
@@ -366,15 +450,17 @@ fn own_certificates_validator(identities: &Identities, settings: &TlsSettings) -
     Arc::new(Validator::pinned(source, leaves.collect(), policy))
 }
 
-/// Loads the trust store and, with `crl=true`, the revocation lists.
-fn load_validator(settings: &TlsSettings) -> Result<Validator, TlsLoadError> {
+/// Loads the trust store for peers in `peer_role` and, with `crl=true`, the revocation lists.
+fn load_validator(
+    settings: &TlsSettings,
+    peer_role: CertificateRole,
+) -> Result<Validator, TlsLoadError> {
     let prefix = settings.prefix;
-    let key = format!("{prefix}trustStore");
-    let trusted = keystore::read_trusted_certificates(&settings.trust_store, &key)?;
+    let NamedStore { key, file } = NamedStore::trust_store(settings, peer_role);
+    let trusted = keystore::read_trusted_certificates(file, &key)?;
     let mut revocations = None;
     if settings.crl {
-        let mut lists =
-            keystore::read_revocation_lists(settings.trust_store.location.as_deref(), &key)?;
+        let mut lists = keystore::read_revocation_lists(file.location.as_deref(), &key)?;
         if let Some(path) = &settings.crl_location {
             let key = format!("{prefix}crl");
             let more = keystore::read_revocation_lists(Some(path), &key)?;
@@ -388,7 +474,7 @@ fn load_validator(settings: &TlsSettings) -> Result<Validator, TlsLoadError> {
         }
         revocations = Some(RevocationLists::new(prefix, lists));
     }
-    let source = keystore::describe_store_setting(&settings.trust_store, &key);
+    let source = keystore::describe_store_setting(file, &key);
     Validator::new(source, trusted, revocations, algorithm_policy(settings))
 }
 

@@ -16,6 +16,7 @@ use zkd_proto::log::{error, info, warn};
 use super::expiry::{self, Validity};
 use super::keystore;
 use super::load_error::TlsLoadError;
+use super::stores::NamedStore;
 use crate::config::TlsSettings;
 
 /// Interval between checks of the files. Certificates are renewed days before they expire.
@@ -118,15 +119,17 @@ impl<T: FromFiles> Reloadable<T> {
     pub(in crate::runtime) fn load_and_watch(
         settings: &TlsSettings,
     ) -> Result<Arc<Self>, TlsLoadError> {
-        let stores = [&settings.key_store, &settings.trust_store];
-        let stores = stores
-            .into_iter()
-            .flat_map(|store| [&store.location, &store.password_path]);
+        let (key_stores, trust_stores) = NamedStore::all_of_server(settings);
+        let stores = key_stores.iter().chain(&trust_stores);
+        let stores = stores.flat_map(|it| [&it.file.location, &it.file.password_path]);
+        let key_files = key_stores
+            .iter()
+            .filter_map(|it| keystore::key_path_of_tls_secret(it.file));
         let files: Vec<PathBuf> = stores
             .chain([&settings.crl_location])
             .flatten()
             .cloned()
-            .chain(keystore::key_path_of_tls_secret(&settings.key_store))
+            .chain(key_files)
             .collect();
         let stamps = files.iter().map(|file| FileStamp::of(file)).collect();
         let current = Arc::new(T::read(settings)?);

@@ -2,13 +2,12 @@
 
 use std::net::{Ipv4Addr, ToSocketAddrs};
 
-use x509_parser::time::ASN1Time;
-
 use super::certificate::{Certificate, CertificateRole};
 use super::rejection::ChainError;
 use super::reload::FromFiles;
-use super::{ClientTrust, HostnameRules, TlsContext};
-use crate::config::{ClientAuth, Config};
+use super::stores::NamedStore;
+use super::{ClientTrust, HostnameRules, OwnCertificate, ReloadableTrust, TlsContext};
+use crate::config::{Config, TlsSettings};
 
 /// Summary of the key stores and trust stores that a server would load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,44 +37,43 @@ pub fn check_tls(config: &Config) -> Result<TlsReport, String> {
     let mut report = TlsReport::default();
     for side in sides.into_iter().flatten() {
         let context = TlsContext::read(side)?;
-        report.add(side.prefix, "keyStore", context.identities.leaves());
-        let trusted = context.validator.iter().flat_map(|it| it.trusted());
-        report.add(side.prefix, "trustStore", trusted);
+        report.add_stores(side, &context);
         report.warnings.extend(context.warnings());
     }
     // The admin server takes `x509` identities from the clients' trust store.
     let is_loaded = for_clients && tls.clients.needs_trust();
     let is_needed = admin.is_some() && config.admin.need_client_auth;
-    if is_needed && !is_loaded && tls.clients.trust_store.location.is_some() {
+    if is_needed && !is_loaded && ReloadableTrust::is_configured(&tls.clients) {
         let trust = ClientTrust::read(&tls.clients)?;
-        report.add(tls.clients.prefix, "trustStore", trust.validator.trusted());
+        let store = NamedStore::trust_store(&tls.clients, CertificateRole::Client);
+        report.add(&store, trust.validator.trusted());
         report.warnings.extend(trust.warnings());
     }
     Ok(report)
 }
 
 /// Returns the reasons why a member with this server's settings would reject this server's
-/// certificate. Its trust store is taken to be the same.
+/// certificates. Its trust stores are taken to be the same.
 pub(in crate::runtime) fn own_certificate_errors(config: &Config) -> Vec<String> {
     let settings = &config.tls.servers;
     let has_peers = config.tls.quorum && config.servers.servers.len() > 1;
     let Some(Ok(context)) = has_peers.then(|| TlsContext::read(settings)) else {
         return Vec::new();
     };
-    let mut roles = vec![CertificateRole::Server];
-    roles.extend((settings.client_auth != ClientAuth::None).then_some(CertificateRole::Client));
-    let rejection = |role| {
-        let chain = context.identities.preferred_chain(role);
-        let ders: Vec<_> = chain.iter().map(|it| it.der.clone()).collect();
-        let validator = context.validator.as_ref()?;
-        let error = validator
-            .validate(&ders[0], &ders[1..], role, ASN1Time::now())
-            .err()?;
+    let explain = |source: &str, reason: String| {
+        format!("{source}: the other members would reject this server: {reason}")
+    };
+    let rejection = |own: OwnCertificate<'_>| {
+        let (error, leaf) = (
+            own.rejection()?,
+            &own.identities.preferred_chain(own.role)[0],
+        );
         // With self-signed certificates, a trust store needs only those of the other members.
         let is_untrusted = !matches!(error, ChainError::Certificate(_));
-        (!is_untrusted || !chain[0].is_signed_by(&chain[0])).then(|| error.to_string())
+        (!is_untrusted || !leaf.is_signed_by(leaf))
+            .then(|| explain(&own.identities.source, error.to_string()))
     };
-    let mut errors: Vec<_> = roles.into_iter().filter_map(rejection).collect();
+    let mut errors: Vec<_> = context.own_certificates().filter_map(rejection).collect();
     errors.dedup();
     let leaf = &context.identities.preferred_chain(CertificateRole::Server)[0].der;
     let rules = HostnameRules::from_config(config);
@@ -86,12 +84,11 @@ pub(in crate::runtime) fn own_certificate_errors(config: &Config) -> Vec<String>
             let address = found
                 .next()
                 .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
-            errors.extend(rules.verify_server(leaf, host, address).err());
+            let mismatch = rules.verify_server(leaf, host, address).err();
+            errors.extend(mismatch.map(|it| explain(&context.identities.source, it)));
         }
     }
-    let source = &context.identities.source;
-    let explain = |it| format!("{source}: the other members would reject this server: {it}");
-    errors.into_iter().map(explain).collect()
+    errors
 }
 
 /// Returns the error or the warnings of [`check_tls`].
@@ -101,16 +98,33 @@ pub fn tls_problems(config: &Config) -> Vec<String> {
 }
 
 impl TlsReport {
+    /// Lists each store of `context` once.
+    fn add_stores(&mut self, settings: &TlsSettings, context: &TlsContext) {
+        use CertificateRole::{Client, Server};
+        let keys = |role| NamedStore::key_store(settings, role);
+        let trust = |role| NamedStore::trust_store(settings, role);
+        self.add(&keys(Server), context.identities.leaves());
+        if let Some(outgoing) = &context.outgoing {
+            self.add(&trust(Server), outgoing.validator.trusted());
+            if keys(Client) != keys(Server) {
+                self.add(&keys(Client), outgoing.identities.leaves());
+            }
+        }
+        if context.outgoing.is_none() || trust(Client) != trust(Server) {
+            let trusted = context.validator.iter().flat_map(|it| it.trusted());
+            self.add(&trust(Client), trusted);
+        }
+    }
+
     fn add<'a>(
         &mut self,
-        prefix: &str,
-        store: &str,
+        store: &NamedStore<'_>,
         certificates: impl IntoIterator<Item = &'a Certificate>,
     ) {
         for certificate in certificates {
             let kind = if certificate.is_ca() { "CA, " } else { "" };
             let end = certificate.fields().validity().not_after;
-            let line = format!("{prefix}{store}: {certificate} ({kind}expires {end})");
+            let line = format!("{}: {certificate} ({kind}expires {end})", store.key);
             self.certificate_lines.push(line);
         }
     }

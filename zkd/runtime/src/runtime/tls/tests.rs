@@ -104,7 +104,7 @@ async fn pair() -> (TcpStream, TcpStream) {
 
 /// Runs a handshake, and returns the results of the connecting and the accepting side. The
 /// connecting side learns of a rejection only with its first read.
-async fn handshake(
+pub(super) async fn handshake(
     client: &ReloadableTls,
     server: &ReloadableTls,
 ) -> (Result<(), String>, Result<(), String>) {
@@ -114,10 +114,9 @@ async fn handshake(
             .connect(dialled)
             .await
             .map_err(|error| error.to_string())?;
-        let got = stream
-            .read_u8()
-            .await
-            .map_err(|error| error::explain(&error, client.settings()).to_string())?;
+        let got = stream.read_u8().await.map_err(|error| {
+            error::explain(&error, client.settings(), CertificateRole::Client).to_string()
+        })?;
         assert_eq!(got, 7);
         Ok(())
     };
@@ -169,7 +168,7 @@ async fn all_store_formats_interoperate() {
 fn load_keys(file: &StoreFile) -> Result<Identities, TlsLoadError> {
     let mut settings = TlsConfig::default().clients;
     settings.key_store = file.clone();
-    Identities::load(&settings, None)
+    Identities::load(&settings, CertificateRole::Server, None)
 }
 
 #[test]
