@@ -19,6 +19,7 @@ SLOWEST = (
     "mixed-apache",
     "mixed-zkd",
     "tls",
+    "newest",
     "differences-ensemble-apache",
     "quorum-auth",
     "quorum",

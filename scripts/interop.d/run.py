@@ -38,6 +38,8 @@ import test_history  # noqa: E402,F401
 import test_lab  # noqa: E402,F401
 import test_tls  # noqa: E402,F401
 import test_tls_matrix  # noqa: E402,F401
+import test_tls_stores  # noqa: E402,F401
+import test_protection  # noqa: E402,F401
 import test_quorum_auth  # noqa: E402,F401
 import test_kerberos  # noqa: E402
 import test_monitors  # noqa: E402,F401
@@ -84,7 +86,7 @@ MIXED = {
     "mixed-keeper": lambda run: None,
     "mixed-leadership": lambda run: Ensemble(run, "mixed-leadership", ["zkd", "zkd", "zkd", "zkd", "apache"], keys=LONG_SESSIONS),
     "mixed-apache": lambda run: Ensemble(run, "mixed-apache", ["apache", "apache", "zkd"], keys=SMALL),
-    "mixed-zkd": lambda run: Ensemble(run, "mixed-zkd", ["zkd", "zkd", "apache"], keys=SMALL, release="apache-3.10"),
+    "mixed-zkd": lambda run: Ensemble(run, "mixed-zkd", ["zkd", "zkd", "apache"], keys=SMALL, release=servers.NEWEST_RELEASE),
 }
 
 
@@ -121,12 +123,17 @@ def main():
             makers["oracle"] = lambda run: None
             makers["leadership"] = lambda run: Ensemble(run, "leadership", [kind] * 5, keys=LONG_SESSIONS)
             makers["tls"] = lambda run: None
+            makers["newest"] = lambda run: None
             makers["quorum-auth"] = lambda run: None
             makers["kerberos-faults"] = lambda run: None
             makers["monitors"] = lambda run: None
             makers |= MIXED
             if unselected := {group for group, _ in registered()} - makers.keys():
                 sys.exit(f"no ensemble runs the tests of the group {min(unselected)}; add it to {__file__}")
+            if os.environ.get("APACHE") and tuple(map(int, servers.apache_version().split(".")[:2])) < (3, 10):
+                del makers["newest"]
+                if not args.group:
+                    print("skipped: the group newest needs Apache ZooKeeper 3.10 or newer", file=sys.stderr)
         if args.server == "all" or os.environ.get("APACHE"):
             if not servers.is_apache_38():
                 test_tls_matrix.KINDS.append("apache")
@@ -156,7 +163,7 @@ def main():
         os.rmdir(directory)
         return 0
     if not args.group:
-        newer = "" if os.environ.get("APACHE") else f" ({servers.downloads.ZOOKEEPER_VERSIONS['apache-3.10']} in mixed-zkd)"
+        newer = "" if os.environ.get("APACHE") else f" ({servers.downloads.ZOOKEEPER_VERSIONS[servers.NEWEST_RELEASE]} in mixed-zkd and newest)"
         print(f"Apache ZooKeeper {servers.apache_version()}{newer}; the TLS matrix runs against {' and '.join(test_tls_matrix.KINDS)}", flush=True)
     if args.jobs > 1 and not args.group:
         try:

@@ -27,6 +27,7 @@ CLASSPATH = downloads.class_path("clients")
 # The servers are those of the unpacked release that $APACHE names, if it names one.
 SERVER_CLASSPATH = f"{os.environ['APACHE']}/lib/*" if os.environ.get("APACHE") else downloads.class_path("apache")
 JVM = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=10", "-XX:-UsePerfData", "-Xshare:auto"]
+NEWEST_RELEASE = "apache-3.10"
 CLASS_ARCHIVE_VARIABLE = "ZKD_INTEROP_CLASS_ARCHIVE"
 
 # Keys Apache takes as bare system properties only; zkd reads them from zoo.cfg like every other key.
@@ -83,7 +84,7 @@ def server_classpath(release="apache"):
     require("java")
     if os.environ.get("APACHE"):
         return SERVER_CLASSPATH
-    require(release, "java-17" if release == "apache-3.10" else "java")
+    require(release, "java-17" if release == NEWEST_RELEASE else "java")
     return downloads.class_path(release)
 
 

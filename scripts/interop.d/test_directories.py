@@ -5,7 +5,7 @@ import signal
 
 import wire
 from harness import Case, same, test
-from servers import Ensemble
+from servers import NEWEST_RELEASE, Ensemble
 from test_failover import Load
 from test_sync import make_lead, test_diff, test_snap, test_trunc
 from tree import compare, converged, dump
@@ -62,8 +62,8 @@ def take_up(host, session, path):
 
 
 @test("directories")
-def test_standalone_directory_goes_back_and_forth(t):
-    ensemble = Ensemble(t.run, "standalone-directory", ["apache"], keys=KEYS, standalone=True)
+def test_standalone_directory_goes_back_and_forth(t, release="apache"):
+    ensemble = Ensemble(t.run, f"standalone-directory-{release}", ["apache"], keys=KEYS, standalone=True, release=release)
     server = ensemble[1]
     steps = [("apache", "stop", ""), ("zkd", "stop", ""), ("apache", "kill", "gz"), ("zkd", "kill", ""), ("apache", "stop", "snappy"),
              ("zkd", "stop", ""), ("apache", "stop", "")]
@@ -85,6 +85,11 @@ def test_standalone_directory_goes_back_and_forth(t):
             assert any(f.endswith(suffix) for f in files), f"no {suffix} snapshot among {files}"
     finally:
         ensemble.stop()
+
+
+@test("newest")
+def test_directory_of_the_newest_release_goes_back_and_forth(t):
+    test_standalone_directory_goes_back_and_forth(t, NEWEST_RELEASE)
 
 
 @test("directories")
@@ -115,9 +120,9 @@ def test_ensemble_directories_go_back_and_forth(t):
 
 
 @test("directories")
-def test_rolling_migration_and_back(t):
+def test_rolling_migration_and_back(t, release="apache"):
     """A live Apache ensemble becomes one of zkd server by server, on the same directories, and Apache's again."""
-    ensemble = Ensemble(t.run, "migration", ["apache"] * 3, keys={"snapCount": 100})
+    ensemble = Ensemble(t.run, f"migration-{release}", ["apache"] * 3, keys={"snapCount": 100}, release=release)
     kinds = ["zkd", "apache"] if t.run.mode == "zkd" else ["apache"]
     try:
         ensemble.start()
@@ -137,6 +142,11 @@ def test_rolling_migration_and_back(t):
         same("what was there before", dump(ensemble[3].host)["/before/n000"][0], b"set")
     finally:
         ensemble.stop()
+
+
+@test("newest")
+def test_rolling_migration_from_the_newest_release_and_back(t):
+    test_rolling_migration_and_back(t, NEWEST_RELEASE)
 
 
 def mixed(t, kinds, kills, **keys):

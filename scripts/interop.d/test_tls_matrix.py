@@ -182,19 +182,19 @@ class Peers:
         self.dialed = context(chains, chains.good)
 
     def greet(self, tls, sid):
-        """Connects as a server. Returns true if server 2 responds, which it does only to server 3."""
+        """Connects as a server. Returns server 2's certificate if it responds, which it does only to server 3."""
         source = f"{self.prefix}.{sid}"
         address = f"{source}:{ELECTION_PORT}".encode()
-        vote = struct.pack(">iqqqqii", 0, 1, 0, 0, 0, 2, 0)
+        # Version 1 has no member list. With standaloneEnabled=false, Apache fails on an empty one.
+        vote = struct.pack(">iqqqqi", 0, 1, 0, 0, 0, 1)
         greeting = struct.pack(">qqi", -65536, sid, len(address)) + address + struct.pack(">i", len(vote)) + vote
-        return bool(responds(tls, f"{self.prefix}.2", greeting, ELECTION_PORT, source))
+        return responds(tls, f"{self.prefix}.2", greeting, ELECTION_PORT, source)
 
     def accepts_incoming(self, credential):
-        return self.greet(context(self.chains, credential), 3)
+        return bool(self.greet(context(self.chains, credential), 3))
 
-    def accepts_outgoing(self, credential):
-        """Makes server 2 dial server 1. Returns true if it then sends its greeting."""
-        tls = context(self.chains, credential, protocol=ssl.PROTOCOL_TLS_SERVER)
+    def await_outgoing(self):
+        """Makes server 2 dial server 1, and returns that connection."""
         with socket.create_server((f"{self.prefix}.1", ELECTION_PORT)) as listener:
             listener.settimeout(0.05)
 
@@ -205,6 +205,12 @@ class Peers:
                     return listener.accept()[0]
             connection = eventually("server 2 dials server 1", dialed, 60)
         connection.settimeout(30)
+        return connection
+
+    def accepts_outgoing(self, credential):
+        """Returns true if server 2 sends its greeting after it has dialed server 1."""
+        tls = context(self.chains, credential, protocol=ssl.PROTOCOL_TLS_SERVER)
+        connection = self.await_outgoing()
         try:
             with tls.wrap_socket(connection, server_side=True) as secure:
                 return bool(secure.recv(1))
