@@ -1,4 +1,4 @@
-"""Builds the wheel with the pytest plugin and both programs: wheel.py RELEASE OUT.
+"""Builds the wheel with the pytest plugin and both programs: wheel.py RELEASE OUT static|dynamic.
 
 RELEASE has the layout of the release archive. zklab/python's build backend cannot tag a wheel for a
 platform, so this script writes the format of PEP 427 itself.
@@ -14,6 +14,9 @@ import zipfile
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2] / "zklab/python"
+# The platform tags for each linkage. Dynamic programs need the build host's glibc and OpenSSL, so
+# they get the tag that promises nothing, which PyPI rejects.
+SYSTEMS = {"static": ["manylinux2014", "manylinux_2_17", "musllinux_1_1"], "dynamic": ["linux"]}
 
 
 def text(lines: list[str]) -> bytes:
@@ -26,9 +29,10 @@ def record(path: str, content: bytes) -> str:
 
 
 def main() -> None:
-    release, out = map(Path, sys.argv[1:])
+    release, out = map(Path, sys.argv[1:3])
+    platforms = [f"{system}_{platform.machine()}" for system in SYSTEMS[sys.argv[3]]]
     project = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]
-    name, tag = f"pytest_zklab-{project['version']}", f"py3-none-linux_{platform.machine()}"
+    name, tag = f"pytest_zklab-{project['version']}", "py3-none-" + ".".join(platforms)
     info, scripts = f"{name}.dist-info", f"{name}.data/scripts"
     files = {}
     for directory, paths in {
@@ -46,9 +50,15 @@ def main() -> None:
             f"License: {project['license']['text']}",
             f"Requires-Python: {project['requires-python']}",
             *(f"Requires-Dist: {one}" for one in project["dependencies"]),
+            *(f"Classifier: {one}" for one in project["classifiers"]),
+            *(f"Project-URL: {label}, {url}" for label, url in project.get("urls", {}).items()),
+            f"Description-Content-Type: {project['readme']['content-type']}",
+            "",
+            project["readme"]["text"],
         ]
     )
-    files[f"{info}/WHEEL"] = text(["Wheel-Version: 1.0", "Generator: zkd", "Root-Is-Purelib: false", f"Tag: {tag}"])
+    tags = [f"Tag: py3-none-{one}" for one in platforms]
+    files[f"{info}/WHEEL"] = text(["Wheel-Version: 1.0", "Generator: zkd", "Root-Is-Purelib: false", *tags])
     plugins = project["entry-points"]["pytest11"].items()
     files[f"{info}/entry_points.txt"] = text(["[pytest11]", *map(" = ".join, plugins)])
     files[f"{info}/RECORD"] = text([*(record(*one) for one in files.items()), f"{info}/RECORD,,"])
