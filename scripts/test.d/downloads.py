@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Pinned jars and Python packages of the extended tests, which prerequisites.py downloads.
+"""Pinned jars, Python packages and tools of the extended tests, which prerequisites.py downloads.
 
-  downloads.py NAME    prints the directory of `python-packages`, or of a set of jars
+  downloads.py NAME    prints the directory of `python-packages`, of a set of jars, or of a tool
 
 A directory's name changes with the pinned versions, so checkouts can share the cache.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -29,6 +30,17 @@ ZOOKEEPER_VERSIONS = {"apache": "3.9.6", "apache-admin": "3.9.6", "apache-3.10":
 # pip's arguments for each set of packages. kerberos is separate, because it needs C headers.
 PIP_ARGUMENTS = {"python-packages": ["-r", str(REQUIREMENTS)], "python-kerberos": ["kerberos==1.3.1"]}
 VENV = CACHE / f"venv-{zlib.crc32(REQUIREMENTS.read_bytes() + sys.version.encode()):08x}"
+# Programs that conda-forge and crates.io have under the same name.
+TOOL_VERSIONS = {"cargo-deny": "0.19.0", "mdbook": "0.5.2"}
+
+
+def tool_prefix(name: str) -> Path:
+    """Returns the directory whose `bin` has a tool."""
+    return CACHE.parent / f"zkd-{name}-{TOOL_VERSIONS[name]}"
+
+
+def find_tool(name: str) -> str | None:
+    return shutil.which(name, path=f"{tool_prefix(name)}/bin:{os.environ['PATH']}")
 
 
 def release_dir(name: str) -> Path:
@@ -42,6 +54,8 @@ def class_path(name: str) -> str:
 
 def completion_path(name: str) -> Path:
     """Returns the path that exists only after a download has succeeded."""
+    if name in TOOL_VERSIONS:
+        return tool_prefix(name) / "bin" / name
     if name in PIP_ARGUMENTS:
         return VENV / f"installed-{Path(PIP_ARGUMENTS[name][-1]).name}"
     return release_dir(name)
@@ -77,18 +91,35 @@ def install_packages(name: str) -> None:
     completion_path(name).touch()
 
 
+def install_tool(name: str) -> None:
+    """Installs conda-forge's build of a tool, or else compiles it, which takes several minutes."""
+    prefix, version = tool_prefix(name), TOOL_VERSIONS[name]
+    try:
+        run("micromamba", "create", "-qy", "--override-channels", "-c", "conda-forge", "-p", prefix, f"{name}={version}")
+    except (OSError, subprocess.SubprocessError) as error:
+        print(f"compiling {name}, because micromamba did not install it: {error}", file=sys.stderr)
+        subprocess.run(["cargo", "install", "--locked", "--debug", f"--root={prefix}", f"{name}@{version}"], check=True)
+
+
 def download(name: str) -> None:
-    """Downloads a set of jars or packages. After a failure, the set is still missing."""
+    """Downloads a tool, or a set of jars or packages. After a failure, it is still missing."""
     try:
         with locked_cache():
-            if not completion_path(name).exists():
-                (install_packages if name in PIP_ARGUMENTS else download_jars)(name)
+            if completion_path(name).exists():
+                return
+            if name in TOOL_VERSIONS:
+                install_tool(name)
+            elif name in PIP_ARGUMENTS:
+                install_packages(name)
+            else:
+                download_jars(name)
     except (OSError, subprocess.SubprocessError) as error:
         print(f"failed to download {name}: {error}", file=sys.stderr)
 
 
 if __name__ == "__main__":
     directories = {"python-packages": VENV, **{name: release_dir(name) for name in ZOOKEEPER_VERSIONS}}
+    directories.update({name: tool_prefix(name) for name in TOOL_VERSIONS})
     if len(sys.argv) != 2 or sys.argv[1] not in directories:
         sys.exit(__doc__)
     print(directories[sys.argv[1]])

@@ -3,7 +3,8 @@
 
 Prints what it will install first. A Debian package that would start a service, or that conflicts
 with zkd's package, is only unpacked into target/tools. Jars and Python packages come from Maven
-Central and PyPI. Exits with 1 if anything is still missing.
+Central and PyPI, and Rust tools from conda-forge or crates.io. Exits with 1 if anything is still
+missing.
 """
 
 from __future__ import annotations
@@ -60,6 +61,11 @@ def downloaded(name: str, description: str, *needs: str) -> Prerequisite:
     return Prerequisite(description, downloads.completion_path(name).exists, download_needs=needs)
 
 
+def tool(name: str) -> Prerequisite:
+    description = f"{name} from conda-forge or crates.io"
+    return Prerequisite(description, lambda: bool(downloads.find_tool(name)), download_needs=("compiler",))
+
+
 def program(name: str, package: str | None = None) -> Prerequisite:
     return Prerequisite(name, programs(name), (package or name,))
 
@@ -99,6 +105,7 @@ PREREQUISITES = {
         name: downloaded(name, f"the jars of ZooKeeper {version} from Maven Central", "maven")
         for name, version in downloads.ZOOKEEPER_VERSIONS.items()
     },
+    **{name: tool(name) for name in downloads.TOOL_VERSIONS},
     "python-packages": downloaded("python-packages", "the packages from PyPI", "python-3.11", "venv"),
     "python-kerberos": downloaded(
         "python-kerberos", "kerberos from PyPI", "venv", "compiler", "python-headers", "kerberos"

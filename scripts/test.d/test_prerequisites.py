@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import itertools
 import subprocess
 import sys
 import tempfile
@@ -31,6 +32,21 @@ class PrerequisiteTest(unittest.TestCase):
                     mock.patch.multiple(downloads, CACHE=Path(cache), run=maven):
                 downloads.download("apache")
                 self.assertEqual(downloads.completion_path("apache").exists(), is_complete)
+
+    def test_tool_is_missing_only_if_both_installers_fail(self):
+        for name, working in itertools.product(downloads.TOOL_VERSIONS, ("micromamba", "cargo", None)):
+
+            def installer(command, name=name, working=working, **_):
+                if command[0] != working:
+                    raise subprocess.CalledProcessError(1, command)
+                downloads.completion_path(name).parent.mkdir(parents=True)
+                downloads.completion_path(name).touch(0o755)
+
+            with tempfile.TemporaryDirectory() as cache, mock.patch.dict("os.environ", PATH=cache), \
+                    mock.patch.object(downloads, "CACHE", Path(cache, "tests")), \
+                    mock.patch("subprocess.run", installer):
+                downloads.download(name)
+                self.assertEqual(name in prerequisites.missing_names([name]), working is None)
 
     def test_only_a_missing_download_needs_its_tool(self):
         known = {
