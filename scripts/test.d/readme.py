@@ -126,7 +126,8 @@ def check_examples(shell: subprocess.Popen[str], examples: list[Example]) -> Non
                 break
         if problem := example.problem(status, output):
             sys.exit(f"README.md: `{example.command}` {problem}")
-    if run(shell, "wait; ss --no-header --listening --tcp") != (0, ""):
+    run(shell, "wait")
+    if run(shell, "ss --no-header --listening --tcp") != (0, ""):
         sys.exit("README.md: a lab or a server is still running")
 
 

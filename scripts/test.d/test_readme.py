@@ -28,6 +28,7 @@ class ReadmeTest(unittest.TestCase):
             Example("cat; printf 'a took over'", "b took over"),
             Example("(exit 7)", "FAIL fails"),
             Example("((++attempts == 3)) || (exit 4)"),
+            Example("(sleep 0.1; echo server stopped) &"),
         )
 
     def test_other_results_fail(self):
