@@ -170,7 +170,7 @@ class Plan:
         if self.unpacked:
             print(f"unpacking into {TOOLS}: {' '.join(self.unpacked)}", flush=True)
         if self.downloaded:
-            print(f"downloading into {downloads.CACHE}: {' '.join(self.downloaded)}", flush=True)
+            print(f"downloading into {downloads.CACHE.parent}: {' '.join(self.downloaded)}", flush=True)
 
 
 def plan(names: Iterable[str], is_privileged: bool) -> Plan:
