@@ -7,7 +7,8 @@
 #   docker build -t zklab --target lab -f configs/container/Dockerfile .
 #
 # To use binaries that are already built, put them into the directory prebuilt/ of the build context
-# and add --build-arg BINARIES=prebuilt. scripts/images does so.
+# and add --build-arg BINARIES=prebuilt. Their license notices belong in prebuilt/licenses/.
+# scripts/images does all this.
 #
 # Docker without buildx runs every stage up to the target, and has no --chmod or --mount. The stages
 # of the lab therefore come after those of the server.
@@ -85,6 +86,7 @@ RUN chmod 755 /docker-entrypoint.sh /opt/zkd/bin /opt/zkd/bin/* /usr/local/bin/*
  && for name in /usr/bin/cub /usr/bin/zookeeper-shell /etc/confluent/docker/run; do \
         ln -s /usr/local/bin/confluent-commands "$name"; \
     done
+COPY --from=zkd-binary /licenses/ /usr/share/doc/zkd/licenses/
 COPY --from=zkd-binary /zkd /usr/local/bin/
 
 # The vendors' targets empty the variables whose defaults differ; zkd has the vendor's values. They
@@ -139,6 +141,7 @@ USER 1000
 WORKDIR /lab
 EXPOSE 12181-12185
 CMD ["zklab-publish"]
+COPY --from=zklab-binary /licenses/ /usr/share/doc/zkd/licenses/
 COPY --from=zkd-binary /zkd /usr/local/bin/
 COPY --from=zklab-binary /zklab /usr/local/bin/
 
