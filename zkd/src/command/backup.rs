@@ -16,15 +16,17 @@ use super::{CommandError, print, print_stderr};
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
+// Clap's `allow_missing_positional` would reject an option between the two paths.
+#[command(override_usage = "zkd backup [OPTIONS] [CONFIG|DATADIR] <DIR>")]
 pub(crate) struct BackupArgs {
     /// The server's zoo.cfg, or its dataDir if that also holds the transaction logs. The server may
-    /// be running.
+    /// be running. If only DIR is given, the configuration is found as for `zkd serve`.
     #[arg(value_name = "CONFIG|DATADIR")]
-    from: PathBuf,
+    first: PathBuf,
 
     /// New directory for the backup. It can also be used as a dataDir.
     #[arg(value_name = "DIR")]
-    to: PathBuf,
+    second: Option<PathBuf>,
 
     /// Back up the database as it was after this zxid or at this time, as `zkd tree show --at`
     /// prints it: 0x100000010, 2026-03-01T14:05:00Z or '15m ago'.
@@ -34,10 +36,16 @@ pub(crate) struct BackupArgs {
 
 /// Writes a backup and prints what it contains.
 pub(crate) fn run_backup(args: &BackupArgs) -> ExitStatus {
-    let copied = DataDirs::find(Some(&args.from)).and_then(|from| {
+    let (source, target) = match &args.second {
+        Some(target) => (Some(args.first.as_path()), target),
+        None => (None, &args.first),
+    };
+    let copied = DataDirs::find(source).and_then(|from| {
         if storage::log_names(&from.open_read_only())?.is_empty() {
-            if args.from.is_dir() {
-                return Err(missing_logs_error(&args.from));
+            if let Some(dir) = source.filter(|it| it.is_dir())
+                && from.logs == from.data
+            {
+                return Err(missing_logs_error(dir));
             }
             print_stderr(&format!(
                 "warning: {}: no transaction logs; the backup contains only the newest snapshot, \
@@ -46,10 +54,10 @@ pub(crate) fn run_backup(args: &BackupArgs) -> ExitStatus {
             ));
         }
         let tree = match args.until.map(Selection::At) {
-            Some(point) => SourceArgs::of(&args.from).load_tree(point)?.0,
+            Some(point) => SourceArgs::of(source).load_tree(point)?.0,
             None => load_database(&from)?,
         };
-        let disk = lock_and_mark_incomplete(&DataDirs::from_dir(&args.to))?;
+        let disk = lock_and_mark_incomplete(&DataDirs::from_dir(target))?;
         let name = backup::finish(&disk, &tree, false)?;
         Ok(describe_snapshot(&disk, &name, &tree))
     });

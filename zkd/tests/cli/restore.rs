@@ -173,3 +173,16 @@ fn a_replace_that_fails_to_write_keeps_the_old_files_and_can_be_repeated() {
     run_suggested_command(&dir, error);
     assert!(contents(&dir.path().join("data/discarded.1")) == old);
 }
+
+#[test]
+fn a_backup_finds_the_configuration_by_itself() {
+    let dir = backed_up_server();
+    let output = shell(&dir, "export ZOO_CONF_DIR=.; zkd backup second");
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(succeed(&dir, "snapshot diff copy second"), "");
+    assert_refused(
+        &dir,
+        "export ZOO_CONF_DIR=.; zkd backup data",
+        "contains data",
+    );
+}

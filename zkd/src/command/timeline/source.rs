@@ -57,10 +57,10 @@ impl PointArgs {
 }
 
 impl SourceArgs {
-    /// Selects the files of a `zoo.cfg` or a directory.
-    pub(in crate::command) fn of(from: &Path) -> Self {
+    /// Selects the files of a `zoo.cfg` or a directory, or else those that `zkd serve` would use.
+    pub(in crate::command) fn of(from: Option<&Path>) -> Self {
         Self {
-            from: Some(from.to_owned()),
+            from: from.map(Path::to_owned),
             log_dir: None,
             ignore_digest: false,
         }
