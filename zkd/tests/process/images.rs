@@ -138,3 +138,26 @@ fn tools_find_the_configuration_of_the_running_server() {
         }
     }
 }
+
+#[test]
+fn bitnamis_target_can_require_sasl_and_warns_only_about_the_users_settings() {
+    let node = &mut containers(1).nodes[0];
+    set(
+        node,
+        "ZKD_IMAGE_TARGET=bitnami ZOO_CFG_EXTRA=admin.serverPort=1",
+    );
+    set(
+        node,
+        "ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=ops ZOO_SERVER_PASSWORDS=two",
+    );
+    set(node, "ZOO_CFG_sessionRequireClientSASLAuth=true");
+    node.start();
+    assert_cli(node, LOGIN, "create /open data", "Created");
+    let output = run(
+        "",
+        &format!("cli -server {} get /open", node.address.client()),
+    );
+    assert!(!output.contains("data"), "{output}");
+    node.await_log("ZOO_CFG_EXTRA: admin.serverPort");
+    assert!(!node.log().contains("ZKD_IMAGE_TARGET"), "{}", node.log());
+}

@@ -232,6 +232,8 @@ impl ImageVariables {
         for name in FLAG_VARIABLES {
             flags.extend(env::split_flags(name, self.get(name).unwrap_or("")));
         }
+        // A warning about several keys has the place of the first, which must be the user's.
+        added.sort_by_key(|it| it.place.name == TARGET_VAR);
         image.properties = added;
         flags
     }
