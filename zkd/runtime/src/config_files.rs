@@ -186,7 +186,7 @@ fn load_with(
     options: &LoadOptions<'_>,
     mut container: ContainerVariables<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
-    if let Some(file) = file {
+    if let Some(file) = file.filter(|_| container.get(ImageVariables::TARGET).is_none()) {
         return load_file(file, options, &|name| container.get_for_scripts(name));
     }
     let unread = container.read_files().err();
@@ -194,6 +194,9 @@ fn load_with(
         .map(|error| downgrade_to_warnings(error, options.mode))
         .transpose()?;
     let variables = &|name: &str| container.get_for_scripts(name);
+    if let Some(file) = file {
+        return load_file_in_image(file, &container.of_image(), options, variables);
+    }
     let Some(image) = ContainerEnvConfig::from_env(&|name| container.get(name))? else {
         let (flags, warnings) = load_flags(None, options.mode, variables)?;
         let properties = system_properties(&flags, "");
@@ -201,6 +204,24 @@ fn load_with(
     };
     let mut parsed = load_image(image, &container.of_image(), options, variables)?;
     parsed.warnings.extend(unread.unwrap_or_default());
+    Ok(parsed)
+}
+
+/// Loads a file from a container's command line. It replaces the variables, but must not drop the
+/// authentication that they request.
+fn load_file_in_image(
+    file: &Path,
+    of_image: &ImageVariables,
+    options: &LoadOptions<'_>,
+    variables: EnvLookup<'_>,
+) -> Result<ParsedConfig, ConfigError> {
+    let image = Some(of_image);
+    let mut parsed = load_file(file, &LoadOptions { image, ..*options }, variables)?;
+    if options.mode == LoadMode::Start && of_image.has_authentication() {
+        parsed
+            .warnings
+            .extend(of_image.check(&parsed.config, true)?);
+    }
     Ok(parsed)
 }
 

@@ -161,3 +161,14 @@ fn bitnamis_target_can_require_sasl_and_warns_only_about_the_users_settings() {
     node.await_log("ZOO_CFG_EXTRA: admin.serverPort");
     assert!(!node.log().contains("ZKD_IMAGE_TARGET"), "{}", node.log());
 }
+
+#[test]
+fn a_file_on_the_command_line_does_not_drop_the_requested_authentication() {
+    let mut node = Node::standalone("");
+    set(&mut node, "ZKD_IMAGE_TARGET=server ZOO_ENABLE_AUTH=yes");
+    let (code, log) = node.run_to_exit();
+    assert!(
+        code == Some(2) && log.contains("authProvider.sasl"),
+        "{log}"
+    );
+}

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A setting in the official image's variables takes precedence, unless it is a default.
+//!   Only in the target `bitnami` does `ZOO_CFG_*` override it.
 //! - A server does not start without the authentication, the TLS or the ensemble that a variable
 //!   requests.
 //! - Messages contain no values, which may be passwords.
@@ -222,6 +223,9 @@ impl ImageVariables {
             added.retain(|it| it.key != "clientPort");
         }
         added.extend(official);
+        if self.is_target_of(&BITNAMI) {
+            added.sort_by_key(is_override);
+        }
         self.add_default_member_and_port(&mut added);
         let mut flags = Vec::from_iter(self.jaas_flag());
         let is_for_bitnami = self.is_target_of(&BITNAMI) || self.variable_of(&BITNAMI).is_some();
@@ -333,6 +337,7 @@ impl ImageVariables {
             found.extend(defaults.map(|(key, value)| property(feature.switch, key, value)));
             found.extend(set);
         }
+        found.sort_by_key(is_override);
         found
     }
 
@@ -505,6 +510,11 @@ fn entries<'t>(list: Option<&'t str>, separators: &'t [char]) -> impl Iterator<I
 
 fn is_on(value: &str) -> bool {
     !["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str())
+}
+
+/// Returns true for the variables that Bitnami's image applies after its named ones.
+fn is_override(property: &Property) -> bool {
+    property.place.name.starts_with("ZOO_CFG_")
 }
 
 fn is_directory(key: &str) -> bool {

@@ -70,6 +70,12 @@ impl ImageVariables {
         Some((user.to_owned(), self.get(CLIENT.passwords)?.into()))
     }
 
+    /// Returns true if a variable enables the authentication of clients or of servers.
+    #[must_use]
+    pub fn has_authentication(&self) -> bool {
+        self.jaas_flag().is_some()
+    }
+
     /// Returns true if `config` takes its users from the variables, and not from a JAAS file.
     #[must_use]
     pub fn is_source_of_users(&self, config: &Config) -> bool {
@@ -98,7 +104,7 @@ impl ImageVariables {
             text += " { org.apache.zookeeper.server.auth.DigestLoginModule required";
             for (option, value) in options.unwrap_or_default() {
                 // A reference to a property needs no escaping.
-                text += &format!(" {option}=\"${{{}}}\"", values.len());
+                text += &format!(" \"{option}\"=\"${{{}}}\"", values.len());
                 values.insert(values.len().to_string(), value);
             }
             text += "; };\n";
@@ -187,11 +193,11 @@ impl ImageVariables {
     /// Returns a section's users, whose names must be valid in a JAAS option and in an ACL.
     fn users(&self, section: &JaasSection) -> Result<Vec<String>, ConfigError> {
         let users = self.values(section, section.users);
-        let is_valid = |c: char| c.is_alphanumeric() || "$_-*.".contains(c);
-        if users.iter().all(|user| user.chars().all(is_valid)) {
+        if users.iter().all(|user| is_valid_user(user)) {
             return Ok(users);
         }
-        let what = "invalid user name: expected letters, digits and the characters $_-*.";
+        let what =
+            "invalid user name: expected NAME[/HOST][@REALM], without quotes and backslashes";
         Err(ConfigError::without_line_number(
             section.users,
             what.to_owned(),
@@ -210,6 +216,13 @@ impl ImageVariables {
 /// Returns true if the variable `name` holds users or passwords.
 pub(super) fn is_credential(name: &str) -> bool {
     section_of(name).is_some()
+}
+
+fn is_valid_user(user: &str) -> bool {
+    let (name, realm) = user.split_once('@').unwrap_or((user, ""));
+    let (name, host) = name.split_once('/').unwrap_or((name, ""));
+    let is_reserved = |c: char| c.is_control() || "/@\"\\".contains(c);
+    ![name, host, realm].concat().contains(is_reserved)
 }
 
 fn section_of(name: &str) -> Option<JaasSection> {

@@ -64,7 +64,12 @@ fn applies_variables_unless_the_official_ones_are_set() {
         "ZOOKEEPER_SNAP_COUNT=5|ZOO_CFG_EXTRA=snapCount=7 -> snapCount=7",
         "ZOOKEEPER_AUTOPURGE_SNAP_RETAIN_COUNT=9 -> autopurge.snapRetainCount=9",
         "ZOO_AUTOPURGE_RETAIN_COUNT=8 -> autopurge.snapRetainCount=8",
-        "ZOO_CFG_maxCnxns=4 -> maxCnxns=4",
+        "ZOO_CFG_maxCnxns=4|ZOO_MAX_CNXNS=5 -> maxCnxns=4",
+        "ZOO_CFG_metricsProvider_httpPort=1|ZOO_ENABLE_PROMETHEUS_METRICS=1 -> \
+         metricsProvider.httpPort=1",
+        "ZOO_CFG_tickTime=500|ZOO_TICK_TIME=700 -> tickTime=700",
+        "ZOO_CFG_tickTime=500|ZOO_TICK_TIME=700|ZKD_IMAGE_TARGET=bitnami|ALLOW_ANONYMOUS_LOGIN=1 \
+         -> tickTime=500",
         "ZOO_RECONFIG_ENABLED=yes -> reconfigEnabled=true",
         "ZOO_ADMINSERVER_ENABLED=true|ZOO_ENABLE_ADMIN_SERVER=no -> admin.enableServer=false",
         "ZOO_ENABLE_PROMETHEUS_METRICS=yes -> metricsProvider.httpPort=7000",
@@ -240,7 +245,7 @@ fn one_error_names_every_setting_that_a_mounted_file_lacks() {
 #[test]
 fn each_user_needs_one_password_which_is_taken_literally() {
     let (users, passwords) = (
-        ["a", "b-2", "c.d"],
+        ["a", "b-2", "c/d@E.F"],
         ["secret\"}", "secret\\n", "secret${0}"],
     );
     for separator in [",", ";", " ", ", "] {
