@@ -148,7 +148,7 @@ class ProxiedConnection:
                 os.kill(os.getppid(), signal.SIGCONT)
             elif DEFECT == "skips-request":
                 return b""
-        if DEFECT == "hangs-client" and op == SET and self.has_triggered:
+        if DEFECT in ("hangs-client", "keeps-client") and op == SET and self.has_triggered:
             return b""
         if DEFECT == "ignores-pings" and op == PING:
             return b""

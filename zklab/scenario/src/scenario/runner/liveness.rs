@@ -326,15 +326,29 @@ impl Executor {
             let silences = clients.client_silences(rules.allowed.outage_us);
             outages.extend(silences.iter().flat_map(|it| rules.outages_in(it)));
         }
+        let too_long = outages.into_iter().find(Outage::is_too_long).map(|it| {
+            let wanted = format!(
+                "a response within the {} that the configuration allows",
+                seconds(it.limit_us)
+            );
+            missed("writes", it.description, wanted)
+        });
+        let stuck = clients
+            .final_waits()
+            .find(|(_, node, wait)| rules.is_client_stuck(*node, wait));
         result
             .missed
-            .extend(outages.into_iter().find(Outage::is_too_long).map(|it| {
-                let wanted = format!(
-                    "a response within the {} that the configuration allows",
-                    seconds(it.limit_us)
-                );
-                missed("writes", it.description, wanted)
-            }));
+            .extend(too_long.or(stuck.map(|(client, node, wait)| {
+            let length = seconds(wait.end - wait.start);
+            let got = format!(
+                "stopped for client {client}, which {node} kept waiting for {length} after the heal"
+            );
+            missed(
+                "writes",
+                got,
+                "a response or a closed connection".to_owned(),
+            )
+        })));
     }
 
     fn canary_disconnects(&self) -> Vec<(u64, String)> {

@@ -81,6 +81,8 @@ impl Executor {
                 ProbeError::Wrong(_) => true,
                 ProbeError::Failed(SessionError::Refused(code)) => {
                     if errors::is_configured(code, &self.baseline.config) {
+                        let note = format!("a setting ended the `requests` check at {request}");
+                        self.records().probe_note = Some(note);
                         break;
                     }
                     !errors::is_session_error(code)

@@ -185,6 +185,17 @@ impl ClientExperience {
         silences
     }
 
+    /// Returns each built-in client with its last server, and the time for which it stayed connected
+    /// after the workload's end. A client stays only while it waits for a response.
+    pub(crate) fn final_waits(&self) -> impl Iterator<Item = (u32, NodeId, Range<u64>)> {
+        self.clients.iter().filter_map(|(number, client)| {
+            let (opened_us, node) = *client.connections.last()?;
+            let served_us = client.responses_us.last().copied().unwrap_or(0);
+            let wait = self.during.end.max(opened_us).max(served_us)..client.gave_up_us;
+            (!wait.is_empty()).then_some((*number, node?, wait))
+        })
+    }
+
     /// Returns the parts of the common silences in which a client was waiting, and not just idle.
     pub(crate) fn write_waits(&self) -> impl Iterator<Item = Range<u64>> {
         self.common_silences().filter_map(|Silence { during, .. }| {

@@ -32,6 +32,8 @@ pub(crate) fn is_configured(code: i32, config: &ServerConfig) -> bool {
         Some(ErrorCode::QuotaExceeded) => "enforceQuota",
         Some(ErrorCode::EphemeralOnLocalSession) => "localSessionsEnabled",
         Some(ErrorCode::BadArguments) => "jute.maxbuffer",
+        // Apache ZooKeeper's other watch manager has no persistent watches.
+        Some(ErrorCode::MarshallingError) => "watchManagerName",
         _ => return false,
     })
 }
@@ -137,6 +139,7 @@ mod tests {
             )
         };
         assert_eq!(allowed(-1, "enforceQuota=false"), [4, 12, 101, 112, 118]);
+        assert_eq!(allowed(-1, "watchManagerName=x"), [4, 5, 12, 101, 112, 118]);
         assert_eq!(
             allowed(3, "enforceQuota=true"),
             [4, 12, 101, 103, 112, 118, 125]

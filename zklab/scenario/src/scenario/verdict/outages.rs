@@ -174,6 +174,14 @@ impl OutageRules {
             && periods.all(|it| it.health.must_serve && it.health.degraded.is_empty())
     }
 
+    /// Returns true if a server that has recovered kept a client waiting throughout `wait`, for
+    /// longer than the client needs to leave a silent server. It then responds only to pings.
+    pub(crate) fn is_client_stuck(&self, node: NodeId, wait: &Range<u64>) -> bool {
+        let lost_us = self.lost.iter().map(|lost| lost.total_us(wait)).max();
+        let limit_us = self.allowed.outage_us - self.allowed.failover_us + lost_us.unwrap_or(0);
+        wait.end - wait.start > limit_us && self.was_healthy(node, wait)
+    }
+
     /// Returns true if `node` belonged to a majority that had to serve throughout `during`, while
     /// no server was degraded.
     pub(crate) fn was_healthy(&self, node: NodeId, during: &Range<u64>) -> bool {
@@ -224,6 +232,7 @@ mod tests {
                 period(fault.end..u64::MAX, false),
             ],
             allowed: Allowance {
+                min_session_us: 0,
                 failover_us: 30,
                 outage_us: 90,
                 retries_us: 50,
@@ -282,6 +291,20 @@ mod tests {
             lived.map(|it| run.is_expiry_early(&it)),
             [true, false, false, true, false]
         );
+    }
+
+    #[test]
+    fn only_a_healthy_server_can_keep_a_client_waiting_too_long() {
+        let mut run = rules(100..120, (300, 5));
+        run.periods[2].health.healthy.push(NodeId(1));
+        let waits = [120..180, 120..181, 119..200, 250..315, 250..316];
+        assert_eq!(
+            waits.map(|it| run.is_client_stuck(NodeId(1), &it)),
+            [false, true, false, false, true]
+        );
+        assert!(!run.is_client_stuck(NodeId(2), &(120..200)));
+        run.periods[2].health.degraded.push(NodeId(3));
+        assert!(!run.is_client_stuck(NodeId(1), &(120..200)));
     }
 
     #[test]
