@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use nix::unistd::{AccessFlags, access};
@@ -94,11 +95,7 @@ impl<'a> RestoreJob<'a> {
         let tree = load_source(&self.args.from)?;
         self.check_layout()?;
         self.check_name(&tree)?;
-        // The backup may be readable only for root.
-        if to.data.exists() {
-            become_owner_of(&to.data)?;
-        }
-        self.check_permissions()?;
+        self.become_owner()?;
         let disk = locked.map_or_else(|| to.create_and_lock(), Ok)?;
         self.set_aside_and_write(&disk, &tree)
     }
@@ -117,6 +114,7 @@ impl<'a> RestoreJob<'a> {
         let tree = load_source(&self.args.from)?;
         self.check_layout()?;
         if self.check_name(&tree)? == IdUse::NeverServed {
+            self.become_owner()?;
             return self.set_aside_and_write(&disk, &tree);
         }
         Err(CommandError::invalid(format!(
@@ -139,14 +137,14 @@ impl<'a> RestoreJob<'a> {
         if id_use != IdUse::MayHaveServed {
             return Ok(id_use);
         }
-        // Servers with the same earlier restores suggest the same name.
-        let stem = if name.is_empty() { "restore" } else { name };
-        let mut names = (2_u64..).map(|number| format!("{stem}-{number}"));
+        // A counter could suggest the name of a restore that this server has missed.
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let mut names = (now_s..).map(|seconds| format!("restore-{seconds}"));
         let free_name = names.find(|it| use_of(it) != IdUse::MayHaveServed);
         Err(CommandError::invalid(format!(
             "{}: this backup was already restored under this name, and may have served since, so \
-             its ensemble id {} would not keep out the data of that restore. Restore all servers \
-             under a new NAME: `{}`. To restore one server of a running ensemble, omit \
+             its ensemble id {} would not keep out the data of that restore. Use a new NAME, the \
+             same on all servers: `{}`. To restore one server of a running ensemble, omit \
              --new-ensemble",
             self.to.data.display(),
             restored_ensemble_id(tree, name),
@@ -157,14 +155,15 @@ impl<'a> RestoreJob<'a> {
     /// Rejects a target of which a part would not be moved aside.
     fn check_layout(&self) -> Result<(), CommandError> {
         let disk = self.read_only_disk();
-        // The server would replay the logs of an unknown `dataLogDir` over the backup.
+        let [has_logs, has_snapshots] = [storage::log_names(&disk), storage::snapshot_names(&disk)]
+            .map(|names| names.is_ok_and(|names| !names.is_empty()));
+        // The server would combine the backup with the old files in its other directory.
         if self.config.is_none()
-            && storage::log_names(&disk).is_ok_and(|logs| logs.is_empty())
-            && storage::snapshot_names(&disk).is_ok_and(|names| !names.is_empty())
+            && has_logs != has_snapshots
             && backup::classify(&disk).is_ok_and(|kind| kind != SnapshotOnlyDirKind::Backup)
         {
             return Err(CommandError::invalid(format!(
-                "{}: the directory already contains data, but no transaction logs, which may be in \
+                "{}: the directory already contains data, but may be only one of dataDir and \
                  dataLogDir. Pass the server's zoo.cfg instead, with --replace",
                 self.to.data.display()
             )));
@@ -186,8 +185,12 @@ impl<'a> RestoreJob<'a> {
         })
     }
 
-    /// Rejects directories that this user cannot create or change.
-    fn check_permissions(&self) -> Result<(), StorageError> {
+    /// Makes root continue as the owner of the data, and rejects directories that this user cannot
+    /// create or change. Load the backup first, because it may be readable only for root.
+    fn become_owner(&self) -> Result<(), CommandError> {
+        if self.to.data.exists() {
+            become_owner_of(&self.to.data)?;
+        }
         RealDisk::validate(&self.to.data, &self.to.logs, true)?;
         let dirs = self
             .version_dirs()
@@ -199,7 +202,8 @@ impl<'a> RestoreJob<'a> {
                 path,
                 source: errno.into(),
             })
-        })
+        })?;
+        Ok(())
     }
 
     fn set_aside_and_write(

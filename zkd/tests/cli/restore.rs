@@ -90,6 +90,11 @@ fn a_refused_replace_changes_nothing() {
             "copy new.cfg",
             "zoo.cfg/x",
         ),
+        (
+            "cp -r data logs; rm logs/*/snapshot.*",
+            "copy logs",
+            "dataLogDir",
+        ),
         ("mkdir data/version-2/x", "copy zoo.cfg", "move it away"),
         ("rm data/version-2/log.*", "copy data", "dataLogDir"),
     ] {
@@ -117,9 +122,11 @@ fn a_replace_needs_the_permissions_of_the_owner_and_writes_its_files() {
         assert_refused(&dir, "zkd restore --replace copy zoo.cfg", "write to");
         set_mode(path, 0o700).unwrap();
     }
-    succeed(&dir, "restore --replace copy zoo.cfg");
     let owner = |path: &Path| path.metadata().unwrap().uid();
-    assert_eq!(owner(&version.join("snapshot.300000053")), owner(&data));
+    for flags in ["--new-ensemble --replace", "--new-ensemble"] {
+        succeed(&dir, &format!("restore {flags} copy zoo.cfg"));
+        assert_eq!(owner(&version.join("snapshot.300000053")), owner(&data));
+    }
 }
 
 #[test]

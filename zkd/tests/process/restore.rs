@@ -124,7 +124,7 @@ fn servers_that_were_restored_under_different_names_report_it_and_can_be_restore
     stop(&mut ensemble.nodes);
     for node in &ensemble.nodes {
         let refusal = zkd(node, &format!("restore --replace {}", args("a")), 2);
-        assert!(refusal.contains(&args("a-2")), "{refusal}");
+        assert!(refusal.contains("a new NAME"), "{refusal}");
     }
 }
 
