@@ -37,7 +37,7 @@ pub(super) enum ScriptRequest {
     Delete(RelativePath, i32),
     Check(RelativePath, i32),
     /// A multi. If it must fail, its `Check` is the cause.
-    Multi(&'static [ScriptRequest]),
+    Multi(&'static [Self]),
     /// Like the other reads, sets a watch if its flag is true.
     GetData(RelativePath, bool),
     Exists(RelativePath, bool),
