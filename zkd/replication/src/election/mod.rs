@@ -208,6 +208,8 @@ struct VoterState {
     /// voter may have restarted.
     reconnected_since_decision: bool,
     last: Option<LastNotification>,
+    /// True if any notification has arrived. Unlike `last`, this is never reset.
+    has_notified: bool,
     /// What the voter's last opening vote showed about itself.
     fitness: Option<VoteKind>,
     /// True if the voter stood back for another reason than its disk.
@@ -436,6 +438,12 @@ impl Election {
         self.peers.get(&sid)?.last.as_ref()
     }
 
+    /// Returns true if no notification of the voter `sid` has ever arrived. The other voters'
+    /// notifications suffice to elect it.
+    pub(crate) fn is_known_only_indirectly(&self, sid: ServerId) -> bool {
+        self.peers.get(&sid).is_some_and(|peer| !peer.has_notified)
+    }
+
     // ---- inputs ----
 
     /// Records a notification, counts its vote while LOOKING, and replies if the sender is behind.
@@ -454,6 +462,7 @@ impl Election {
         self.track_voters_with_data(from, &notification);
         self.track_fitness(from, &notification);
         let peer = self.peers.get_mut(&from).expect("looked up above");
+        peer.has_notified = true;
         let before = peer.last.replace(LastNotification {
             received_at: now,
             notification: notification.clone(),

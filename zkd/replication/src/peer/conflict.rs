@@ -150,9 +150,21 @@ impl PeerCore {
             let mut connections = self.server.connection_stats().into_iter();
             self.failover.is_some() && connections.any(|it| it.session != SessionId::NONE)
         };
+        // Only the leader's own notification shows whether it has an id.
+        let may_have_id = self
+            .election
+            .iter()
+            .any(|it| it.is_known_only_indirectly(leader))
+            || self
+                .server
+                .data_status()
+                .facts()
+                .servers_with_id
+                .contains(&leader);
         matches!(self.conflicts.protected, ProtectedData::Writes(_))
             || last_zxid > Zxid::ZERO
-                && self.servers_requiring_snap().contains(&leader)
+                && may_have_id
+                && has_no_client_changes(&self.server.tree().read())
                 && !holds_sessions()
     }
 

@@ -5,6 +5,7 @@ mod ensemble;
 mod following;
 mod later_epoch;
 mod leader_requests;
+mod unused_tree;
 
 use std::sync::Arc;
 
