@@ -256,7 +256,8 @@ impl ImageVariables {
         for (name, value) in &self.0 {
             let reason = self.reason_to_ignore(name, value, config, has_file);
             let ignored = "ignoring this variable of another ZooKeeper image";
-            if let Some(missing) = missing_protection(name, value, config) {
+            let dropped = dropped_switch(name, value, config).filter(|_| has_file);
+            if let Some(missing) = missing_protection(name, value, config).or(dropped) {
                 let reason = match has_file {
                     true => format!("{} takes precedence", config.file),
                     false => reason.unwrap_or("another setting overrides it".to_owned()),
@@ -489,6 +490,21 @@ fn missing_protection(name: &str, value: &str, config: &Config) -> Option<String
         _ => return None,
     };
     (is_on(value) && !is_present).then(|| protection.to_owned())
+}
+
+/// Returns a protective setting that a variable or one of its flags sets, and that `config` lacks.
+fn dropped_switch(name: &str, value: &str, config: &Config) -> Option<String> {
+    let requested = match FLAG_VARIABLES.contains(&name) {
+        true => env::split_flags(name, value),
+        false => vec![property(name, &key_of(name)?, value)],
+    };
+    requested.iter().find_map(|Property { key, value, .. }| {
+        let key = key.trim_start_matches("zookeeper.");
+        let actual = (settings::find(key)?.format_value)(config).unwrap_or_default();
+        let is_dropped =
+            unknown_keys::enables_protection(key, value) && !actual.eq_ignore_ascii_case(value);
+        is_dropped.then(|| format!("{key}={value}"))
+    })
 }
 
 /// Returns the second column of the row whose first column lists `name`.

@@ -272,6 +272,18 @@ pub(super) fn is_known(key: &str) -> bool {
         || NON_SERVER_KEYS.iter().any(|(name, _)| *name == key)
 }
 
+/// Returns true if this value of the switch `key` turns on a protection.
+pub(super) fn enables_protection(key: &str, value: &str) -> bool {
+    let entry = format!(
+        "{}={}",
+        key.replacen("ssl.quorum.", "ssl.", 1),
+        value.to_ascii_lowercase()
+    );
+    NON_WEAKENING_SETTINGS
+        .split(' ')
+        .any(|listed| listed == entry)
+}
+
 /// Returns true for a line `zookeeper.<key>` in `zoo.cfg` that could weaken security.
 pub(super) fn is_prefixed_and_weakening(property: &Property) -> bool {
     let (key, value) = (canonical_name(&property.key), &property.value);

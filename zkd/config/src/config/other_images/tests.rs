@@ -217,6 +217,26 @@ fn a_requested_protection_must_be_configured() {
 }
 
 #[test]
+fn a_mounted_file_must_have_each_protection_that_a_variable_turns_on() {
+    let enforcing = "dataDir=/d\nenforce.auth.enabled=true\nenforce.auth.schemes=digest";
+    for variable in [
+        "KAFKA_OPTS=-Xmx1g -Dzookeeper.enforce.auth.enabled",
+        "ZOO_CFG_enforce_auth_enabled",
+        "ZOOKEEPER_ENFORCE_AUTH_ENABLED",
+    ] {
+        let error = load(&format!("{variable}=true"), Some("dataDir=/d")).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("without enforce.auth.enabled=true"),
+            "{error}"
+        );
+        load(&format!("{variable}=true"), Some(enforcing)).unwrap();
+        load(&format!("{variable}=false"), Some(enforcing)).unwrap();
+    }
+}
+
+#[test]
 fn one_error_names_every_setting_that_a_mounted_file_lacks() {
     let lines = [
         "java.security.auth.login.config=/j",
