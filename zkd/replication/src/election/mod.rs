@@ -438,10 +438,14 @@ impl Election {
         self.peers.get(&sid)?.last.as_ref()
     }
 
-    /// Returns true if no notification of the voter `sid` has ever arrived. The other voters'
-    /// notifications suffice to elect it.
-    pub(crate) fn is_known_only_indirectly(&self, sid: ServerId) -> bool {
-        self.peers.get(&sid).is_some_and(|peer| !peer.has_notified)
+    /// Returns true if the elected `leader` has a history, but none of its own notifications has
+    /// ever arrived. The other voters' notifications suffice to elect it.
+    pub(crate) fn has_history_of_unknown_origin(&self, leader: ServerId) -> bool {
+        self.winning_vote.zxid > Zxid::ZERO
+            && self
+                .peers
+                .get(&leader)
+                .is_some_and(|peer| !peer.has_notified)
     }
 
     // ---- inputs ----

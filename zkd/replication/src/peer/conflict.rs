@@ -154,7 +154,7 @@ impl PeerCore {
         let may_have_id = self
             .election
             .iter()
-            .any(|it| it.is_known_only_indirectly(leader))
+            .any(|it| it.has_history_of_unknown_origin(leader))
             || self
                 .server
                 .data_status()
