@@ -217,7 +217,7 @@ fn load_file_in_image(
 ) -> Result<ParsedConfig, ConfigError> {
     let image = Some(of_image);
     let mut parsed = load_file(file, &LoadOptions { image, ..*options }, variables)?;
-    if options.mode == LoadMode::Start && of_image.has_authentication() {
+    if options.mode == LoadMode::Start && of_image.requests_protection() {
         parsed
             .warnings
             .extend(of_image.check(&parsed.config, true)?);

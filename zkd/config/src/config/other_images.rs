@@ -492,19 +492,24 @@ fn missing_protection(name: &str, value: &str, config: &Config) -> Option<String
     (is_on(value) && !is_present).then(|| protection.to_owned())
 }
 
-/// Returns a protective setting that a variable or one of its flags sets, and that `config` lacks.
-fn dropped_switch(name: &str, value: &str, config: &Config) -> Option<String> {
-    let requested = match FLAG_VARIABLES.contains(&name) {
-        true => env::split_flags(name, value),
-        false => vec![property(name, &key_of(name)?, value)],
+/// Returns the protective switches that a variable or its flags turn on.
+fn requested_switches(name: &str, value: &str) -> Vec<Property> {
+    let mut requested = match FLAG_VARIABLES.contains(&name) {
+        true => env::split_flags(name, &value.replace("-Dzookeeper.", "-D")),
+        false => Vec::from_iter(key_of(name).map(|key| property(name, &key, value))),
     };
-    requested.iter().find_map(|Property { key, value, .. }| {
-        let key = key.trim_start_matches("zookeeper.");
-        let actual = (settings::find(key)?.format_value)(config).unwrap_or_default();
-        let is_dropped =
-            unknown_keys::enables_protection(key, value) && !actual.eq_ignore_ascii_case(value);
-        is_dropped.then(|| format!("{key}={value}"))
-    })
+    requested.retain(|it| unknown_keys::enables_protection(&it.key, &it.value));
+    requested
+}
+
+/// Returns one of [`requested_switches`] that `config` lacks.
+fn dropped_switch(name: &str, value: &str, config: &Config) -> Option<String> {
+    requested_switches(name, value)
+        .iter()
+        .find_map(|Property { key, value, .. }| {
+            let actual = (settings::find(key)?.format_value)(config).unwrap_or_default();
+            (!actual.eq_ignore_ascii_case(value)).then(|| format!("{key}={value}"))
+        })
 }
 
 /// Returns the second column of the row whose first column lists `name`.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::vendor::BITNAMI;
-use super::{ImageVariables, entries, property};
+use super::{ImageVariables, entries, property, requested_switches};
 use crate::config::{Config, ConfigError, ConfigWarning, Property, Scheme, Secret};
 
 pub(super) const CLIENT_SWITCH: &str = "ZOO_ENABLE_AUTH";
@@ -70,10 +70,14 @@ impl ImageVariables {
         Some((user.to_owned(), self.get(CLIENT.passwords)?.into()))
     }
 
-    /// Returns true if a variable enables the authentication of clients or of servers.
+    /// Returns true if a variable enables authentication, or turns on another protective switch.
     #[must_use]
-    pub fn has_authentication(&self) -> bool {
-        self.jaas_flag().is_some()
+    pub fn requests_protection(&self) -> bool {
+        let mut switches = self
+            .0
+            .iter()
+            .flat_map(|(name, value)| requested_switches(name, value));
+        self.jaas_flag().is_some() || switches.next().is_some()
     }
 
     /// Returns true if `config` takes its users from the variables, and not from a JAAS file.

@@ -233,6 +233,12 @@ fn a_mounted_file_must_have_each_protection_that_a_variable_turns_on() {
         );
         load(&format!("{variable}=true"), Some(enforcing)).unwrap();
         load(&format!("{variable}=false"), Some(enforcing)).unwrap();
+        for is_on in [true, false] {
+            let assignment = format!("{variable}={is_on}");
+            let (name, value) = assignment.split_once('=').unwrap();
+            let variables = ImageVariables(vec![(name.to_owned(), value.to_owned())]);
+            assert_eq!(variables.requests_protection(), is_on);
+        }
     }
 }
 
