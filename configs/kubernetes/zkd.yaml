@@ -193,7 +193,7 @@ spec:
                   matchLabels: {app: "zkd"}
       containers:
         - name: zkd
-          image: "zkd:0.5.0"
+          image: "zkd:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [zkd, serve, --kubernetes, "zkd"]
           ports:
