@@ -91,17 +91,7 @@ fn every_config_matches_its_transcript() {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let text = fs::read_to_string(&path).unwrap();
         let found = outcome(&name, &text);
-        let transcript = path.with_extension("txt");
-        if std::env::var_os("ZKD_REWRITE").is_some() {
-            fs::write(&transcript, &found).unwrap();
-        }
-        let expected = fs::read_to_string(&transcript).unwrap_or_default();
-        assert!(
-            found == expected,
-            "the result for {name} differs from {}:\n{found}\nIf this is intended, run: \
-             ZKD_REWRITE=1 cargo test --workspace --profile dev --test config",
-            transcript.display()
-        );
+        zkd_proto::golden::assert_golden(path.with_extension("txt"), &found);
     }
 }
 

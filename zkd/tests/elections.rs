@@ -6,21 +6,10 @@ use std::path::PathBuf;
 use zkd::event::ServerState::{Following, Leading, Looking};
 use zkd::sim::ScriptedEnsemble;
 
-/// Compares the run's transcript with the stored one. With `ZKD_REWRITE` set, stores it first.
+/// Compares the run's transcript with the stored one.
 fn assert_transcript(name: &str, sim: ScriptedEnsemble) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/sim/{name}.txt"));
-    let transcript = sim.transcript();
-    if std::env::var_os("ZKD_REWRITE").is_some() {
-        std::fs::create_dir_all(path.parent().expect("the transcript path has a parent"))
-            .expect("failed to create the transcript directory");
-        std::fs::write(&path, &transcript).expect("failed to write the transcript");
-    }
-    let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        expected == transcript,
-        "{} differs; run with ZKD_REWRITE=1 and review the diff. Actual transcript:\n{transcript}",
-        path.display()
-    );
+    zkd_proto::golden::assert_golden(path, &sim.transcript());
 }
 
 /// Servers 1 and 2 stay LOOKING. Server 3 completes a majority and wins with the highest id.

@@ -5,7 +5,6 @@
 //! transcripts; review the diff. The formats were compared with those of Apache ZooKeeper 3.8.0 and
 //! 3.9.3; only names and numbers differ.
 
-use std::fs;
 use std::path::Path;
 
 use zkd::config::{Config, FourLetterWord, Whitelist};
@@ -253,16 +252,7 @@ fn four_letter_responses_match_transcripts() {
             }
         }
         let file = dir.join(format!("{name}.txt"));
-        if std::env::var_os("ZKD_REWRITE").is_some() {
-            fs::write(&file, &transcript).unwrap();
-        }
-        let expected = fs::read_to_string(&file).unwrap_or_default();
-        assert!(
-            transcript == expected,
-            "the responses of server \"{name}\" differ from {}:\n{transcript}\nIf this is \
-             intended, run: ZKD_REWRITE=1 cargo test --workspace --profile dev --test four_letter",
-            file.display()
-        );
+        zkd_proto::golden::assert_golden(file, &transcript);
     }
 }
 
@@ -284,12 +274,7 @@ fn admin_responses_match_transcripts() {
             transcript += &format!("---- {}\n{text}\n", command.names().join(" "));
         }
         let file = dir.join(format!("{name}.txt"));
-        if std::env::var_os("ZKD_REWRITE").is_some() {
-            fs::create_dir_all(&dir).unwrap();
-            fs::write(&file, &transcript).unwrap();
-        }
-        let expected = fs::read_to_string(&file).unwrap_or_default();
-        assert!(transcript == expected, "{}:\n{transcript}", file.display());
+        zkd_proto::golden::assert_golden(file, &transcript);
     }
 }
 

@@ -6,6 +6,8 @@
 pub mod client;
 pub mod error;
 pub mod event;
+#[doc(hidden)]
+pub mod golden;
 pub mod ids;
 pub mod jute;
 #[doc(hidden)]

@@ -80,11 +80,7 @@ fn output_for_apache_files_matches_golden_files() {
     ] {
         let (code, stdout, stderr) = run(&dir, line);
         assert_eq!((code, stderr.as_str()), (0, ""), "{line}");
-        let path = testdata("tools").join(golden);
-        if std::env::var_os("ZKD_REWRITE").is_some() {
-            fs::write(&path, &stdout).unwrap();
-        }
-        assert_eq!(stdout, fs::read_to_string(path).unwrap(), "{line}");
+        zkd_proto::golden::assert_golden(testdata("tools").join(golden), &stdout);
     }
 }
 

@@ -80,12 +80,7 @@ fn reference_matches_settings_tables() {
         missing.is_empty(),
         "add a row \"| `KEY` | description |\" to configuration.md for {missing:?}"
     );
-    if std::env::var_os("ZKD_REWRITE").is_some() {
-        return fs::write(page_path(), generated).unwrap();
-    }
-    for (found, expected) in page.lines().zip(generated.lines()) {
-        assert_eq!(found, expected, "regenerate the page with ZKD_REWRITE=1");
-    }
+    zkd_proto::golden::assert_golden(page_path(), &generated);
 }
 
 #[test]

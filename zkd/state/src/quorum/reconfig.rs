@@ -326,12 +326,7 @@ mod tests {
                     writeln!(output, "{line}").unwrap();
                 }
             }
-            if std::env::var_os("ZKD_REWRITE").is_some() {
-                std::fs::write(&path, &output).unwrap();
-            } else {
-                let name = path.display();
-                assert_eq!(output, text, "{name} differs: ZKD_REWRITE=1 regenerates it");
-            }
+            zkd_proto::golden::assert_golden(&path, &output);
             count += 1;
         }
         assert!(count >= 2, "{count} transcripts");

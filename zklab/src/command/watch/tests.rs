@@ -225,14 +225,7 @@ fn render(screen: &ViewModel, width: u16, height: u16) -> String {
 #[track_caller]
 fn assert_golden(name: &str, rendered: &str) {
     let file = format!("{}/testdata/watch/{name}.txt", env!("CARGO_MANIFEST_DIR"));
-    if std::env::var_os("ZKD_REWRITE").is_some() {
-        std::fs::write(&file, rendered).unwrap();
-    }
-    let golden = std::fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(
-        rendered, golden,
-        "{name} (set ZKD_REWRITE=1 to update the golden file)"
-    );
+    zkd_proto::golden::assert_golden(file, rendered);
 }
 
 fn press(screen: &mut ViewModel, key: KeyCode) -> Option<KeyAction> {

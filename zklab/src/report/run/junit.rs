@@ -359,10 +359,7 @@ mod tests {
     fn xml_has_what_ci_systems_require() {
         let xml = junit(&cases());
         let name = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/report/junit.xml");
-        if std::env::var_os("ZKD_REWRITE").is_some() {
-            std::fs::write(name, &xml).unwrap();
-        }
-        assert_eq!(xml, std::fs::read_to_string(name).unwrap());
+        zkd_proto::golden::assert_golden(name, &xml);
         // Requirements of GitLab, Jenkins and GitHub actions beyond well-formed XML.
         assert!(xml.starts_with("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites "));
         let count = |text: &str| xml.matches(text).count();

@@ -143,22 +143,6 @@ fn election_transcripts_match() {
     assert!(!paths.is_empty(), "no transcripts");
     for path in paths {
         let expected = std::fs::read_to_string(&path).unwrap();
-        let got = replay(&expected);
-        if std::env::var_os("ZKD_REWRITE").is_some() {
-            std::fs::write(&path, got).unwrap();
-        } else {
-            let first = expected
-                .lines()
-                .zip(got.lines())
-                .position(|(a, b)| a != b)
-                .unwrap_or_else(|| expected.lines().count().min(got.lines().count()));
-            assert_eq!(
-                expected,
-                got,
-                "{} differs at line {}",
-                path.display(),
-                first + 1
-            );
-        }
+        zkd_proto::golden::assert_golden(&path, &replay(&expected));
     }
 }

@@ -500,15 +500,6 @@ fn transcripts() {
                 runner.print(line);
             }
         }
-        if std::env::var("ZKD_REWRITE").is_ok() {
-            std::fs::write(&file, &runner.out).unwrap();
-        } else {
-            assert!(
-                runner.out == text,
-                "{}: now it is\n{}",
-                file.display(),
-                runner.out
-            );
-        }
+        zkd_proto::golden::assert_golden(&file, &runner.out);
     }
 }
