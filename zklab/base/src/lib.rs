@@ -6,6 +6,7 @@ pub mod clock;
 pub mod error;
 pub mod event;
 pub mod id;
+pub mod process_stat;
 pub mod rlimit;
 
 mod compat;

@@ -6,4 +6,4 @@ pub mod bench;
 
 mod compat;
 
-use zklab_base::error;
+use zklab_base::{error, process_stat};

@@ -14,6 +14,6 @@ pub mod syscall;
 
 mod compat;
 
-use zklab_base::{clock, error, event, id, rlimit};
+use zklab_base::{clock, error, event, id, process_stat, rlimit};
 use zklab_check::history;
 use zklab_net::{net, probe, relay};

@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-use super::usage::TICKS_PER_SECOND;
+use super::usage::{TICKS_PER_SECOND, cpu_ticks};
+use crate::process_stat::{ProcessStat, StatField};
 
 /// Fraction of all CPUs above which other load is considered to disturb a measurement.
 const OTHER_CPU_SHARE_MAX: f64 = 0.05;
@@ -99,25 +100,16 @@ struct ProcessCpuStat {
 fn processes() -> BTreeMap<u32, ProcessCpuStat> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter_map(|pid: u32| {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        Some((pid, parse_process(&stat)?))
-    })
-    .collect()
+    pids.filter_map(|pid: u32| Some((pid, cpu_stat(&ProcessStat::of(pid)?)?)))
+        .collect()
 }
 
-/// Parses the contents of `/proc/PID/stat`.
-fn parse_process(stat: &str) -> Option<ProcessCpuStat> {
-    // The program name may contain any character, but it ends at the last parenthesis.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_whitespace().collect();
-    let times = fields
-        .get(11..15)?
-        .iter()
-        .map(|time| time.parse::<u64>().ok());
+fn cpu_stat(stat: &ProcessStat) -> Option<ProcessCpuStat> {
     Some(ProcessCpuStat {
-        parent: fields.get(1)?.parse().ok()?,
-        ticks: times.sum::<Option<u64>>()?,
+        parent: stat.field(StatField::Parent)?.try_into().ok()?,
+        ticks: cpu_ticks(stat)?
+            + stat.field(StatField::ChildrenUserTime)?
+            + stat.field(StatField::ChildrenSystemTime)?,
     })
 }
 
@@ -160,7 +152,7 @@ mod tests {
         ]);
         assert_eq!(ticks_of_others(&all), 12);
         let stat = "7 (a b) c) S 1 7 7 0 -1 0 0 0 0 0 12 34 1 2 20 0 1 0 0 0 0";
-        let read = parse_process(stat).unwrap();
+        let read = cpu_stat(&ProcessStat::parse(stat.as_bytes()).unwrap()).unwrap();
         assert_eq!((read.parent, read.ticks), (1, 49));
     }
 

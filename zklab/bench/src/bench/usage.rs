@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::process_stat::{ProcessStat, StatField};
+
 #[doc(hidden)]
 pub use crate::compat::in_bench_usage::*;
 
@@ -72,7 +74,7 @@ impl ResourceUsage {
     }
 
     fn of_one(pid: u32) -> Option<Self> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let stat = ProcessStat::of(pid)?;
         let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let field = |name: &str| number_after(&io, name).unwrap_or(0);
@@ -152,14 +154,9 @@ fn fetch_mntr(server: SocketAddr) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// Parses user plus system time from `/proc/PID/stat`. The program name may contain any character,
-/// but it ends at the last parenthesis.
-pub(super) fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+/// Returns user plus system time, in clock ticks.
+pub(super) fn cpu_ticks(stat: &ProcessStat) -> Option<u64> {
+    Some(stat.field(StatField::UserTime)? + stat.field(StatField::SystemTime)?)
 }
 
 fn number_after(text: &str, name: &str) -> Option<u64> {
@@ -174,7 +171,8 @@ mod tests {
     #[test]
     fn parses_program_name_with_parenthesis() {
         let stat = "7 (a b) c) S 1 7 7 0 -1 0 0 0 0 0 12 34 0 0 20 0 1 0 0 0 0";
-        assert_eq!(cpu_ticks(stat), Some(46));
+        let stat = ProcessStat::parse(stat.as_bytes()).unwrap();
+        assert_eq!(cpu_ticks(&stat), Some(46));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::fs;
 use serde::{Deserialize, Serialize};
 
 use super::usage::{ResourceUsage, TICKS_PER_SECOND, cpu_ticks};
+use crate::process_stat::ProcessStat;
 
 /// Length of one sample.
 const SAMPLE_NS: u64 = 1_000_000_000;
@@ -154,8 +155,8 @@ fn cpu_totals(pids: &[u32]) -> Sample {
     // first 15 bytes of a name.
     let jit_ticks = tasks
         .flatten()
-        .filter_map(|task| fs::read_to_string(task.ok()?.path().join("stat")).ok())
-        .filter(|stat| stat.contains(" CompilerThre"))
+        .filter_map(|task| ProcessStat::in_dir(&task.ok()?.path()))
+        .filter(|stat| stat.name().contains(" CompilerThre"))
         .filter_map(|stat| cpu_ticks(&stat));
     Sample {
         ops: 0,

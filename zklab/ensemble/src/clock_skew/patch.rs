@@ -11,6 +11,7 @@ use super::stub::{JUMP_BYTES, build_stub, encode_jump};
 use super::vdso::{Vdso, vdso_range};
 use super::{Skew, process_code};
 use crate::error::{ErrorContext, Exit, LabError};
+use crate::process_stat::ProcessStat;
 
 /// Maximum time for a process to stop. A thread that waits for disk I/O stops only after the I/O
 /// completes.
@@ -66,8 +67,7 @@ fn wait_for_vdso(pid: u32) -> Result<Option<usize>, LabError> {
         if let Some((begin, _)) = vdso_range(&pid.to_string())? {
             return Ok(Some(begin));
         }
-        let state = read_state(Path::new(&format!("/proc/{pid}/stat")));
-        if matches!(state, None | Some('Z' | 'X')) || Instant::now() > deadline {
+        if ProcessStat::of(pid).is_none_or(|stat| stat.is_zombie()) || Instant::now() > deadline {
             return Ok(None);
         }
         std::thread::sleep(PATCHABLE_POLL_INTERVAL);
@@ -85,7 +85,7 @@ impl StopGuard {
     fn stop(pid: u32) -> Result<Self, LabError> {
         let guard = Self {
             pid: Pid::from_raw(pid.cast_signed()),
-            was_stopped: read_state(Path::new(&format!("/proc/{pid}/stat"))) == Some('T'),
+            was_stopped: is_stopped(format!("/proc/{pid}")),
         };
         guard.signal(Signal::SIGSTOP)?;
         Ok(guard)
@@ -104,7 +104,7 @@ impl StopGuard {
         let mut any_stopped = false;
         for thread in threads.flatten() {
             let path = thread.path();
-            any_stopped |= read_state(&path.join("stat")) == Some('T');
+            any_stopped |= is_stopped(&path);
             let Ok(call) = fs::read_to_string(path.join("syscall")) else {
                 // The thread has exited.
                 continue;
@@ -141,7 +141,7 @@ impl StopGuard {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
         let threads = threads.into_iter().flatten().flatten();
         threads
-            .filter(|thread| read_state(&thread.path().join("stat")) == Some('T'))
+            .filter(|thread| is_stopped(thread.path()))
             .filter_map(|thread| thread.file_name().to_str()?.parse().ok())
             .last()
             .unwrap_or(self.pid.as_raw())
@@ -169,11 +169,9 @@ impl Drop for StopGuard {
     }
 }
 
-/// Returns the one-letter state of a process or thread from its `stat` file.
-fn read_state(stat: &Path) -> Option<char> {
-    let stat = fs::read_to_string(stat).ok()?;
-    // The state follows the command name, which is in parentheses and may contain anything.
-    stat.rsplit_once(')')?.1.trim_start().chars().next()
+/// Returns true if the process or thread with this directory in `/proc` is stopped.
+fn is_stopped(dir: impl AsRef<Path>) -> bool {
+    ProcessStat::in_dir(dir.as_ref()).is_some_and(|stat| stat.is_stopped())
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -270,13 +268,13 @@ mod tests {
         let mut clock = ClockProcess::new();
         let pid = clock.child.id();
         let raw = Pid::from_raw(pid.cast_signed());
-        let stat = format!("/proc/{pid}/stat");
+        let dir = format!("/proc/{pid}");
         kill(raw, Signal::SIGSTOP).unwrap();
-        while read_state(Path::new(&stat)) != Some('T') {
+        while !is_stopped(&dir) {
             std::thread::yield_now();
         }
         set_process_skew(pid, Some(Skew::from_now(3_600_000_000, 1.0).unwrap())).unwrap();
-        assert_eq!(read_state(Path::new(&stat)), Some('T'));
+        assert!(is_stopped(&dir));
         kill(raw, Signal::SIGCONT).unwrap();
         assert!(clock_error(&mut clock, 3600.0) < 1e-6);
     }

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::process_stat::{ProcessStat, StatField};
+
 /// Name of the environment variable that marks the processes of a lab.
 const MARKER_VAR: &str = "ZKLAB_SERVER_OF";
 /// Maximum time to wait for a process to complete an `exec`.
@@ -60,12 +62,11 @@ fn read_environ(process: &Path) -> Option<Vec<u8>> {
             buffer.truncate(count);
             return Some(buffer);
         }
-        let stat = fs::read_to_string(process.join("stat")).ok()?;
-        // Field numbers are from proc_pid_stat(5). Field 2, the command, may contain any character.
-        let fields = stat.rsplit_once(')')?.1;
-        let [vsize, endcode, env_start, env_end] =
-            [23, 27, 50, 51].map(|number| fields.split_whitespace().nth(number - 3));
-        if vsize == Some("0") || endcode != Some("0") && env_start == env_end {
+        let stat = ProcessStat::in_dir(process)?;
+        let is_loaded = stat.field(StatField::CodeEnd) != Some(0);
+        let is_empty =
+            stat.field(StatField::EnvironmentStart) == stat.field(StatField::EnvironmentEnd);
+        if stat.field(StatField::MemorySize) == Some(0) || is_loaded && is_empty {
             return None;
         }
         std::thread::yield_now();
@@ -99,17 +100,11 @@ pub fn is_group_alive(group: Pid) -> bool {
     let Ok(entries) = fs::read_dir("/proc") else {
         return false;
     };
-    entries.flatten().any(|entry| {
-        let stat = fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        // After the command, which may contain any character, come the state, parent and group.
-        let mut fields = stat
-            .rsplit_once(')')
-            .map_or("", |(_, rest)| rest)
-            .split_whitespace();
-        let state = fields.next();
-        let in_group = fields.nth(1).and_then(|word| word.parse().ok()) == Some(group.as_raw());
-        in_group && state.is_some_and(|state| state != "Z" && state != "X")
-    })
+    let group = Some(u64::from(group.as_raw().unsigned_abs()));
+    entries
+        .flatten()
+        .filter_map(|entry| ProcessStat::in_dir(&entry.path()))
+        .any(|stat| stat.field(StatField::Group) == group && !stat.is_zombie())
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use crate::clock_skew::TimedWaitHandler;
 use crate::disk::NodeDisk;
 use crate::error::{ErrorContext, LabError};
 use crate::net::Network;
+use crate::process_stat::ProcessStat;
 use crate::rlimit;
 
 #[doc(hidden)]
@@ -81,10 +82,7 @@ impl ProcessHandle {
     /// Returns true if `/proc` shows the process as stopped by a signal.
     #[must_use]
     pub fn is_stopped(self) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
-        // The state follows the command, which is in parentheses and may contain any character.
-        stat.rsplit_once(')')
-            .is_some_and(|(_, rest)| rest.trim_start().starts_with('T'))
+        ProcessStat::of(self.pid).is_some_and(|stat| stat.is_stopped())
     }
 
     /// Returns the resident memory in bytes, or 0 if the process has exited.

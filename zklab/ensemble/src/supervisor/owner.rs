@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::LabError;
+use crate::process_stat::{ProcessStat, StatField};
 
 /// Interval between two checks of the owner.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,13 +41,8 @@ pub(super) async fn wait_for_exit(owner: Option<OwnerProcess>) {
 
 /// Returns when a process started, in clock ticks since boot, or `None` if it has exited.
 fn start_ticks(pid: u32) -> Option<u64> {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    // The fields of proc_pid_stat(5) from the third on follow the command, which may contain any
-    // character.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let (state, threads, start) = (*fields.first()?, *fields.get(17)?, fields.get(19)?);
+    let stat = ProcessStat::of(pid)?;
     // A process whose main thread has exited is shown as a zombie while its other threads run.
-    let has_exited = matches!(state, "Z" | "X") && matches!(threads, "0" | "1");
-    start.parse().ok().filter(|_| !has_exited)
+    let has_exited = stat.is_zombie() && stat.field(StatField::Threads)? <= 1;
+    stat.field(StatField::StartTime).filter(|_| !has_exited)
 }

@@ -26,6 +26,7 @@ use nix::unistd::{Pid, dup2_stdin, setsid};
 use super::client::SUPERVISE_SUBCOMMAND;
 use super::lab_dir::RuntimeDir;
 use crate::probe::open_sockets;
+use crate::process_stat::{StatField, stat_field};
 
 /// Hidden subcommand that runs the reaper. Its argument is the lab's kind of network.
 pub const REAPER_SUBCOMMAND: &str = "__guard";
@@ -67,13 +68,7 @@ pub(super) struct SupervisorAndReaperPidfds(Vec<OwnedFd>);
 impl SupervisorAndReaperPidfds {
     /// Opens pidfds for the supervisor and, if its parent is one, for the reaper.
     pub(super) fn open(supervisor: Pid) -> Self {
-        let stat = fs::read_to_string(format!("/proc/{supervisor}/stat")).unwrap_or_default();
-        // After the command, which may contain any character, come the state and the parent.
-        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-        let parent = fields
-            .split_whitespace()
-            .nth(1)
-            .and_then(|word| word.parse().ok());
+        let parent = stat_field(supervisor, StatField::Parent).and_then(|pid| pid.try_into().ok());
         let is_reaper = |parent: &i32| {
             let cmdline = fs::read(format!("/proc/{parent}/cmdline")).unwrap_or_default();
             cmdline.split(|byte| *byte == 0).nth(1) == Some(REAPER_SUBCOMMAND.as_bytes())

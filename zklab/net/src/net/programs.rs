@@ -19,13 +19,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpStream;
 
 use super::sock_diag;
+use crate::process_stat::{StatField, stat_field};
 
 /// Environment variable whose value is the supervisor's process id and the endpoint.
 const MARKER_VAR: &str = "ZKLAB_ENDPOINT_OF";
-/// Fields of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
-const PARENT_FIELD: usize = 4;
-const START_TIME_FIELD: usize = 22;
-const MEMORY_SIZE_FIELD: usize = 23;
 
 /// The user's programs that run as a part of an endpoint.
 #[derive(Debug, Default)]
@@ -55,7 +52,7 @@ struct ProgramProcess {
 
 impl ProgramProcess {
     fn find(pid: u32, endpoint: usize) -> Option<Self> {
-        let start_time = stat_field(pid, START_TIME_FIELD)?;
+        let start_time = stat_field(pid, StatField::StartTime)?;
         Some(Self {
             pid,
             start_time,
@@ -64,7 +61,7 @@ impl ProgramProcess {
     }
 
     fn is_running(&self) -> bool {
-        stat_field(self.pid, START_TIME_FIELD) == Some(self.start_time)
+        stat_field(self.pid, StatField::StartTime) == Some(self.start_time)
     }
 }
 
@@ -162,11 +159,11 @@ impl ProgramTable {
             let environment = fs::read(format!("/proc/{pid}/environ")).ok();
             if let Some(endpoint) = environment.as_deref().and_then(marked_endpoint) {
                 members.extend(ProgramProcess::find(pid, endpoint));
-            } else if let Some(parent) = stat_field(pid, PARENT_FIELD) {
+            } else if let Some(parent) = stat_field(pid, StatField::Parent) {
                 children.entry(parent).or_default().push(entry);
                 // The environment is empty during execve(2). A kernel thread has no memory.
                 let may_be_starting = environment.is_some_and(|bytes| bytes.is_empty())
-                    && stat_field(pid, MEMORY_SIZE_FIELD) != Some(0);
+                    && stat_field(pid, StatField::MemorySize) != Some(0);
                 unrelated.extend((!may_be_starting).then_some(entry));
             }
         }
@@ -232,14 +229,6 @@ fn marked_endpoint(environment: &[u8]) -> Option<usize> {
     let environment = String::from_utf8_lossy(environment);
     let mut variables = environment.split('\0');
     variables.find_map(|variable| variable.strip_prefix(&prefix)?.parse().ok())
-}
-
-/// Returns a numeric field of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
-pub(crate) fn stat_field(pid: u32, number: usize) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Field 2, the command, may contain any character.
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    fields.nth(number - 3)?.parse().ok()
 }
 
 /// Parses an address of `/proc/net/tcp` or `/proc/net/tcp6`, such as `0100007F:0885`.

@@ -11,13 +11,8 @@ use tokio::sync::Notify;
 
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
-use crate::net::programs::stat_field;
 use crate::probe::open_sockets;
-
-/// Fields of `/proc/PID/stat`, numbered as in proc_pid_stat(5).
-const PARENT_FIELD: usize = 4;
-const GROUP_FIELD: usize = 5;
-const START_TIME_FIELD: usize = 22;
+use crate::process_stat::{StatField, stat_field};
 
 /// One pause of a client's processes.
 #[derive(Debug)]
@@ -83,7 +78,7 @@ impl Relay {
 
     /// Allows pausing a process and its descendants. Returns false if the process does not exist.
     pub fn allow_pausing(&self, pid: u32) -> bool {
-        let started = stat_field(pid, START_TIME_FIELD);
+        let started = stat_field(pid, StatField::StartTime);
         lock(&self.pausable_process_roots).extend(started.map(|started| (pid, started)));
         started.is_some()
     }
@@ -103,7 +98,8 @@ impl Relay {
         let mut roots = Vec::from_iter(app);
         if session.app == OTHER_CLIENTS_APP_NAME {
             let mut adopted = lock(&self.pausable_process_roots);
-            adopted.retain(|(pid, started)| stat_field(*pid, START_TIME_FIELD) == Some(*started));
+            adopted
+                .retain(|(pid, started)| stat_field(*pid, StatField::StartTime) == Some(*started));
             roots.extend(adopted.iter().map(|(pid, _)| *pid));
         }
         let candidates = process_trees(roots);
@@ -132,7 +128,7 @@ impl Relay {
 }
 
 fn is_in_group(pid: u32, group: u32) -> bool {
-    stat_field(pid, GROUP_FIELD) == Some(u64::from(group))
+    stat_field(pid, StatField::Group) == Some(u64::from(group))
 }
 
 /// Returns the roots with their descendants and the members of their process groups.
@@ -140,7 +136,12 @@ fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let all: Vec<(u32, [Option<u64>; 2])> = entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .map(|pid| (pid, [PARENT_FIELD, GROUP_FIELD].map(|n| stat_field(pid, n))))
+        .map(|pid| {
+            (
+                pid,
+                [StatField::Parent, StatField::Group].map(|n| stat_field(pid, n)),
+            )
+        })
         .collect();
     let mut next = 0;
     while let Some(ancestor) = found.get(next).map(|pid| Some(u64::from(*pid))) {
