@@ -24,7 +24,6 @@ use self::container::{ContainerServer, ContainerVariables};
 pub use self::running_server::compare_with_running_apache;
 pub use self::scripts::script_assignments;
 use self::volumes::Volumes;
-use crate::auth::sasl::NonceKey;
 use crate::client::SaslCredentials;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
@@ -116,13 +115,7 @@ pub fn load_image_login(
     let Some((user, password)) = variables.of_image().client_login() else {
         return Ok(None);
     };
-    let mut nonces = NonceKey::default();
-    getrandom::fill(&mut nonces.0).map_err(ClientConfigError::NoRandomness)?;
-    Ok(Some(SaslCredentials {
-        user,
-        password,
-        nonces,
-    }))
+    client::new_credentials(user, password).map(Some)
 }
 
 /// Loads a configuration as [`LoadMode::Start`] does, with one exception: if `dataDir` does not

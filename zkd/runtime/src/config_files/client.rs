@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use crate::auth::sasl::NonceKey;
 use crate::client::SaslCredentials;
-use crate::config::{ClientSettings, ConfigError, EnvLookup};
+use crate::config::{ClientSettings, ConfigError, EnvLookup, Secret};
 
 /// Command-line options that are shorthands for Apache's client properties.
 #[derive(Clone, Copy, Debug, Default)]
@@ -131,11 +131,19 @@ pub fn load_client_login(
     let Some((user, password)) = jaas.username_and_password(&section) else {
         return Err(ClientConfigError::NoCredentials { file, section });
     };
+    new_credentials(user, password).map(Some)
+}
+
+/// Returns credentials with a random key for their nonces.
+pub(super) fn new_credentials(
+    user: String,
+    password: Secret,
+) -> Result<SaslCredentials, ClientConfigError> {
     let mut nonces = NonceKey::default();
     getrandom::fill(&mut nonces.0).map_err(ClientConfigError::NoRandomness)?;
-    Ok(Some(SaslCredentials {
+    Ok(SaslCredentials {
         user,
         password,
         nonces,
-    }))
+    })
 }
