@@ -53,7 +53,7 @@ pub fn check_host_support() -> Result<(), LabError> {
              one; WSL with networkingMode=mirrored and some sandboxes do this",
         ),
         _ => failure.hint(
-            "this needs seccomp user notification (Linux 5.0 or later), which \
+            "this needs seccomp user notification (Linux 5.5 or later), which \
             containers may block",
         ),
     })
