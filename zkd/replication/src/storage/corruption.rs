@@ -29,9 +29,11 @@
 
 use std::io;
 
+use bytes::Bytes;
+
 use super::disk::{DiskFile, read_full};
 use super::sync_marker::SyncMarker;
-use super::txn_log::{BATCH_MAX, END_OF_RECORD, RECORD_FRAMING_LEN, TXN_MIN};
+use super::txn_log::{BATCH_MAX, END_OF_RECORD, LogRecord, RECORD_FRAMING_LEN, TXN_MIN};
 use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
@@ -320,6 +322,16 @@ pub(super) fn valid_record_zxid_at(
     offset: u64,
     length: i32,
 ) -> io::Result<Option<Zxid>> {
+    Ok(valid_record_at(file, size, offset, length)?.map(|record| record.zxid))
+}
+
+/// Returns the record at `offset` if it is valid for a transaction of `length` bytes.
+pub(super) fn valid_record_at(
+    file: &impl DiskFile,
+    size: u64,
+    offset: u64,
+    length: i32,
+) -> io::Result<Option<LogRecord>> {
     let count = usize::try_from(length).unwrap_or(0);
     if count < TXN_MIN
         || offset + (count + RECORD_FRAMING_LEN) as u64 > size
@@ -331,5 +343,9 @@ pub(super) fn valid_record_zxid_at(
     read_full(file, offset, &mut record)?;
     let checksum = i64::from(simd_adler32::adler32(&&record[12..]));
     let zxid = i64::from_be_bytes(record[24..32].try_into().expect("the slice has 8 bytes"));
-    Ok((record[..8] == checksum.to_be_bytes()).then_some(Zxid(zxid)))
+    Ok((record[..8] == checksum.to_be_bytes()).then(|| LogRecord {
+        zxid: Zxid(zxid),
+        txn: Bytes::from(record).slice(12..),
+        offset,
+    }))
 }

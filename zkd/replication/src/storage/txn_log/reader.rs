@@ -39,6 +39,28 @@ pub struct LogRecord {
     pub offset: u64,
 }
 
+impl LogRecord {
+    /// Reads the record at `offset` of a log that has `size` bytes, and returns it with the offset of
+    /// the next one. Returns `None` if no valid record is there. Unlike [`LogReader`], it does not
+    /// then scan the log's padding for corruption, so it can poll a running server's log.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn read_at(
+        file: &impl DiskFile,
+        size: u64,
+        offset: u64,
+    ) -> io::Result<Option<(Self, u64)>> {
+        let mut length = [0; 4];
+        read_full(file, offset + 8, &mut length)?;
+        let record = corruption::valid_record_at(file, size, offset, i32::from_be_bytes(length))?;
+        Ok(record.map(|record| {
+            let next = offset + (record.txn.len() + RECORD_FRAMING_LEN) as u64;
+            (record, next)
+        }))
+    }
+}
+
 /// Result of reading the next record of a log file.
 #[derive(Debug)]
 pub(in crate::storage) enum ReadOutcome {

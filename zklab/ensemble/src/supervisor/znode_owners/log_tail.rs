@@ -1,24 +1,17 @@
 //! Follows the transaction log of a running server, and extracts what changes ephemeral znodes.
-//!
-//! `storage::LogReader` cannot continue at an offset, so it would read the whole file each time.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::io;
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::Reader;
 use zkd_proto::record::persistence::FileHeader;
-use zkd_proto::record::txn::{TXN_LEN_MAX, Txn, TxnRecord};
+use zkd_proto::record::txn::{Txn, TxnRecord};
+use zkd_replication::storage::LogRecord;
 
 use super::table::Update;
 use crate::relay::HexSessionId;
-
-/// Size of the checksum and the length before a transaction.
-const PREFIX_BYTES: usize = 12;
-/// The last byte of a record. The padding of a log consists of zeros.
-const END_OF_RECORD: u8 = b'B';
 
 /// Transactions that [`LogTail::read`] has found.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -95,9 +88,10 @@ impl LogTail {
     ) -> io::Result<bool> {
         let known = self.position.filter(|(current, _)| *current == first);
         let mut offset = known.map_or(FileHeader::LEN as u64, |(_, offset)| offset);
-        let mut file = BufReader::new(File::open(self.dir.join(format!("log.{:x}", first.0)))?);
-        file.seek(SeekFrom::Start(offset))?;
-        while let Some((record, length)) = read_record(&mut file) {
+        let file = File::open(self.dir.join(format!("log.{:x}", first.0)))?;
+        let size = file.metadata()?.len();
+        while let Some((record, next_offset)) = LogRecord::read_at(&file, size, offset)? {
+            let record = TxnRecord::from_bytes(&record.txn).map_err(io::Error::other)?;
             let zxid = record.header.zxid;
             if zxid > committed {
                 return Ok(true);
@@ -111,23 +105,11 @@ impl LogTail {
                 (batch.txns).extend((!updates.is_empty()).then_some((record.header.time, updates)));
                 batch.last = zxid;
             }
-            offset += length;
+            offset = next_offset;
             self.position = Some((first, offset));
         }
         Ok(false)
     }
-}
-
-/// Reads the next record and returns it with its size, unless it is not completely written yet.
-fn read_record(file: &mut impl Read) -> Option<(TxnRecord, u64)> {
-    let mut prefix = [0; PREFIX_BYTES];
-    file.read_exact(&mut prefix).ok()?;
-    let length = usize::try_from(i32::from_be_bytes(*prefix.last_chunk()?)).ok();
-    let mut body = vec![0; length.filter(|length| *length <= TXN_LEN_MAX)? + 1];
-    file.read_exact(&mut body).ok()?;
-    let size = (PREFIX_BYTES + body.len()) as u64;
-    body.pop().filter(|last| *last == END_OF_RECORD)?;
-    Some((TxnRecord::from_bytes(&Bytes::from(body)).ok()?, size))
 }
 
 fn is_successor(last: Zxid, next: Zxid) -> bool {
@@ -183,9 +165,9 @@ mod tests {
                 digest: None,
             };
             let body = record.to_vec();
-            bytes.extend([0; 8]);
+            bytes.extend(u64::from(simd_adler32::adler32(&&body[..])).to_be_bytes());
             bytes.extend(u32::try_from(body.len()).unwrap().to_be_bytes());
-            bytes.extend(body.into_iter().chain([END_OF_RECORD]));
+            bytes.extend(body.into_iter().chain(*b"B"));
         }
         bytes
     }
@@ -231,6 +213,18 @@ mod tests {
             last = batch.last;
         }
         assert_eq!(seen, [1]);
+    }
+
+    #[test]
+    fn stops_at_a_record_with_any_damaged_byte() {
+        let dir = tempfile::tempdir().unwrap();
+        for at in log(&[1]).len()..log(&[1, 2]).len() {
+            let mut bytes = log(&[1, 2]);
+            bytes[at] ^= 1;
+            fs::write(dir.path().join("log.1"), bytes).unwrap();
+            let batch = LogTail::new(dir.path().into()).read(Zxid::ZERO, Zxid(i64::MAX));
+            assert_eq!(times(&batch), [1], "byte {at}");
+        }
     }
 
     #[test]
