@@ -32,14 +32,16 @@ pub(crate) fn is_configured(code: i32, config: &ServerConfig) -> bool {
         Some(ErrorCode::QuotaExceeded) => "enforceQuota",
         Some(ErrorCode::EphemeralOnLocalSession) => "localSessionsEnabled",
         Some(ErrorCode::BadArguments) => "jute.maxbuffer",
-        // Apache ZooKeeper's other watch manager has no persistent watches.
-        Some(ErrorCode::MarshallingError) => "watchManagerName",
         _ => return false,
     })
 }
 
 /// Returns true if the request can fail in this way. The other checks compare that with the state.
-fn is_possible(history: &History, op: &Op, code: i32) -> bool {
+fn is_possible(history: &History, op: &Op, code: i32, config: &ServerConfig) -> bool {
+    let is_persistent_watch = matches!(
+        op.kind,
+        OpKind::Persistent | OpKind::Recursive | OpKind::Rewatch
+    );
     match ErrorCode::from_code(code) {
         Some(ErrorCode::NoNode) => op.kind.is_read() || op.kind.is_write(),
         Some(ErrorCode::NodeExists) => op.kind == OpKind::Create && !op.sequential,
@@ -47,10 +49,11 @@ fn is_possible(history: &History, op: &Op, code: i32) -> bool {
             op.expected >= 0 || history.parts_of(op).iter().any(|part| part.expected >= 0)
         }
         // A mixed ensemble can include releases before 3.6.
-        Some(ErrorCode::Unimplemented) => matches!(
-            op.kind,
-            OpKind::Persistent | OpKind::Recursive | OpKind::Rewatch
-        ),
+        Some(ErrorCode::Unimplemented) => is_persistent_watch,
+        // Apache ZooKeeper's other watch manager has no persistent watches.
+        Some(ErrorCode::MarshallingError) => {
+            is_persistent_watch && config.is_on("watchManagerName")
+        }
         _ => is_session_error(code),
     }
 }
@@ -62,7 +65,7 @@ pub(super) fn first_unexplained(
 ) -> Option<(String, Vec<u32>)> {
     let mut wrong = history.ops.iter().filter_map(|op| match op.outcome {
         Outcome::Failed(code)
-            if !is_possible(history, op, code) && !is_configured(code, config) =>
+            if !is_possible(history, op, code, config) && !is_configured(code, config) =>
         {
             Some((op, code))
         }
@@ -139,11 +142,24 @@ mod tests {
             )
         };
         assert_eq!(allowed(-1, "enforceQuota=false"), [4, 12, 101, 112, 118]);
-        assert_eq!(allowed(-1, "watchManagerName=x"), [4, 5, 12, 101, 112, 118]);
+        assert_eq!(allowed(-1, "watchManagerName=x"), [4, 12, 101, 112, 118]);
         assert_eq!(
             allowed(3, "enforceQuota=true"),
             [4, 12, 101, 103, 112, 118, 125]
         );
+    }
+
+    #[test]
+    fn only_another_watch_manager_may_reject_a_persistent_watch() {
+        let mut history = History::default();
+        let op = OpLine {
+            outcome: Outcome::Failed(-5),
+            ..OpLine::new(OpKind::Persistent)
+        };
+        history.push(&HistoryLine::Op(op)).unwrap();
+        let fails =
+            |settings| first_unexplained(&history, &ServerConfig::parse(settings)).is_some();
+        assert!(fails("") && !fails("watchManagerName=x"));
     }
 
     #[test]
