@@ -55,7 +55,7 @@ pub struct BenchArgs {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub parts: u32,
     /// Send at this fixed rate, in operations per second (open loop); latency is measured from the
-    /// scheduled send time
+    /// scheduled send time. An Apache ZooKeeper that the benchmark starts first warms up at full load
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,

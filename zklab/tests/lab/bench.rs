@@ -96,6 +96,17 @@ fn without_a_fixed_warm_up_the_server_is_warmed_until_throughput_is_stable() {
     assert!(metric(&report, 0, 0, "rate") > 1.0);
 }
 
+/// One client's writes cannot share an fsync, however many of them belong to the warm-up.
+#[test]
+fn fsyncs_per_write_do_not_depend_on_the_warm_up() {
+    let args = "write --nodes 1 --clients 1 --for 1s --warm-up 3s --data tmpfs";
+    let report = bench(&LabFixture::new(), args);
+    assert!(
+        (0.5..1.5).contains(&metric(&report, 0, 0, "syncs")),
+        "{report}"
+    );
+}
+
 #[test]
 fn election_benchmark_rejects_external_servers() {
     let lab = LabFixture::new();

@@ -75,6 +75,8 @@ pub(super) struct Recorder<'d> {
     slice: Histogram<u64>,
     slice_from_ns: u64,
     pub(super) slices: Vec<TimeSlice>,
+    /// Number of responses before the measurement interval.
+    pub(super) warm_up_count: u64,
     /// Number of responses within the measurement interval.
     pub(super) response_count: u64,
     /// Number of those responses that had an error code.
@@ -94,6 +96,7 @@ impl<'d> Recorder<'d> {
             slice: histogram(),
             slice_from_ns: from_ns,
             slices: Vec::new(),
+            warm_up_count: 0,
             response_count: 0,
             error_count: 0,
             first_error: None,
@@ -125,7 +128,10 @@ impl<'d> Recorder<'d> {
             if detector.result().is_none() {
                 return next_ns;
             }
-            *self = Self::new(now_ns, now_ns + *length_ns);
+            *self = Self {
+                warm_up_count: self.warm_up_count,
+                ..Self::new(now_ns, now_ns + *length_ns)
+            };
         }
         self.from_ns
     }
@@ -135,6 +141,7 @@ impl<'d> Recorder<'d> {
         if let Some((detector, _)) = &mut self.warm_up {
             detector.count_operation();
         }
+        self.warm_up_count += u64::from(at_ns < self.from_ns);
         if at_ns < self.from_ns || at_ns >= self.to_ns {
             return;
         }

@@ -85,6 +85,9 @@ pub struct Measurement {
     pub failed: u64,
     /// Error code of the first failed operation.
     pub first_error: Option<i32>,
+    /// Number of operations that got a response during the warm-up.
+    #[serde(default)]
+    pub warm_up_ops: u64,
     /// Number of lost connections.
     pub lost: u64,
     /// Duration of the measurement.
@@ -193,6 +196,7 @@ pub(super) fn summarize(plan: &BenchPlan, recorder: &mut Recorder<'_>, lost: u64
         ops: recorder.response_count,
         failed: recorder.error_count,
         first_error: recorder.first_error,
+        warm_up_ops: recorder.warm_up_count,
         lost,
         seconds: plan.length.as_secs_f64(),
         rate: recorder.response_count as f64 / plan.length.as_secs_f64(),

@@ -77,6 +77,7 @@ impl PerProcessResult {
         let mut slices: Vec<TimeSlice> = Vec::new();
         for part in parts {
             recorder.merge_buckets(&part.buckets);
+            recorder.warm_up_count += part.outcome.warm_up_ops;
             recorder.response_count += part.outcome.ops;
             recorder.error_count += part.outcome.failed;
             recorder.first_error = recorder.first_error.or(part.outcome.first_error);

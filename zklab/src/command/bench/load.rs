@@ -45,9 +45,15 @@ pub(super) fn measure(
     let mut floors = Vec::new();
     let sides = run_rounds(context, args, targets, |subject, round, measured| {
         let plan = plan(args, &subject.addresses_leader_first(), u64::from(round));
-        let mut detector = warm_up::detector(args, &plan, subject, round == 0);
+        let at_full_load = match round {
+            0 => warm_up::compile_at_full_load(args, &plan, subject)?,
+            _ => None,
+        };
+        let is_cold = round == 0 && at_full_load.is_none();
+        let mut detector = warm_up::detector(args, &plan, subject, is_cold);
         *measured = one_round(args, &plan, subject, detector.as_mut())?;
-        let automatic = detector.and_then(|detector| detector.result());
+        let at_rate = detector.and_then(|detector| detector.result());
+        let automatic = at_full_load.into_iter().chain(at_rate).reduce(warm_up::sum);
         measured.warm_up = Some(automatic.unwrap_or_else(|| warm_up::fixed_duration_result(&plan)));
         if args.floor && baseline::supports(args.mode) && floors.len() <= round as usize {
             floors.push(baseline::measure_round(context, args, &plan)?);
@@ -177,7 +183,6 @@ pub(super) fn plan(args: &BenchArgs, servers: &[SocketAddr], round: u64) -> Benc
 struct UsageSnapshot {
     servers: ResourceUsage,
     generator: ResourceUsage,
-    mntr: Option<PendingMntr>,
     driver_and_client_cpu_ns: [u64; 2],
 }
 
@@ -196,13 +201,15 @@ fn one_round(
     let count = |own: &[u32]| UsageSnapshot {
         servers: ResourceUsage::of(&target.pids),
         generator: ResourceUsage::of(own),
-        mntr: Some(PendingMntr::send(&target.servers)),
         driver_and_client_cpu_ns: args
             .connections_on
             .map_or([0; 2], |_| driver_and_client_cpu_ns(&target.pids)),
     };
+    // `mntr` slows a loaded Apache ZooKeeper down for about a second. The first one is therefore sent
+    // before the warm-up, and its counters cover the warm-up too.
+    let mut mntr = [None, None];
     let on_milestone = &mut |edge, own: &[u32]| match edge {
-        Milestone::Ready => {}
+        Milestone::Ready => mntr[0] = Some(PendingMntr::send(&target.servers)),
         Milestone::Begin => {
             if let Some(bystanders) = &background {
                 bystanders.record();
@@ -211,6 +218,7 @@ fn one_round(
         }
         Milestone::End => {
             after = count(own);
+            mntr[1] = Some(PendingMntr::send(&target.servers));
             if let Some(bystanders) = &background {
                 bystanders.stop_recording();
             }
@@ -220,7 +228,7 @@ fn one_round(
     let stats = background.map(BackgroundClients::finish);
     let outcome = outcome?;
     let late = outcome.failed + outcome.lost;
-    let mut round = build_round(outcome, before, after, !target.pids.is_empty());
+    let mut round = build_round(outcome, &before, &after, mntr, !target.pids.is_empty());
     round.put(
         "late",
         (args.mode == BenchMode::Idle).then_some(late as f64),
@@ -297,20 +305,26 @@ fn put_contention(
 
 fn build_round(
     outcome: Measurement,
-    before: UsageSnapshot,
-    after: UsageSnapshot,
+    before: &UsageSnapshot,
+    after: &UsageSnapshot,
+    mntr: [Option<PendingMntr>; 2],
     has_usage: bool,
 ) -> Round {
-    let responses = |counted: Option<PendingMntr>| counted.and_then(PendingMntr::wait);
-    let ends = responses(before.mntr).zip(responses(after.mntr));
+    let [first, last] = mntr.map(|pending| pending?.wait());
+    let ends = first.zip(last);
     let increase = |name: &str| {
         let (before, after) = ends.as_ref()?;
         Some(after.sum(name)?.saturating_sub(before.sum(name)?))
     };
-    let syncs = increase(MntrResponses::FSYNC_COUNT_KEY);
     let ops = outcome.ops;
+    let mntr_ops = outcome.warm_up_ops + ops;
+    let syncs =
+        increase(MntrResponses::FSYNC_COUNT_KEY).map(|count| count as f64 / mntr_ops.max(1) as f64);
     let servers = after.servers.since(&before.servers);
-    let used = has_usage.then(|| UsagePerOp::of(&servers, syncs, ops));
+    let used = has_usage.then(|| UsagePerOp {
+        syncs,
+        ..UsagePerOp::of(&servers, None, ops)
+    });
     let own = after.generator.since(&before.generator);
     let mut round = Round {
         used,
@@ -322,10 +336,10 @@ fn build_round(
         after.driver_and_client_cpu_ns[n].saturating_sub(before.driver_and_client_cpu_ns[n]) as f64
     });
     if clients > 0.0 {
-        put_contention(&mut round, core / (core + clients), ops, &increase);
+        put_contention(&mut round, core / (core + clients), mntr_ops, &increase);
     }
     if ops > 0 {
-        round.put("syncs", syncs.map(|syncs| syncs as f64 / ops as f64));
+        round.put("syncs", syncs);
         round.put("cpu", used.map(|used| used.cpu_us));
         round.put("disk", used.map(|used| used.disk));
     }
@@ -342,8 +356,9 @@ mod tests {
     fn round_without_responses_has_no_per_operation_metrics() {
         let round = build_round(
             Measurement::default(),
-            UsageSnapshot::default(),
-            UsageSnapshot::default(),
+            &UsageSnapshot::default(),
+            &UsageSnapshot::default(),
+            [None, None],
             true,
         );
         assert_eq!(Vec::from_iter(round.figures.keys()), ["memory", "rate"]);

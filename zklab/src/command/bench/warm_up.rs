@@ -56,6 +56,40 @@ pub(super) fn detector(
     ))
 }
 
+/// Warms up a new JVM at full load before a measurement at a fixed rate, which can be too low to
+/// trigger its JIT compilers. Servers that the benchmark did not start get no more than that rate.
+pub(super) fn compile_at_full_load(
+    args: &BenchArgs,
+    plan: &BenchPlan,
+    target: &BenchTarget,
+) -> Result<Option<WarmUp>, LabError> {
+    let is_own_jvm = !target.is_zkd && target.lab().is_ok();
+    let has_rate = plan.rate.is_some() && super::baseline::supports(args.mode);
+    let Some(mut detector) = detector(args, plan, target, true).filter(|_| is_own_jvm && has_rate)
+    else {
+        return Ok(None);
+    };
+    let full_load = BenchPlan {
+        rate: None,
+        length: Duration::ZERO,
+        ..plan.clone()
+    };
+    if plan.work == Workload::Create {
+        warm_up_in_short_runs(&full_load, &mut detector)?;
+    } else {
+        bench::run_with(&full_load, Some(&mut detector), &mut |_| {})?;
+    }
+    Ok(detector.result())
+}
+
+/// Returns the record of two consecutive automatic warm-ups.
+pub(super) fn sum(first: WarmUp, second: WarmUp) -> WarmUp {
+    WarmUp {
+        seconds: first.seconds + second.seconds,
+        stable: first.stable.zip(second.stable).map(|(a, b)| a && b),
+    }
+}
+
 /// Warms up with runs of one second, each of which deletes its znodes. A continuous `create`
 /// workload would leave a larger tree on the server that warms up longer.
 pub(super) fn warm_up_in_short_runs(
