@@ -215,6 +215,25 @@ mod tests {
     }
 
     #[test]
+    fn restore_name_of_any_length_fits_into_a_trailer() {
+        let max = RESTORE_NAME_CHARS_MAX;
+        for length in [max - 1, max, max + 1, 1 << 16] {
+            let name = shorten_restore_name(&"é".repeat(length));
+            assert_eq!(name, "é".repeat(length.min(max)));
+            let mut own = identity(Some("a"), None);
+            own.restore = Some(RestoreOrigin {
+                ensemble: "a".to_owned(),
+                name,
+                zxid: 1,
+            });
+            assert_eq!(
+                Identity::split_from(&own.append_to(b"vote")).unwrap().1,
+                own
+            );
+        }
+    }
+
+    #[test]
     fn only_two_different_values_conflict() {
         let own = identity(Some("a"), Some("prod/zk"));
         assert!(own.conflicts_with(&identity(Some("b"), None)));

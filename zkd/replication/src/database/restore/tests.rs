@@ -160,3 +160,15 @@ fn an_interrupted_replace_loses_no_file_and_can_be_repeated() {
         }
     }
 }
+
+#[test]
+fn list_of_ids_is_read_up_to_its_limit() {
+    let (dirs, max) = (restored(OLD), RESTORED_IDS_BYTES_MAX as usize);
+    for size in [max - 1, max, max + 1] {
+        write_atomically(&dirs.parents, Dir::Snap, RESTORED_IDS_FILE, |file| {
+            file.write_at(0, &vec![b'0'; size])
+        })
+        .unwrap();
+        assert_eq!(read_ids(&dirs).unwrap().len(), size.min(max));
+    }
+}
