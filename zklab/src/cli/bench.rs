@@ -55,7 +55,8 @@ pub struct BenchArgs {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub parts: u32,
     /// Send at this fixed rate, in operations per second (open loop); latency is measured from the
-    /// scheduled send time. An Apache ZooKeeper that the benchmark starts first warms up at full load
+    /// scheduled send time. If the benchmark starts Apache ZooKeeper, the automatic warm-up begins
+    /// at full load
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
@@ -201,7 +202,7 @@ impl BenchArgs {
                 return format!("follower catch-up with {keys} znodes of {size} B, {servers}");
             }
         };
-        let rate = match self.rate {
+        let rate = match self.rate.filter(|_| self.mode != BenchMode::Churn) {
             Some(rate) => format!("fixed rate of {rate} ops/s"),
             None => format!("depth {}", self.depth),
         };

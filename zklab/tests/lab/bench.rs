@@ -108,6 +108,18 @@ fn fsyncs_per_write_do_not_depend_on_the_warm_up() {
 }
 
 #[test]
+fn a_rate_without_effect_is_not_claimed() {
+    for (mode, has_rate) in [("read", true), ("churn", false)] {
+        let args = format!(
+            "bench {mode} --nodes 1 --clients 2 --rate 50 --for 1s --warm-up 10ms --data tmpfs"
+        );
+        let text = LabFixture::new().expect(0, &args);
+        assert_eq!(text.contains("fixed rate of 50"), has_rate, "{text}");
+        assert_eq!(text.contains("--rate has no effect"), !has_rate, "{text}");
+    }
+}
+
+#[test]
 fn election_benchmark_rejects_external_servers() {
     let lab = LabFixture::new();
     let text = lab.expect(2, "bench election --servers 127.0.0.1:1");

@@ -140,11 +140,11 @@ impl<'p> IdleSessions<'p> {
                 return Err(all_lost_error(&self.engine));
             }
             self.open_some()?;
-            let now_ns = self.engine.now_ns();
             if !is_ready && self.open == self.plan.clients {
                 is_ready = true;
                 on_milestone(Milestone::Ready);
             }
+            let now_ns = self.engine.now_ns();
             if !is_ready && now_ns > give_up_ns {
                 return Err(too_few_sessions_error(self.open, self.plan.clients));
             }
@@ -322,12 +322,12 @@ pub fn measure_session_churn_with(
     send_setup_request_and_wait(&mut engine, "create the root znode", |out| {
         maker.put_root(out)
     })?;
+    on_milestone(Milestone::Ready);
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut began_ns = vec![engine.now_ns(); plan.clients];
     let server = |client: usize| plan.servers[client % plan.servers.len()];
     let mut lost = 0;
     let mut has_begun = false;
-    on_milestone(Milestone::Ready);
     for client in 0..plan.clients {
         engine.reconnect(client, server(client), plan.session_timeout)?;
     }

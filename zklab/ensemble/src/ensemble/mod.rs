@@ -78,7 +78,7 @@ pub struct LabSpec {
     /// Whether the servers' waits with an absolute deadline follow a skewed wall clock.
     #[serde(default)]
     pub follows_clocks: bool,
-    /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
+    /// Whether the lab is used for a benchmark, in which case healthy servers are not polled.
     #[serde(default)]
     pub is_measured: bool,
     /// Whether servers without an event feed are polled at a tenth of the normal rate.

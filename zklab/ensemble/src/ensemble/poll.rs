@@ -101,6 +101,8 @@ impl Ensemble {
             interval = match timeout(interval.saturating_sub(shortest), next_event).await {
                 Ok(_) => shortest,
                 Err(_) if is_urgent => shortest,
+                // A poll would delay the measured requests, and only on servers without a feed.
+                Err(_) if self.spec.is_measured => Duration::MAX,
                 Err(_) if self.is_settled() => (interval * 8).min(POLL_INTERVAL_MAX),
                 Err(_) => (interval * 2).min(POLL_INTERVAL_UNSETTLED_MAX),
             };

@@ -5,7 +5,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::target::{BenchTarget, version_2_dir};
+use super::target::{BenchTarget, start, version_2_dir};
 use super::tree::{measure_tree_creation, tree_plan};
 use super::{run_rounds, with_background_clients};
 use crate::bench;
@@ -161,9 +161,11 @@ fn measure_rejoin(
     let took = with_background_clients(others, &mut background, |bystanders| {
         bystanders.record();
         let begin = Instant::now();
-        target.start(&[victim.id])?;
+        start(target.lab()?, &[victim.id])?;
         Ok(begin.elapsed())
     })?;
+    // This sends `mntr` to the servers, so it must not be timed.
+    target.refresh_pids()?;
     round.put(name, took.as_secs_f64() * 1e6);
     for (key, value) in background.figures {
         round.put(&format!("{name}_{key}"), value);

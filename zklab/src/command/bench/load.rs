@@ -43,12 +43,14 @@ pub(super) fn measure(
     targets: &mut [BenchTarget],
 ) -> Result<BenchReport, LabError> {
     let mut floors = Vec::new();
+    let mut has_exceeded_rate = false;
     let sides = run_rounds(context, args, targets, |subject, round, measured| {
         let plan = plan(args, &subject.addresses_leader_first(), u64::from(round));
         let at_full_load = match round {
             0 => warm_up::compile_at_full_load(args, &plan, subject)?,
             _ => None,
         };
+        has_exceeded_rate |= at_full_load.is_some();
         let is_cold = round == 0 && at_full_load.is_none();
         let mut detector = warm_up::detector(args, &plan, subject, is_cold);
         *measured = one_round(args, &plan, subject, detector.as_mut())?;
@@ -60,7 +62,12 @@ pub(super) fn measure(
         }
         Ok(())
     })?;
-    let mut report = BenchReport::new(args.describe(), notes(args), metrics(args.mode), sides);
+    let mut kinds = metrics(args.mode);
+    for memory in kinds.iter_mut().filter(|kind| kind.key == "memory") {
+        // A JVM keeps the heap of its warm-up, which it may not need at the measured rate.
+        memory.compared = !has_exceeded_rate;
+    }
+    let mut report = BenchReport::new(args.describe(), notes(args), kinds, sides);
     if !floors.is_empty() {
         baseline::add_to_report(&mut report, floors);
     }
@@ -128,15 +135,17 @@ fn notes(args: &BenchArgs) -> Vec<String> {
         _ => "one session: connect, create an ephemeral znode, and close",
     };
     let mut notes = vec![format!("An operation is {operation}.")];
+    if matches!(
+        args.mode,
+        BenchMode::Idle | BenchMode::Watch | BenchMode::Churn
+    ) {
+        return notes;
+    }
     match args.rate {
         Some(rate) => notes.push(format!(
             "Open loop: {rate} operations are sent per second whether or not the servers keep up. \
              Latency is measured from the scheduled send time."
         )),
-        None if matches!(
-            args.mode,
-            BenchMode::Idle | BenchMode::Watch | BenchMode::Churn
-        ) => {}
         None => notes.push(format!(
             "Closed loop: each of the {} clients keeps {} in flight and sends the next after each \
              response. A slower server therefore receives fewer requests, and latency and \
@@ -207,9 +216,9 @@ fn one_round(
     };
     // `mntr` slows a loaded Apache ZooKeeper down for about a second. The first one is therefore sent
     // before the warm-up, and its counters cover the warm-up too.
-    let mut mntr = [None, None];
+    let (mut first_mntr, mut last_mntr) = (None, None);
     let on_milestone = &mut |edge, own: &[u32]| match edge {
-        Milestone::Ready => mntr[0] = Some(PendingMntr::send(&target.servers)),
+        Milestone::Ready => first_mntr = PendingMntr::send(&target.servers).wait(),
         Milestone::Begin => {
             if let Some(bystanders) = &background {
                 bystanders.record();
@@ -218,7 +227,7 @@ fn one_round(
         }
         Milestone::End => {
             after = count(own);
-            mntr[1] = Some(PendingMntr::send(&target.servers));
+            last_mntr = Some(PendingMntr::send(&target.servers));
             if let Some(bystanders) = &background {
                 bystanders.stop_recording();
             }
@@ -228,6 +237,7 @@ fn one_round(
     let stats = background.map(BackgroundClients::finish);
     let outcome = outcome?;
     let late = outcome.failed + outcome.lost;
+    let mntr = first_mntr.zip(last_mntr.and_then(PendingMntr::wait));
     let mut round = build_round(outcome, &before, &after, mntr, !target.pids.is_empty());
     round.put(
         "late",
@@ -307,13 +317,11 @@ fn build_round(
     outcome: Measurement,
     before: &UsageSnapshot,
     after: &UsageSnapshot,
-    mntr: [Option<PendingMntr>; 2],
+    mntr: Option<(MntrResponses, MntrResponses)>,
     has_usage: bool,
 ) -> Round {
-    let [first, last] = mntr.map(|pending| pending?.wait());
-    let ends = first.zip(last);
     let increase = |name: &str| {
-        let (before, after) = ends.as_ref()?;
+        let (before, after) = mntr.as_ref()?;
         Some(after.sum(name)?.saturating_sub(before.sum(name)?))
     };
     let ops = outcome.ops;
@@ -358,7 +366,7 @@ mod tests {
             Measurement::default(),
             &UsageSnapshot::default(),
             &UsageSnapshot::default(),
-            [None, None],
+            None,
             true,
         );
         assert_eq!(Vec::from_iter(round.figures.keys()), ["memory", "rate"]);

@@ -32,6 +32,11 @@ pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, LabEr
     if args.mode != BenchMode::Idle {
         raise_fd_limit(u64::from(args.clients))?;
     }
+    if args.rate.is_some() && args.mode != BenchMode::Tree && !baseline::supports(args.mode) {
+        context
+            .out
+            .stderr_line("warning: --rate has no effect on this benchmark");
+    }
     let mut report = match args.mode {
         BenchMode::Floor => baseline::measure(context, args),
         BenchMode::Start => start::measure(context, args, &origins),
