@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const CRATES: [(&str, &str); 15] = [
     (
         "zkd/proto",
-        "log ids time prng path error event planted password limits jute record sasl watch client",
+        "log ids time prng path error event planted password limits jute record sasl watch client golden",
     ),
     ("zkd/config", "config"),
     (
@@ -28,7 +28,7 @@ const CRATES: [(&str, &str); 15] = [
     ("zkd/runtime", "status config_files runtime"),
     ("zkd/sim", "sim"),
     ("zkd", "client command cli main"),
-    ("zklab/base", "clock rlimit id event error"),
+    ("zklab/base", "clock rlimit process_stat id event error"),
     ("zklab/net", "net probe relay traffic"),
     ("zklab/check", "history check"),
     ("zklab/bench", "bench"),

@@ -7,6 +7,7 @@ pub mod client;
 pub mod error;
 pub mod event;
 #[doc(hidden)]
+#[cfg(feature = "test-support")]
 pub mod golden;
 pub mod ids;
 pub mod jute;
