@@ -95,7 +95,11 @@ pub(super) fn load_database(dirs: &DataDirs) -> Result<DataTree, CommandError> {
 fn lock_and_mark_incomplete(to: &DataDirs) -> Result<RealDisk, CommandError> {
     let disk = to.create_and_lock()?;
     if let Some((dir, name)) = backup::find_blocking_file(&disk)? {
-        return Err(data_dirs::not_empty_error(&disk.path(dir, ""), &name));
+        return Err(data_dirs::not_empty_error(
+            &disk.path(dir, ""),
+            &name,
+            "choose a new directory",
+        ));
     }
     backup::begin(&disk)?;
     Ok(disk)

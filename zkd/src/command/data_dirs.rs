@@ -83,8 +83,8 @@ impl DataDirs {
         Ok(RealDisk::open(&self.data, &self.logs, true)?)
     }
 
-    /// Like [`Self::create_and_lock`], but rejects directories that contain any file.
-    pub(super) fn create_empty(&self) -> Result<RealDisk, CommandError> {
+    /// Like [`Self::create_and_lock`], but rejects directories that contain any file, with `advice`.
+    pub(super) fn create_empty(&self, advice: &str) -> Result<RealDisk, CommandError> {
         let disk = self.create_and_lock()?;
         for dir in [Dir::Snap, Dir::Log] {
             let dir_path = disk.path(dir, "");
@@ -94,7 +94,7 @@ impl DataDirs {
                 source,
             })?;
             if let Some(name) = names.first() {
-                return Err(not_empty_error(&dir_path, name));
+                return Err(not_empty_error(&dir_path, name, advice));
             }
         }
         Ok(disk)
@@ -123,10 +123,9 @@ impl DataDirs {
 }
 
 /// Returns the error for a directory that must be empty but contains the file `name`.
-pub(super) fn not_empty_error(directory: &Path, name: &str) -> CommandError {
+pub(super) fn not_empty_error(directory: &Path, name: &str, advice: &str) -> CommandError {
     CommandError::invalid(format!(
-        "{}: the directory already contains data ({name}), which zkd never overwrites; move the \
-         directory away first, or run `zkd data discard`",
+        "{}: the directory already contains data ({name}), which zkd never overwrites; {advice}",
         directory.display()
     ))
 }

@@ -63,8 +63,13 @@ fn init(args: &InitArgs) -> Result<String, CommandError> {
         data: config.data_dir,
         logs: config.data_log_dir,
     };
+    let keep = match (args.myid, &existing_id) {
+        (Some(id), None) => format!("write {id} to {}", myid.display()),
+        _ => "start the server".to_owned(),
+    };
+    let advice = format!("to use that data, {keep}; to start without it, run `zkd data discard`");
     // Keep the directories locked until all files are written.
-    let _disk = dirs.create_empty()?;
+    let _disk = dirs.create_empty(&advice)?;
     let mut summary = format!("{}: ready for a new server\n", dirs.data.display());
     if dirs.logs != dirs.data {
         summary += &format!("{}: ready for transaction logs\n", dirs.logs.display());

@@ -26,8 +26,9 @@ use super::data_dirs::{self, DataDirs, VERSION_DIR};
 use super::{CommandError, print_stderr};
 
 /// The first line of a restore. A server rejects a client that has seen a later zxid than its own.
-const RESTART_CLIENTS: &str = "Restart every client that was connected before the restore: the \
-    zxids go back, and the servers reject clients that have seen a later zxid\n";
+const RESTART_CLIENTS: &str = "Restart every client that was connected before the restore, if \
+    you restore all servers: the zxids go back, and the servers reject clients that have seen a \
+    later zxid\n";
 
 /// Arguments of `restore`.
 #[derive(Debug, Args)]
@@ -36,8 +37,8 @@ pub(crate) struct RestoreArgs {
     #[arg(value_name = "DIR|SNAPSHOT")]
     from: PathBuf,
 
-    /// The target server's zoo.cfg, or its dataDir if that also holds the transaction logs. In an
-    /// ensemble, restore every server before you start any.
+    /// The target server's zoo.cfg, or its dataDir if that also holds the transaction logs. To
+    /// restore a whole ensemble, restore every server before you start any.
     #[arg(value_name = "CONFIG|DATADIR")]
     to: PathBuf,
 
@@ -142,10 +143,10 @@ impl<'a> RestoreJob<'a> {
         let mut names = (now_s..).map(|seconds| format!("restore-{seconds}"));
         let free_name = names.find(|it| use_of(it) != IdUse::MayHaveServed);
         Err(CommandError::invalid(format!(
-            "{}: this backup was already restored under this name, and may have served since, so \
-             its ensemble id {} would not keep out the data of that restore. Use a new NAME, the \
-             same on all servers: `{}`. To restore one server of a running ensemble, omit \
-             --new-ensemble",
+            "{}: this backup was already restored under this name. Servers with data from that \
+             restore would have the same ensemble id, {}, and could join. Choose a new NAME, \
+             the same on all servers, as in `{}`. To restore one server of a running ensemble, \
+             omit --new-ensemble",
             self.to.data.display(),
             restored_ensemble_id(tree, name),
             self.replace_command(free_name.as_deref())

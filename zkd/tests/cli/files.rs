@@ -269,6 +269,21 @@ fn backup_and_restore_reject_snapshots_without_logs() {
 }
 
 #[test]
+fn advice_for_an_occupied_directory_keeps_its_data() {
+    let dir = server_dir();
+    assert_eq!(run(&dir, "backup data copy").0, 0);
+    let (code, _, stderr) = run(&dir, "backup data copy");
+    assert!(code == 2 && !stderr.contains("discard"), "{stderr}");
+    fs::write(dir.path().join("new.cfg"), "dataDir=new\nclientPort=2181\n").unwrap();
+    assert_eq!(run(&dir, "restore copy new.cfg").0, 0);
+    let (code, _, stderr) = run(&dir, "init new.cfg --myid 2");
+    assert!(
+        code == 2 && stderr.contains("to use that data, write 2 to"),
+        "{stderr}"
+    );
+}
+
+#[test]
 fn init_prepares_data_dir_only_once() {
     let dir = tempfile::tempdir().unwrap();
     let config = "dataDir=d\nclientPort=2181\ninitLimit=5\nsyncLimit=5\n\
