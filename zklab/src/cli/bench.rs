@@ -55,8 +55,8 @@ pub struct BenchArgs {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub parts: u32,
     /// Send at this fixed rate, in operations per second (open loop); latency is measured from the
-    /// scheduled send time. If the benchmark starts Apache ZooKeeper, the automatic warm-up begins
-    /// at full load
+    /// scheduled send time. If the benchmark starts Apache ZooKeeper, its first automatic warm-up
+    /// runs twice: at full load, and then at this rate
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
@@ -116,7 +116,8 @@ pub struct BenchArgs {
     /// Compare with a second server, given as for --server or --servers
     #[arg(long, value_name = "PATH|HOST:PORT,…")]
     pub against: Option<String>,
-    /// Data location: `disk`, `tmpfs`, or a directory
+    /// Data location: `disk`, `tmpfs`, or a directory. A second server uses its subdirectory
+    /// `against`
     #[arg(long, default_value = "disk", value_name = "LOCATION")]
     pub data: String,
     /// Benchmark servers that are already running; their CPU time and memory are not reported

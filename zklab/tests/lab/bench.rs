@@ -120,6 +120,18 @@ fn a_rate_without_effect_is_not_claimed() {
 }
 
 #[test]
+fn two_servers_can_share_a_data_directory() {
+    let (lab, dir) = (LabFixture::new(), tempfile::tempdir().unwrap());
+    let args = format!(
+        "read --nodes 1 --clients 1 --keys 9 --for 1s --warm-up 10ms --data {} --against {}",
+        dir.path().display(),
+        zkd_path()
+    );
+    assert!(metric(&bench(&lab, &args), 1, 0, "rate") > 0.0);
+    assert!(dir.path().join("n1").exists() && dir.path().join("against/n1").exists());
+}
+
+#[test]
 fn election_benchmark_rejects_external_servers() {
     let lab = LabFixture::new();
     let text = lab.expect(2, "bench election --servers 127.0.0.1:1");

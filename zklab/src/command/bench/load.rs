@@ -37,6 +37,9 @@ const CONTENTION_METRICS: [(&str, &str, &str); 5] = [
     ("growth_8", "8 CPUS", "estimated speedup on 8 CPUs"),
 ];
 
+const FULL_LOAD_NOTE: &str = "Apache ZooKeeper was first warmed up at full load. Memory is not \
+    shown, because the JVM keeps the heap of that load.";
+
 pub(super) fn measure(
     context: &Context,
     args: &BenchArgs,
@@ -51,8 +54,7 @@ pub(super) fn measure(
             _ => None,
         };
         has_exceeded_rate |= at_full_load.is_some();
-        let is_cold = round == 0 && at_full_load.is_none();
-        let mut detector = warm_up::detector(args, &plan, subject, is_cold);
+        let mut detector = warm_up::detector(args, &plan, subject, round == 0);
         *measured = one_round(args, &plan, subject, detector.as_mut())?;
         let at_rate = detector.and_then(|detector| detector.result());
         let automatic = at_full_load.into_iter().chain(at_rate).reduce(warm_up::sum);
@@ -62,12 +64,12 @@ pub(super) fn measure(
         }
         Ok(())
     })?;
-    let mut kinds = metrics(args.mode);
-    for memory in kinds.iter_mut().filter(|kind| kind.key == "memory") {
-        // A JVM keeps the heap of its warm-up, which it may not need at the measured rate.
-        memory.compared = !has_exceeded_rate;
+    let (mut kinds, mut notes) = (metrics(args.mode), notes(args));
+    if has_exceeded_rate {
+        kinds.retain(|kind| kind.key != "memory");
+        notes.push(FULL_LOAD_NOTE.to_owned());
     }
-    let mut report = BenchReport::new(args.describe(), notes(args), kinds, sides);
+    let mut report = BenchReport::new(args.describe(), notes, kinds, sides);
     if !floors.is_empty() {
         baseline::add_to_report(&mut report, floors);
     }
@@ -227,17 +229,17 @@ fn one_round(
         }
         Milestone::End => {
             after = count(own);
-            last_mntr = Some(PendingMntr::send(&target.servers));
             if let Some(bystanders) = &background {
                 bystanders.stop_recording();
             }
+            last_mntr = PendingMntr::send(&target.servers).wait();
         }
     };
     let outcome = run_workload(args, plan, detector, on_milestone);
     let stats = background.map(BackgroundClients::finish);
     let outcome = outcome?;
     let late = outcome.failed + outcome.lost;
-    let mntr = first_mntr.zip(last_mntr.and_then(PendingMntr::wait));
+    let mntr = first_mntr.zip(last_mntr);
     let mut round = build_round(outcome, &before, &after, mntr, !target.pids.is_empty());
     round.put(
         "late",

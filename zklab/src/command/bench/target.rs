@@ -14,7 +14,7 @@ use crate::net::NetKind;
 use crate::node::ServerKind;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::client::Connection;
-use crate::supervisor::lab_dir::RuntimeDir;
+use crate::supervisor::lab_dir::{DataLocation, RuntimeDir};
 use crate::supervisor::protocol::{
     ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport, UpRequest,
 };
@@ -119,12 +119,7 @@ impl BenchTarget {
             ServerSource::Program(kind) => {
                 let doing = format!("starting {nodes} × {}", kind.name());
                 let _progress = Progress::start(&context.out, &doing);
-                start_lab(
-                    args,
-                    kind,
-                    nodes,
-                    format!("bench-{}-{number}", process::id()),
-                )
+                start_lab(args, kind, nodes, number)
             }
         }
     }
@@ -233,10 +228,15 @@ fn start_lab(
     args: &BenchArgs,
     kind: &ServerKind,
     nodes: u8,
-    lab: String,
+    number: usize,
 ) -> Result<BenchTarget, LabError> {
+    let lab = format!("bench-{}-{number}", process::id());
+    let data = match data_location(Some(&args.data)) {
+        DataLocation::Dir(dir) if number > 0 => DataLocation::Dir(dir.join("against")),
+        data => data,
+    };
     let mut request = UpRequest {
-        data: data_location(Some(&args.data)),
+        data,
         timeout_ms: STARTUP_TIMEOUT_MS,
         lease: true,
         is_measured: true,

@@ -288,7 +288,7 @@ impl BenchReport {
                     ),
                     false => format!(
                         "{}: warm-up of {durations}; warning: the server did not reach a steady \
-                     state, so the results may be unreliable; try a longer, fixed --warm-up",
+                     state, so the results may be unreliable; compare with a higher --warm-up-factor",
                         side.name
                     ),
                 },
