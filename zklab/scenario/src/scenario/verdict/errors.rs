@@ -153,6 +153,7 @@ mod tests {
     fn only_another_watch_manager_may_reject_a_persistent_watch() {
         let mut history = History::default();
         let op = OpLine {
+            id: 1,
             outcome: Outcome::Failed(-5),
             ..OpLine::new(OpKind::Persistent)
         };
