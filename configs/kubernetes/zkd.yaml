@@ -247,4 +247,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
-# Checksum of the chart and of this file: 014c662f9bedafed
+# Checksum of the chart and of this file: 33bed029f8faebac
