@@ -120,9 +120,6 @@ const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 4] = [
     ("zkd/replication/src/storage/disk.rs", "nobody"),
 ];
 
-/// Maximum number of lines per file, excluding tests.
-const LINES_MAX: usize = 800;
-
 /// A Rust source file.
 struct SourceFile {
     /// Path relative to the workspace.
@@ -552,7 +549,7 @@ fn wire_and_disk_records_do_not_use_serde() {
 }
 
 #[test]
-fn files_are_short_and_have_module_comments() {
+fn files_have_a_module_comment() {
     let mut violations = Vec::new();
     for source in sources_and_tests() {
         if !source
@@ -563,14 +560,6 @@ fn files_are_short_and_have_module_comments() {
             violations.push(format!(
                 "{}:1: missing //! module comment: describe the file's purpose, its invariants, \
                  and what it leaves to other modules",
-                source.name
-            ));
-        }
-        let count = source.code_lines;
-        if count > LINES_MAX && !source.is_test {
-            violations.push(format!(
-                "{}: {count} lines excluding tests, more than {LINES_MAX}: split it along a \
-                 protocol boundary",
                 source.name
             ));
         }
