@@ -40,17 +40,19 @@ fn server(error_of: fn(i32) -> i32) -> (SocketAddr, ReceivedOps) {
     (address, received)
 }
 
-/// Serves one connection until the client closes it.
+/// Serves one connection until the client closes it or its session.
 fn serve(mut stream: TcpStream, received: &ReceivedOps, number: usize, error_of: fn(i32) -> i32) {
     let mut has_session = false;
     let mut held = Vec::new();
     while let Some(frame) = frame(&mut stream) {
         let mut out = vec![0; 4];
         let mut withholds = false;
+        let mut is_session_closed = false;
         if has_session {
             let op = i32::from_be_bytes(frame[4..8].try_into().unwrap());
             received.lock().unwrap()[number].push(op);
             withholds = op == WITHHELD_OP.code();
+            is_session_closed = op == OpCode::CloseSession.code();
             let header = ReplyHeader {
                 xid: Xid(i32::from_be_bytes(frame[..4].try_into().unwrap())),
                 zxid: Zxid(1),
@@ -72,6 +74,11 @@ fn serve(mut stream: TcpStream, received: &ReceivedOps, number: usize, error_of:
         out[..4].copy_from_slice(&length.to_be_bytes());
         held.extend(out);
         if !withholds && stream.write_all(&std::mem::take(&mut held)).is_err() {
+            return;
+        }
+
+        // A real server closes the connection now, and the load generator waits for that.
+        if is_session_closed {
             return;
         }
     }
