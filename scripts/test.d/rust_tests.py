@@ -40,7 +40,8 @@ GROUPS = {
     "zkd::simulation": "simulation",
     "zkd::fuzz": "fuzz",
     "zkd::(cli|process)": "process",
-    "zklab::(broken|scenario)": "scenario",
+    "zklab::broken": "broken",
+    "zklab::scenario": "scenario",
     r"zklab::\w+": "lab",
     ".*": "other",
 }
@@ -51,7 +52,7 @@ TOOL_TESTS = {
 }
 ALL_GROUPS = {*GROUPS.values(), "tools"}
 # The groups whose tests use real processes and the real clock. Only these are repeated.
-REAL_TIME = {"process", "scenario", "lab"}
+REAL_TIME = {"process", "broken", "scenario", "lab"}
 
 
 @dataclass(frozen=True)

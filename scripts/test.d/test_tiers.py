@@ -7,6 +7,7 @@ import runpy
 import subprocess
 import tempfile
 import unittest
+from dataclasses import replace
 from pathlib import Path
 from unittest import mock
 
@@ -14,6 +15,7 @@ import prerequisites
 import rust_tests
 from counts import Counts, read_counts
 from rust_tests import ALL_GROUPS, Executable
+from scheduler import Scheduler
 
 SCRIPT = runpy.run_path(str(prerequisites.ROOT / "scripts/test"))
 SAMPLE = """
@@ -26,14 +28,29 @@ SAMPLE = """
 
 
 class TierTest(unittest.TestCase):
-    def test_tiers_have_every_step_and_share_only_the_builds(self):
+    def test_tiers_have_every_step_and_share_only_the_first_build(self):
         first, second = (set(SCRIPT["select"](chosen)[0]) for chosen in ([], ["extended"]))
         self.assertEqual(first | second, set(SCRIPT["STEPS"]))
-        self.assertEqual({one.name for one in first & second}, {"build-deps", "build", "build-optimized"})
+        self.assertEqual({one.name for one in first & second}, {"build-deps", "build"})
         self.assertFalse([one for one in first if one.requires or one.wants])
 
+    def test_first_tier_builds_once_and_omits_only_the_long_targets(self):
+        first, _ = SCRIPT["select"]([])
+        builds = [step.name for step in first if step.command.startswith(SCRIPT["BUILD_TESTS"])]
+        self.assertEqual(builds, ["build"])
+        self.assertEqual(SCRIPT["unselected_groups"](first), {"simulation", "fuzz", "broken"})
+
+    def test_every_selection_runs_to_its_end(self):
+        names = [step.name for step in SCRIPT["STEPS"]]
+        for chosen in ([], ["extended"], ["quick"], names):
+            steps = [replace(step, command="true", requires="") for step in SCRIPT["select"](chosen)[0]]
+            with tempfile.TemporaryDirectory() as directory, contextlib.redirect_stdout(io.StringIO()):
+                scheduler = Scheduler(steps, Path(directory), Path(directory))
+                scheduler.run()
+            self.assertCountEqual(scheduler.steps_with("ok"), [step.name for step in steps])
+
     def test_group_without_a_step_is_found(self):
-        steps = [one for one in SCRIPT["DEFAULT_STEPS"] if one.name != "fuzz"]
+        steps = [one for one in SCRIPT["STEPS"] if one.name != "fuzz"]
         self.assertEqual(SCRIPT["unselected_groups"](steps), {"fuzz"})
 
     def test_new_executable_has_one_group(self):
