@@ -258,7 +258,7 @@ fn serves_probes_commands_and_metrics() {
         (unknown.status, &unknown.json()["error"]),
         (200, &error.into())
     );
-    assert_eq!(get(&node, "/commands/mntr").json()["znode_count"], 6);
+    assert_eq!(get(&node, "/commands/mntr").json()["znode_count"], 6.0);
     let initial = get(&node, "/commands/icfg");
     assert!(!initial.text().contains("D/InIHSb7yEEbrWz8b9l71RjZJU="));
 

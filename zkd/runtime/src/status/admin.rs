@@ -13,7 +13,7 @@ use crate::metrics::Metrics;
 use super::monitor::{self, Number};
 use super::{
     BUILT_ON, ConnectionStatus, ServerMode, ServingStatus, SessionConnection, SideEffect, Status,
-    StatusQuery, VERSION, four_letter,
+    StatusQuery, VERSION, four_letter, java_format,
 };
 
 #[doc(hidden)]
@@ -233,7 +233,7 @@ fn serving_response(
             json!({"zxid": format!("{:x}", zxid.0), "timestamp": wall_ms / 1000})
         }
         Command::Leader => leader(serving, config),
-        Command::Monitor => monitor(serving, status, metrics),
+        Command::Monitor => monitor(serving, status, config, metrics),
         Command::Observers => observers(serving),
         Command::ServerStats => stats(serving, status, metrics),
         Command::Stats => {
@@ -331,7 +331,7 @@ fn session_fields(session: Option<&SessionConnection>) -> Map<String, Value> {
             "max_latency": session.latency.max_ms,
         }),
         None => json!({
-            "session_id": 0, "last_operation": "NA", "established": null, "session_timeout": 0, "last_cxid": -1,
+            "session_id": 0, "last_operation": "NA", "established": 0, "session_timeout": 0, "last_cxid": -1,
             "last_zxid": -1, "last_response_time": 0, "last_latency": 0, "min_latency": 0, "avg_latency": 0,
             "max_latency": 0,
         }),
@@ -389,21 +389,27 @@ fn leader(serving: &ServingStatus, config: &Config) -> Value {
     })
 }
 
-fn monitor(serving: &ServingStatus, status: &Status, metrics: &Metrics) -> Value {
+fn monitor(serving: &ServingStatus, status: &Status, config: &Config, metrics: &Metrics) -> Value {
     let text_values = monitor::text_values(serving).into_iter();
     let mut body: Map<String, Value> = text_values
         .map(|(name, text)| (name.to_owned(), text.into()))
         .collect();
-    monitor::visit_numbers(serving, status, metrics, &mut |name, number| {
-        let value = match number {
-            Number::Integer(whole) => match i64::try_from(whole) {
-                Ok(whole) => whole.into(),
-                Err(_) => u64::try_from(whole).unwrap_or(u64::MAX).into(),
-            },
-            Number::Mean(mean) => ((mean * 10_000.0).round() / 10_000.0).into(),
-        };
-        body.insert(name.to_owned(), value);
-    });
+    monitor::visit_numbers(
+        serving,
+        status,
+        metrics,
+        config.admin.metrics,
+        &mut |name, number| {
+            let value = match number {
+                Number::Integer(whole) => match i64::try_from(whole) {
+                    Ok(whole) => whole.into(),
+                    Err(_) => u64::try_from(whole).unwrap_or(u64::MAX).into(),
+                },
+                Number::Float(mean) => java_format::round_to_four_decimals(mean).into(),
+            };
+            body.insert(name.to_owned(), value);
+        },
+    );
     Value::Object(body)
 }
 
@@ -437,7 +443,7 @@ fn stats(serving: &ServingStatus, status: &Status, metrics: &Metrics) -> Value {
             "server_state": serving.mode.text(),
             "outstanding_requests": serving.outstanding_requests,
             "min_latency": serving.latency.min_ms,
-            "avg_latency": (serving.latency.avg_ms * 10_000.0).round() / 10_000.0,
+            "avg_latency": java_format::round_to_four_decimals(serving.latency.avg_ms),
             "max_latency": serving.latency.max_ms,
             "data_dir_size": status.data_dir_bytes,
             "log_dir_size": status.data_log_dir_bytes,

@@ -42,7 +42,7 @@ pub(super) fn render_response(
         W::Srvr => version_line() + &server_summary(serving),
         W::Stat => stat(serving, &status.connections),
         W::Cons => cons_response(&status.connections),
-        W::Mntr => monitor::render_mntr(serving, status, metrics),
+        W::Mntr => monitor::render_mntr(serving, status, metrics, config.admin.metrics),
         W::Conf => configuration(status, config),
         W::Dirs => format!(
             "datadir_size: {}\nlogdir_size: {}\n",

@@ -8,8 +8,8 @@ const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 /// Formats a mean as Apache does: rounded to four decimals, then like `Double.toString`. Examples:
 /// `0.0`, `14.6667`, `5.0E-4`, `1.23456789E7`.
 pub(super) fn format_mean(value: f64) -> String {
-    let rounded = (value * 10_000.0).round() / 10_000.0;
-    if rounded == 0.0 || (1e-3..1e7).contains(&rounded) {
+    let rounded = round_to_four_decimals(value);
+    if rounded == 0.0 || (1e-3..1e7).contains(&rounded.abs()) {
         return format!("{rounded:?}");
     }
     let scientific = format!("{rounded:E}");
@@ -17,6 +17,14 @@ pub(super) fn format_mean(value: f64) -> String {
         Some((digits, exponent)) if !digits.contains('.') => format!("{digits}.0E{exponent}"),
         _ => scientific,
     }
+}
+
+/// Rounds a mean as Apache does. A whole number stays exact, however large it is.
+pub(super) fn round_to_four_decimals(value: f64) -> f64 {
+    if value.fract() == 0.0 {
+        return value;
+    }
+    (value * 10_000.0).round() / 10_000.0
 }
 
 /// Formats a time like Java's `Date.toString` in UTC: `Sun Nov 22 06:43:13 UTC 2026`.
@@ -47,6 +55,7 @@ mod tests {
             (0.000_04, "0.0"),
             (0.001, "0.001"),
             (3.0, "3.0"),
+            (-1.0, "-1.0"),
             (9_999_999.5, "9999999.5"),
             (12_345_678.9, "1.23456789E7"),
             (1e7, "1.0E7"),

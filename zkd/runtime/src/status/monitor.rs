@@ -4,11 +4,14 @@
 //! Invariant: each line is `zk_<name>`, a tab and a decimal number. Scrapers accept text in only
 //! three lines (version, server state, peer state); any other text value makes them warn or drop
 //! the response. The version comes first, because some scrapers discard the first line.
+//! A number is a float exactly if it is one in Apache, because collectors infer a field's type from
+//! its text, and InfluxDB drops a point in which a type has changed.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
 
+use crate::config::MetricsProvider;
 use crate::event::SyncMode;
 use crate::metrics::{
     ALWAYS_EMPTY_SUMMARIES, ALWAYS_ZERO_COUNTERS, Metrics, Percentiles, SummaryValue, Value,
@@ -18,19 +21,52 @@ use super::four_letter::line;
 use super::java_format;
 use super::{BUILT_ON, LeaderStatus, PeerStatus, ServerMode, ServingStatus, Status, VERSION};
 
+/// Prefixes of the counters and gauges that Apache 3.9 lacks. They are integers with any provider.
+const OWN_PREFIXES: [&str; 6] = [
+    "followers",
+    "fsync_threshold_exceed_count",
+    "lease_expired_count",
+    "lock_wait_count",
+    "op_count_",
+    "ttl_node_",
+];
+
 /// A metric value, formatted as Apache prints it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
     Integer(i128),
-    /// An average, printed with at most four decimals.
-    Mean(f64),
+    /// A number that is printed with one to four decimals.
+    Float(f64),
+}
+
+impl Number {
+    /// Returns the value of the gauge `name`.
+    pub(super) fn of_gauge(name: &str, level: i64) -> Self {
+        let number = Self::Integer(level.into());
+        match name {
+            // The gauge holds a percentage, and Apache reports a fraction.
+            "connection_drop_probability" => Self::Float(number.to_f64() / 100.0),
+            _ => number,
+        }
+    }
+
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "Apache's values are 64-bit floats too"
+    )]
+    fn to_f64(self) -> f64 {
+        match self {
+            Self::Integer(whole) => whole as f64,
+            Self::Float(value) => value,
+        }
+    }
 }
 
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Integer(number) => number.fmt(f),
-            Self::Mean(mean) => f.write_str(&java_format::format_mean(*mean)),
+            Self::Float(mean) => f.write_str(&java_format::format_mean(*mean)),
         }
     }
 }
@@ -39,18 +75,23 @@ fn integer(number: usize) -> Number {
     Number::Integer(i128::try_from(number).unwrap_or(i128::MAX))
 }
 
-pub(super) fn render_mntr(serving: &ServingStatus, status: &Status, metrics: &Metrics) -> String {
+pub(super) fn render_mntr(
+    serving: &ServingStatus,
+    status: &Status,
+    metrics: &Metrics,
+    provider: MetricsProvider,
+) -> String {
     let mut out = String::new();
     for (name, text) in text_values(serving) {
         line!(out, "zk_{name}\t{text}");
     }
-    visit_numbers(serving, status, metrics, &mut |name, number| {
+    visit_numbers(serving, status, metrics, provider, &mut |name, number| {
         line!(out, "zk_{name}\t{number}");
     });
     out
 }
 
-/// Returns the entries whose values are text or a server id.
+/// Returns the entries whose values are text.
 pub(super) fn text_values(serving: &ServingStatus) -> Vec<(&'static str, String)> {
     let mut values = vec![
         ("version", format!("{VERSION}, built on {BUILT_ON}")),
@@ -58,9 +99,6 @@ pub(super) fn text_values(serving: &ServingStatus) -> Vec<(&'static str, String)
     ];
     if let Some(peer) = &serving.peer {
         values.push(("peer_state", peer_state(serving.mode, peer)));
-        if let Some(master) = peer.observer_master {
-            values.push(("observer_master_id", master.to_string()));
-        }
     }
     values
 }
@@ -70,16 +108,13 @@ pub(super) fn visit_numbers(
     serving: &ServingStatus,
     status: &Status,
     metrics: &Metrics,
+    provider: MetricsProvider,
     emit: &mut impl FnMut(&str, Number),
 ) {
-    emit_gauges(serving, emit);
-    emit_open_files(status, emit);
-    if let Some(peer) = &serving.peer {
-        emit("quorum_size", integer(peer.quorum_size));
+    if let Some(master) = serving.peer.as_ref().and_then(|peer| peer.observer_master) {
+        emit("observer_master_id", Number::Integer(master.0.into()));
     }
-    if let Some(leader) = &serving.leader {
-        emit_leader_metrics(emit, leader);
-    }
+    emit_server_gauges(serving, status, &mut typed_by(provider, emit));
     for (name, namespaces) in quota_totals_by_namespace(status) {
         for (namespace, number) in namespaces {
             let number = Number::Integer(number.into());
@@ -87,7 +122,14 @@ pub(super) fn visit_numbers(
         }
     }
     emit_namespaces(metrics, emit);
-    metrics.visit(|name, value| emit_metric(emit, name, value));
+    metrics.visit(|name, value| {
+        // Apache's Prometheus provider has other names for the parts of a summary.
+        if matches!(value, Value::Summary(_) | Value::Histogram(..)) {
+            emit_metric(emit, name, value);
+        } else {
+            emit_metric(&mut typed_by(provider, emit), name, value);
+        }
+    });
     metrics.visit_per_follower(|name, key, histogram| {
         emit_metric(emit, &format!("{key}_{name}"), histogram.value());
     });
@@ -100,7 +142,7 @@ pub(super) fn visit_numbers(
         }
     }
     for name in ALWAYS_ZERO_COUNTERS {
-        emit(name, Number::Integer(0));
+        typed_by(provider, emit)(name, Number::Integer(0));
     }
     for (name, has_percentiles) in ALWAYS_EMPTY_SUMMARIES {
         let empty = SummaryValue::default();
@@ -120,6 +162,36 @@ pub(super) fn visit_numbers(
     emit("last_zxid", zxid);
     emit("tree_digest_zxid", zxid);
     emit("tree_digest", Number::Integer(serving.tree_digest.into()));
+}
+
+/// Wraps `emit` for Apache's counters and gauges, which its Prometheus provider stores as floats.
+fn typed_by(
+    provider: MetricsProvider,
+    emit: &mut impl FnMut(&str, Number),
+) -> impl FnMut(&str, Number) {
+    move |name, number| {
+        let is_own = OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        if provider == MetricsProvider::Prometheus && !is_own {
+            emit(name, Number::Float(number.to_f64()));
+        } else {
+            emit(name, number);
+        }
+    }
+}
+
+fn emit_server_gauges(
+    serving: &ServingStatus,
+    status: &Status,
+    emit: &mut impl FnMut(&str, Number),
+) {
+    emit_gauges(serving, emit);
+    emit_open_files(status, emit);
+    if let Some(peer) = &serving.peer {
+        emit("quorum_size", integer(peer.quorum_size));
+    }
+    if let Some(leader) = &serving.leader {
+        emit_leader_metrics(emit, leader);
+    }
 }
 
 /// Sums the quota limits and usage per top-level znode, as Apache does. A hard limit takes
@@ -179,7 +251,7 @@ fn sanitize(name: &str) -> String {
 /// Emits the gauges that every serving server has.
 pub(super) fn emit_gauges(serving: &ServingStatus, emit: &mut impl FnMut(&str, Number)) {
     let latency = serving.latency;
-    emit("avg_latency", Number::Mean(latency.avg_ms));
+    emit("avg_latency", Number::Float(latency.avg_ms));
     for (name, count) in [
         ("max_latency", latency.max_ms),
         ("min_latency", latency.min_ms),
@@ -248,7 +320,7 @@ pub(super) fn emit_sizes(emit: &mut impl FnMut(&str, Number), name: &str, sizes:
 fn emit_metric(emit: &mut impl FnMut(&str, Number), name: &str, value: Value) {
     match value {
         Value::Counter(count) => emit(name, Number::Integer(count.into())),
-        Value::Gauge(level) => emit(name, Number::Integer(level.into())),
+        Value::Gauge(level) => emit(name, Number::of_gauge(name, level)),
         Value::Summary(summary) => emit_summary(emit, name, summary),
         Value::Sizes(found) => emit_sizes(emit, name, found),
         Value::Histogram(summary, percentiles) => {
@@ -266,7 +338,7 @@ fn emit_metric(emit: &mut impl FnMut(&str, Number), name: &str, value: Value) {
 }
 
 fn emit_summary(emit: &mut impl FnMut(&str, Number), name: &str, value: SummaryValue) {
-    emit(&format!("avg_{name}"), Number::Mean(value.avg));
+    emit(&format!("avg_{name}"), Number::Float(value.avg));
     for (which, count) in [
         ("min", value.min),
         ("max", value.max),

@@ -92,8 +92,20 @@ impl PrometheusExporter {
         if let Some(process) = process {
             page.write_process_metrics(process, status);
         }
-        page.text
+        with_float_samples(&page.text)
     }
+}
+
+/// Gives each whole sample a decimal point, as Apache does, except those of the `zkd_` metrics.
+fn with_float_samples(page: &str) -> String {
+    let mut text = String::with_capacity(page.len());
+    for row in page.lines() {
+        let value = row.rsplit(' ').next().unwrap_or_default();
+        let is_exempt = row.starts_with('#') || row.starts_with("zkd_");
+        let needs_point = !is_exempt && value.parse::<i128>().is_ok();
+        text.extend([row, if needs_point { ".0\n" } else { "\n" }]);
+    }
+    text
 }
 
 /// Builder for the response text.
@@ -129,7 +141,7 @@ impl ResponseWriter {
         let mut emit = |name: &str, number: monitor::Number| {
             let value = match number {
                 monitor::Number::Integer(whole) => whole.to_string(),
-                monitor::Number::Mean(mean) => java_format::format_mean(mean),
+                monitor::Number::Float(mean) => java_format::format_mean(mean),
             };
             self.gauge(name, value);
         };
@@ -222,7 +234,7 @@ impl ResponseWriter {
     fn metric(&mut self, name: &str, value: &Value) {
         match value {
             Value::Counter(count) => self.counter(name, *count),
-            Value::Gauge(level) => self.gauge(name, level),
+            Value::Gauge(level) => self.gauge(name, monitor::Number::of_gauge(name, *level)),
             Value::Sizes(found) => {
                 monitor::emit_sizes(&mut |name, number| self.gauge(name, number), name, *found);
             }
@@ -311,7 +323,7 @@ impl ResponseWriter {
         let end = labels(key, Some(("le", "+Inf")));
         let labels = labels(key, None);
         line!(self.text, "{name}_bucket{end} {count}");
-        line!(self.text, "{name}_sum{labels} {}", seconds(all.sum));
+        line!(self.text, "{name}_sum{labels} {:?}", seconds(all.sum));
         line!(self.text, "{name}_count{labels} {count}");
     }
 
@@ -413,17 +425,17 @@ mod tests {
         };
         metrics.readlatency.record_us(8_000);
         let median = "readlatency{quantile=\"0.5\"}";
-        assert_eq!(value(&scrape(100_000), median), "8");
+        assert_eq!(value(&scrape(100_000), median), "8.0");
         metrics.readlatency.record_us(2_000);
         assert_eq!(value(&scrape(170_000), median), "2.047");
         let text = scrape(240_000);
         assert_eq!(
             value(&text, median),
-            "0",
+            "0.0",
             "an empty window must report 0, not NaN"
         );
-        assert_eq!(value(&text, "readlatency_count"), "2");
-        assert_eq!(value(&text, "readlatency_sum"), "10");
+        assert_eq!(value(&text, "readlatency_count"), "2.0");
+        assert_eq!(value(&text, "readlatency_sum"), "10.0");
         assert_eq!(
             value(&text, "zkd_readlatency_seconds_bucket{le=\"0.004095\"}"),
             "1"
@@ -437,7 +449,7 @@ mod tests {
         metrics.looking_count.increment();
         let text = PrometheusExporter::default().render(&Status::default(), &metrics, None, 0);
         for name in ["looking_count", "looking_count_total"] {
-            assert_eq!(value(&text, name), "1");
+            assert_eq!(value(&text, name), "1.0");
             assert!(text.contains(&format!("# TYPE {name} counter\n")));
         }
         assert!(!text.contains("total_total") && !text.contains("NaN"));
@@ -454,7 +466,10 @@ mod tests {
         metrics.ack_latency(1).record_us(2_000);
         metrics.ack_latency(3).record_us(4_000);
         let text = PrometheusExporter::default().render(&Status::default(), &metrics, None, 0);
-        assert_eq!(value(&text, "ack_latency{key=\"3\",quantile=\"0.5\"}"), "4");
+        assert_eq!(
+            value(&text, "ack_latency{key=\"3\",quantile=\"0.5\"}"),
+            "4.0"
+        );
         let families = text
             .lines()
             .filter(|line| line.contains("ack_latency") && !line.contains("quorum_"))

@@ -73,9 +73,11 @@ impl SrvrResult {
 
     /// Adds the session count from an `mntr` response, if it contains one.
     pub(super) fn with_mntr_session_count(mut self, mntr: &str) -> Self {
-        let session_count =
-            |line: &str| Some(line.strip_prefix("zk_global_sessions")?.trim().to_owned());
-        self.sessions = mntr.lines().find_map(session_count);
+        let count = mntr
+            .lines()
+            .find_map(|line| line.strip_prefix("zk_global_sessions"));
+        // With the Prometheus provider, the count is a float.
+        self.sessions = count.map(|text| text.trim().trim_end_matches(".0").to_owned());
         self
     }
 
