@@ -99,6 +99,7 @@ fn secure_port_rejects_plaintext_and_keeps_serving() {
         output.status.success() && text.contains(&format!(":{CLIENT_PORT} serves clients")),
         "{text}"
     );
+    assert!(text.contains("data state: ok"), "{text}");
 }
 
 #[test]

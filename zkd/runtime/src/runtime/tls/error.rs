@@ -30,7 +30,7 @@ pub(super) fn handshake_timeout_error(settings: &TlsSettings) -> io::Error {
 
 /// Returns the error for a status connection that sends another request.
 pub(super) fn not_a_status_command() -> io::Error {
-    let message = "a status connection may only send srvr or mntr";
+    let message = "a status connection may only send srvr, mntr or dsta";
     io::Error::new(ErrorKind::PermissionDenied, message)
 }
 

@@ -78,7 +78,7 @@ const HANDSHAKE_BYTE: u8 = 0x16;
 /// The ALPN protocol of `zkd status`. Such a connection must present the server's own
 /// certificate, gets no identity, and may only send one of [`STATUS_COMMANDS`].
 const STATUS_PROTOCOL: &[u8] = b"zkd-status";
-const STATUS_COMMANDS: [&[u8]; 2] = [b"srvr", b"mntr"];
+const STATUS_COMMANDS: [&[u8]; 3] = [b"srvr", b"mntr", b"dsta"];
 
 /// Returns true if a connection that starts with this byte uses TLS.
 pub(super) fn begins_handshake(first: u8) -> bool {
