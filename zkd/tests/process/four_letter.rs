@@ -115,3 +115,17 @@ fn follower_dump_lists_sessions_without_expiry_times() {
     let dump = ensemble.nodes[leader].four_letter("dump");
     assert!(dump.contains("Session Sets (1)/(1):"), "{dump}");
 }
+
+#[test]
+fn the_whitelist_rejects_stmk_without_waiting_for_its_mask() {
+    let mut node = Node::standalone("4lw.commands.whitelist=ruok");
+    node.start();
+
+    for mask_length in 0..=8 {
+        let response = node.four_letter(&format!("stmk{}", "\0".repeat(mask_length)));
+        assert_eq!(
+            response,
+            "stmk is not executed because it is not in the whitelist.\n"
+        );
+    }
+}

@@ -411,6 +411,10 @@ impl ConnectionTask<'_> {
                 self.serve_four_letter(word).await;
                 return Err(Disconnected);
             }
+            if interest == ReadInterest::Read && self.is_waiting_for_disabled_stmk() {
+                self.serve_four_letter(FourLetterWord::Stmk).await;
+                return Err(Disconnected);
+            }
             let (state, size) = {
                 let mut out = self.cnxn.sending.lock();
                 (self.cnxn.swap_output(&mut out), out.len())
@@ -573,6 +577,13 @@ impl ConnectionTask<'_> {
                 self.stream.try_write(&slices.collect::<Vec<_>>().concat())
             }
         }
+    }
+
+    /// Returns true if the input is a `stmk` that the whitelist rejects, whatever mask follows it.
+    fn is_waiting_for_disabled_stmk(&self) -> bool {
+        self.input.bytes.starts_with(b"stmk")
+            && self.cnxn.session() == crate::ids::SessionId::NONE
+            && !crate::status::is_enabled(FourLetterWord::Stmk, &self.port.status.startup_config)
     }
 
     async fn serve_four_letter(&mut self, word: FourLetterWord) {
