@@ -1,16 +1,13 @@
 //! `zkd data`: keeps or discards the data of a stopped server whose state is not ok.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Uid, setgid, setuid};
 use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::runtime::StoppedData;
 
-use super::data_dirs::{DataDirs, VERSION_DIR};
+use super::data_target::DataTarget;
 use super::{CommandError, print, timeline};
 
 /// Arguments of `data`.
@@ -53,11 +50,18 @@ fn resolve(action: &DataAction) -> Result<ExitStatus, CommandError> {
     let (DataAction::Keep { target, .. } | DataAction::Discard(target)) = action;
     let file = target.file.as_deref();
     let config = config_files::load(file, LoadMode::Look, &config_files::env_var)?.config;
-    let dirs = DataDirs::from_config(&config);
-    // Root can see the open files of every process.
-    dirs.ensure_no_process_writing()?;
-    become_owner_of(&config.data_dir)?;
-    let disk = dirs.create_and_lock()?;
+    let server = DataTarget::from_config(&config)?;
+    if let Err(error) = config.data_dir.metadata() {
+        let dir = config.data_dir.display();
+        return Err(CommandError::invalid(format!(
+            "{dir}: {error}; check dataDir"
+        )));
+    }
+
+    server.owner.restrict_new_files();
+    server.check_and_become_owner()?;
+    let disk = server.dirs.create_and_lock()?;
+
     timeline::guard_memory();
     let data = StoppedData::read(&config);
     let is_kept = matches!(action, DataAction::Keep { .. });
@@ -78,22 +82,4 @@ fn resolve(action: &DataAction) -> Result<ExitStatus, CommandError> {
     };
     let place = place.unwrap_or_else(|| "no file was moved".to_owned());
     Ok(print(&format!("{verb}: {place}\n"), status))
-}
-
-/// Makes root continue as the owner of the data, so that the server can use the new files. They
-/// are private, except to a group that has access to the directory.
-pub(super) fn become_owner_of(data_dir: &Path) -> Result<(), CommandError> {
-    let failed = |error| CommandError::invalid(format!("{}: {error}", data_dir.display()));
-    let metadata = data_dir
-        .join(VERSION_DIR)
-        .metadata()
-        .or_else(|_| data_dir.metadata());
-    let owner = metadata.map_err(|error| failed(format!("{error}; check dataDir")))?;
-    umask(Mode::from_bits_truncate(!owner.mode() & 0o070 | 0o007));
-    if !Uid::effective().is_root() || owner.uid() == 0 {
-        return Ok(());
-    }
-    setgid(Gid::from_raw(owner.gid()))
-        .and_then(|()| setuid(Uid::from_raw(owner.uid())))
-        .map_err(|error| failed(format!("failed to switch to its owner: {error}")))
 }

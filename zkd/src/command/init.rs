@@ -10,7 +10,7 @@ use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::ids::ServerId;
 
-use super::data_dirs::DataDirs;
+use super::data_target::DataTarget;
 use super::{CommandError, print};
 
 /// Arguments of `init`.
@@ -58,11 +58,11 @@ fn init(args: &InitArgs) -> Result<String, CommandError> {
         }
         _ => {}
     }
-    let dirs = DataDirs {
-        config_version: None,
-        data: config.data_dir,
-        logs: config.data_log_dir,
-    };
+
+    let target = DataTarget::from_config(&config)?;
+    target.check_and_become_owner()?;
+    let dirs = target.dirs;
+
     let keep = match (args.myid, &existing_id) {
         (Some(id), None) => format!("write {id} to {}", myid.display()),
         _ => "start the server".to_owned(),

@@ -10,7 +10,7 @@ use clap::Args;
 use zkd::error::ExitStatus;
 use zkd::storage::{self, Dir, Disk, ReadOnlyDisk, StorageError};
 
-use super::data_dirs::DataDirs;
+use super::data_target::DataTarget;
 use super::{CommandError, print};
 
 /// Arguments of `purge`.
@@ -42,16 +42,20 @@ pub(crate) fn run(args: &PurgeArgs) -> ExitStatus {
 }
 
 fn purge(args: &PurgeArgs) -> Result<ExitStatus, CommandError> {
-    let dirs = DataDirs::find(args.data.as_deref())?;
+    let target = DataTarget::find(args.data.as_deref(), None)?;
+    let dirs = &target.dirs;
     let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
     if args.dry_run {
         let list = list_purgeable(&dirs.open_read_only(), keep, "Would remove")?;
         return Ok(print(&list, ExitStatus::Success));
     }
     if args.online {
+        target.owner.switch_permanently()?;
         let list = purge_unlocked(&dirs.open_read_only(), keep)?;
         return Ok(print(&list, ExitStatus::Success));
     }
+
+    target.check_and_become_owner()?;
     let disk = dirs.open_writable()?;
     let status = print(
         &list_purgeable(&disk, keep, "Removing")?,

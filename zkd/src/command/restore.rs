@@ -8,8 +8,6 @@ use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use nix::unistd::{AccessFlags, access};
-use zkd::config::Config;
-use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
 use zkd::runtime::StoppedData;
@@ -21,8 +19,9 @@ use zkd_replication::database::{self, restored_ensemble_id};
 use zkd_state::data_state::has_no_client_changes;
 
 use super::backup::{describe_snapshot, load_database, missing_logs_error, report_result};
-use super::data::become_owner_of;
 use super::data_dirs::{self, DataDirs, VERSION_DIR};
+use super::data_target::DataTarget;
+use super::replaced_data::ReplacedData;
 use super::{CommandError, print_stderr};
 
 /// The first line of a restore. A server rejects a client that has seen a later zxid than its own.
@@ -70,25 +69,17 @@ pub(crate) fn run(args: &RestoreArgs) -> ExitStatus {
 /// The arguments of a restore, with its resolved target.
 struct RestoreJob<'a> {
     args: &'a RestoreArgs,
-    /// `None` if the target was given as a directory.
-    config: Option<Config>,
-    to: DataDirs,
+    target: DataTarget,
 }
 
 impl<'a> RestoreJob<'a> {
     fn new(args: &'a RestoreArgs) -> Result<Self, CommandError> {
-        let (to, config) = if args.to.is_dir() {
-            (DataDirs::from_dir(&args.to), None)
-        } else {
-            let loaded =
-                config_files::load(Some(&args.to), LoadMode::Look, &config_files::env_var)?;
-            (DataDirs::from_config(&loaded.config), Some(loaded.config))
-        };
-        Ok(Self { args, config, to })
+        let target = DataTarget::find(Some(&args.to), Some(&args.from))?;
+        Ok(Self { args, target })
     }
 
     fn replace_data(&self) -> Result<String, CommandError> {
-        let to = &self.to;
+        let to = &self.target.dirs;
         to.ensure_no_process_writing()?;
         // Missing directories are created only after the checks.
         let can_lock = self.version_dirs().iter().all(|dir| dir.is_dir());
@@ -103,13 +94,17 @@ impl<'a> RestoreJob<'a> {
 
     /// Restores a server that has no data, or only the unused result of the same restore.
     fn fill_empty_server(&self) -> Result<String, CommandError> {
-        let disk = self.to.create_and_lock()?;
+        let owner = &self.target.owner;
+        self.target.check()?;
+        let disk = owner.run(|| self.target.dirs.create_and_lock())?;
+
         let Some((dir, file)) = backup::find_blocking_file(&disk)? else {
             // Mark the target before the source is read, which can take long: from here on, a
             // failure must not leave a directory from which a server starts with an empty database.
-            backup::begin(&disk)?;
+            owner.run(|| Ok(backup::begin(&disk)?))?;
             let tree = load_source(&self.args.from)?;
             self.check_name(&tree)?;
+            owner.switch_permanently()?;
             return Ok(self.write(&disk, &tree)?);
         };
         let tree = load_source(&self.args.from)?;
@@ -131,7 +126,7 @@ impl<'a> RestoreJob<'a> {
         let Some(name) = &self.args.new_ensemble else {
             return Ok(IdUse::Unused);
         };
-        let parents = ReadOnlyDisk::new(&self.to.data, &self.to.logs);
+        let parents = ReadOnlyDisk::new(&self.target.dirs.data, &self.target.dirs.logs);
         let dirs = self.dirs(self.read_only_disk(), parents);
         let use_of = |name: &str| restore::find_id_use(&dirs, &restored_ensemble_id(tree, name));
         let id_use = use_of(name);
@@ -147,7 +142,7 @@ impl<'a> RestoreJob<'a> {
              restore would have the same ensemble id, {}, and could join. Choose a new NAME, \
              the same on all servers, as in `{}`. To restore one server of a running ensemble, \
              omit --new-ensemble",
-            self.to.data.display(),
+            self.target.dirs.data.display(),
             restored_ensemble_id(tree, name),
             self.replace_command(free_name.as_deref())
         )))
@@ -159,14 +154,14 @@ impl<'a> RestoreJob<'a> {
         let [has_logs, has_snapshots] = [storage::log_names(&disk), storage::snapshot_names(&disk)]
             .map(|names| names.is_ok_and(|names| !names.is_empty()));
         // The server would combine the backup with the old files in its other directory.
-        if self.config.is_none()
+        if self.target.config.is_none()
             && has_logs != has_snapshots
             && backup::classify(&disk).is_ok_and(|kind| kind != SnapshotOnlyDirKind::Backup)
         {
             return Err(CommandError::invalid(format!(
                 "{}: the directory already contains data, but may be only one of dataDir and \
                  dataLogDir. Pass the server's zoo.cfg instead, with --replace",
-                self.to.data.display()
+                self.target.dirs.data.display()
             )));
         }
         let dirs = self.version_dirs();
@@ -189,14 +184,13 @@ impl<'a> RestoreJob<'a> {
     /// Makes root continue as the owner of the data, and rejects directories that this user cannot
     /// create or change. Load the backup first, because it may be readable only for root.
     fn become_owner(&self) -> Result<(), CommandError> {
-        if self.to.data.exists() {
-            become_owner_of(&self.to.data)?;
-        }
-        RealDisk::validate(&self.to.data, &self.to.logs, true)?;
+        self.target.owner.restrict_new_files();
+        self.target.check_and_become_owner()?;
+
         let dirs = self
             .version_dirs()
             .into_iter()
-            .chain([self.to.data.clone()]);
+            .chain([self.target.dirs.data.clone()]);
         dirs.filter(|dir| dir.exists()).try_for_each(|path| {
             access(&path, AccessFlags::W_OK).map_err(|errno| StorageError::Io {
                 action: "write to",
@@ -212,9 +206,17 @@ impl<'a> RestoreJob<'a> {
         disk: &RealDisk,
         tree: &DataTree,
     ) -> Result<String, CommandError> {
-        let (dirs, mut place) = (self.dirs(disk.clone(), disk.parents()), String::new());
-        let moved =
-            StoppedData::discard_for_restore(self.config.as_ref(), &dirs, |it| place = it + "\n");
+        let dirs = self.dirs(disk.clone(), disk.parents());
+        let replaced = ReplacedData::inspect(&self.target.dirs);
+        let mut moved_to = None;
+        let moved = StoppedData::discard_for_restore(self.target.config.as_ref(), &dirs, |place| {
+            moved_to = Some(place);
+        });
+
+        let place = replaced
+            .describe(&self.target.dirs, tree.last_processed_zxid())
+            .or(moved_to);
+        let place = place.map(|line| line + "\n").unwrap_or_default();
         match moved.and_then(|()| self.write(disk, tree)) {
             Ok(output) => Ok(output + &place),
             Err(error) => {
@@ -234,7 +236,7 @@ impl<'a> RestoreJob<'a> {
         let name = self.args.new_ensemble.as_deref();
         // The version is read again, because another ensemble's list may have been moved aside.
         let version =
-            (self.config.as_ref()).and_then(|it| DataDirs::from_config(it).config_version);
+            (self.target.config.as_ref()).and_then(|it| DataDirs::from_config(it).config_version);
         let snapshot = restore::finish(&dirs, tree, name, version)?;
         let summary = RESTART_CLIENTS.to_owned() + &describe_snapshot(disk, &snapshot, tree);
         let Some(id) = name.map(|name| restored_ensemble_id(tree, name)) else {
@@ -266,7 +268,7 @@ impl<'a> RestoreJob<'a> {
     }
 
     fn version_dirs(&self) -> [PathBuf; 2] {
-        [&self.to.data, &self.to.logs].map(|dir| dir.join(VERSION_DIR))
+        [&self.target.dirs.data, &self.target.dirs.logs].map(|dir| dir.join(VERSION_DIR))
     }
 
     fn read_only_disk(&self) -> ReadOnlyDisk {
@@ -275,7 +277,7 @@ impl<'a> RestoreJob<'a> {
     }
 
     fn dirs<D>(&self, disk: D, parents: D) -> database::DataDirs<D> {
-        let to = &self.to;
+        let to = &self.target.dirs;
         database::DataDirs {
             disk,
             parents,

@@ -193,3 +193,113 @@ fn a_backup_finds_the_configuration_by_itself() {
         "contains data",
     );
 }
+
+#[test]
+fn a_directory_around_the_data_is_not_a_target() {
+    for inner in ["data", "zookeeper/data", "a/b/c/d"] {
+        for fill in ["cp -r data/* $d", "echo 1 >$d/myid", "true"] {
+            let dir = backed_up_server();
+            let setup = format!("d=volume/{inner}; mkdir -p $d; {fill}");
+            assert!(shell(&dir, &setup).status.success());
+
+            for flag in ["", "--replace"] {
+                assert_refused(&dir, &format!("zkd restore {flag} copy volume"), "zoo.cfg");
+            }
+            succeed(&dir, &format!("restore --replace copy volume/{inner}"));
+        }
+    }
+}
+
+#[test]
+fn a_stray_database_or_another_working_directory_does_not_hide_the_data() {
+    let dir = backed_up_server();
+    assert!(
+        shell(&dir, "cp -r copy/version-2 .; mkdir other")
+            .status
+            .success()
+    );
+
+    for command in ["restore --replace copy .", "purge .", "purge --online ."] {
+        assert_refused(&dir, &format!("zkd {command}"), "contains ./data");
+    }
+    for command in ["restore --replace ../copy", "init", "purge", "data discard"] {
+        let script = format!("cd other; zkd {command} ../zoo.cfg");
+        assert_refused(&dir, &script, "working directory");
+    }
+}
+
+#[test]
+fn a_new_volume_may_contain_the_backup() {
+    for source in ["copy", "data"] {
+        let dir = backed_up_server();
+        let setup = format!("mkdir -p volume/lost+found; cp -r {source} volume/backup");
+        assert!(shell(&dir, &setup).status.success());
+
+        for _ in 0..2 {
+            succeed(&dir, "restore --new-ensemble=a volume/backup volume");
+        }
+    }
+}
+
+#[test]
+fn new_files_belong_to_the_owner_of_the_disk() {
+    for data_dir in ["disk", "disk/not/created"] {
+        for commands in [
+            &[
+                "init --myid 1",
+                "restore --replace --new-ensemble=a copy",
+                "data keep",
+            ][..],
+            &["restore --new-ensemble=a copy", "purge", "data discard"],
+            &["restore --replace copy"],
+        ] {
+            let dir = backed_up_server();
+            let disk = dir.path().join("disk");
+            let config = format!("dataDir={data_dir}\ndataLogDir=disk/logs\nclientPort=2181\n");
+            fs::write(dir.path().join("zoo.cfg"), config).unwrap();
+            assert!(
+                shell(&dir, "mkdir disk; chmod 755 .; chmod 700 copy")
+                    .status
+                    .success()
+            );
+            if Uid::effective().is_root() {
+                chown(&disk, Some(4242), Some(4242)).unwrap();
+            }
+
+            let owner = |path: &Path| path.metadata().unwrap().uid();
+            for command in commands {
+                succeed(&dir, &format!("{command} zoo.cfg"));
+                for path in contents(&disk).keys() {
+                    assert_eq!(owner(&disk.join(path)), owner(&disk), "{command}: {path:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_repeated_restore_names_the_directories_with_the_old_data() {
+    let restore = "restore --replace --new-ensemble=a copy zoo.cfg";
+    let separate_logs = "mkdir -p logs/version-2; mv data/*/log.* logs/version-2; \
+                         echo dataLogDir=logs >>zoo.cfg";
+    let interrupted = "cd data; mkdir discarded.1; mv version-2/snapshot.* discarded.1; \
+                       touch version-2/replace.incomplete";
+    let disk_full = format!("trap '' XFSZ; ulimit -f 1; ! zkd {restore}");
+    for (setup, expected) in [
+        ("true", "data/discarded.1"),
+        (&disk_full, "data/discarded.1"),
+        (separate_logs, "data/discarded.1 logs/discarded.1"),
+        (interrupted, "data/discarded.1 data/discarded.2"),
+    ] {
+        let dir = backed_up_server();
+        assert!(shell(&dir, setup).status.success());
+
+        for _ in 0..3 {
+            let output = succeed(&dir, restore);
+            let words = output.split([' ', ';']);
+            let mut named = Vec::from_iter(words.filter(|word| word.contains("/discarded.")));
+            named.sort_unstable();
+            assert_eq!(named.join(" "), expected, "{setup}");
+        }
+    }
+}

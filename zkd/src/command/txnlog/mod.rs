@@ -16,6 +16,7 @@ use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
 use zkd::storage::{self, LogFileScanner, LogItem, LogRecord};
 
+use super::data_owner::DataOwner;
 use super::{CommandError, data_dirs, format, print};
 
 /// Arguments of `txnlog`.
@@ -239,7 +240,8 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
         )));
     }
     let (disk, names) = data_dirs::resolve_files(path, "transaction logs", storage::log_names)?;
-    let _lock = data_dirs::lock(path.parent().unwrap_or(Path::new("")))?;
+    let dir = path.parent().unwrap_or(Path::new(""));
+    let _lock = data_dirs::lock(dir)?;
     let mut log = LogFileScanner::open(&disk, &names[0])?;
     let (mut kept, mut omitted) = (0_u64, 0_u64);
     let mut last = None;
@@ -278,14 +280,19 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
         )));
     };
     let copy = PathBuf::from(format!("{}.chopped{:x}", path.display(), args.zxid.0));
-    copy_first_bytes(path, end, &copy).map_err(|error| {
-        let what = if error.kind() == ErrorKind::AlreadyExists {
-            "already exists; refusing to overwrite it".to_owned()
-        } else {
-            format!("failed to write: {error}")
-        };
-        CommandError::invalid(format!("{}: {what}", copy.display()))
-    })?;
+    // The log may be readable only for root.
+    let source = File::open(path);
+    DataOwner::of(&data_dirs::DataDirs::from_dir(dir))?.switch_permanently()?;
+    source
+        .and_then(|source| copy_first_bytes(source, end, &copy))
+        .map_err(|error| {
+            let what = if error.kind() == ErrorKind::AlreadyExists {
+                "already exists; refusing to overwrite it".to_owned()
+            } else {
+                format!("failed to write: {error}")
+            };
+            CommandError::invalid(format!("{}: {what}", copy.display()))
+        })?;
     let text = format!(
         "{}: copied {kept} txns up to {}; omitted {omitted} after it\n",
         copy.display(),
@@ -294,8 +301,8 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
     Ok(print(&text, ExitStatus::Success))
 }
 
-fn copy_first_bytes(from: &Path, length: u64, to: &Path) -> io::Result<()> {
-    let mut source = File::open(from)?.take(length);
+fn copy_first_bytes(from: File, length: u64, to: &Path) -> io::Result<()> {
+    let mut source = from.take(length);
     let mut copy = File::create_new(to)?;
     io::copy(&mut source, &mut copy)?;
     copy.sync_all()
