@@ -114,8 +114,9 @@ ENV ZKD_IMAGE_TARGET=confluent \
     ZOO_TICK_TIME= \
     ZOO_INIT_LIMIT= \
     ZOO_SYNC_LIMIT=
+# A command may append to Confluent's template, in which zkd must find a requested protection.
 RUN useradd --non-unique --uid 1000 --gid zookeeper --create-home appuser \
- && install -d -o zookeeper -g root -m 775 /etc/zookeeper/secrets
+ && install -d -o zookeeper -g root -m 775 /etc/zookeeper/secrets /etc/confluent/docker
 # Compose gives a new container an anonymous volume of the old one only if the image declares it.
 VOLUME ["/var/lib/zookeeper/data", "/var/lib/zookeeper/log", "/etc/zookeeper/secrets"]
 USER 1000

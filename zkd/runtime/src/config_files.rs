@@ -8,6 +8,7 @@
 mod bash;
 mod client;
 mod container;
+mod image;
 mod running_server;
 mod scripts;
 mod trust;
@@ -23,7 +24,6 @@ pub use self::client::{ClientConfigError, ClientOptions, load_client_login};
 use self::container::{ContainerServer, ContainerVariables};
 pub use self::running_server::compare_with_running_apache;
 pub use self::scripts::script_assignments;
-use self::volumes::Volumes;
 use crate::client::SaslCredentials;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
@@ -187,34 +187,18 @@ fn load_with(
         .map(|error| downgrade_to_warnings(error, options.mode))
         .transpose()?;
     let variables = &|name: &str| container.get_for_scripts(name);
+    let image = ContainerEnvConfig::from_env(&|name| container.get(name))?;
     if let Some(file) = file {
-        return load_file_in_image(file, &container.of_image(), options, variables);
+        let official = image.map(|image| image.properties).unwrap_or_default();
+        return image::load_named_file(file, official, &container.of_image(), options, variables);
     }
-    let Some(image) = ContainerEnvConfig::from_env(&|name| container.get(name))? else {
+    let Some(image) = image else {
         let (flags, warnings) = load_flags(None, options.mode, variables)?;
         let properties = system_properties(&flags, "");
         return load_referenced_files(load_default(flags)?, warnings, &properties, options);
     };
-    let mut parsed = load_image(image, &container.of_image(), options, variables)?;
+    let mut parsed = image::load(image, &container.of_image(), options, variables)?;
     parsed.warnings.extend(unread.unwrap_or_default());
-    Ok(parsed)
-}
-
-/// Loads a file from a container's command line. It replaces the variables, but must not drop the
-/// authentication that they request.
-fn load_file_in_image(
-    file: &Path,
-    of_image: &ImageVariables,
-    options: &LoadOptions<'_>,
-    variables: EnvLookup<'_>,
-) -> Result<ParsedConfig, ConfigError> {
-    let image = Some(of_image);
-    let mut parsed = load_file(file, &LoadOptions { image, ..*options }, variables)?;
-    if options.mode == LoadMode::Start && of_image.requests_protection() {
-        parsed
-            .warnings
-            .extend(of_image.check(&parsed.config, true)?);
-    }
     Ok(parsed)
 }
 
@@ -224,51 +208,6 @@ fn variable_names() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let official = ["ZOO_MY_ID", "ZOO_SERVERS"].map(str::to_owned);
     Vec::from_iter(BTreeSet::from_iter(names.chain(official)))
-}
-
-/// Loads the container image's `zoo.cfg`, or its variables if that file is missing.
-fn load_image(
-    mut image: ContainerEnvConfig,
-    of_image: &ImageVariables,
-    options: &LoadOptions<'_>,
-    variables: EnvLookup<'_>,
-) -> Result<ParsedConfig, ConfigError> {
-    let volumes = Volumes::of_this_process();
-    let image_flags = of_image.apply(&mut image);
-    let options = LoadOptions {
-        my_id: Some(&image.my_id),
-        image: Some(of_image),
-        ..*options
-    };
-    let (mut file, mut warnings) = (Path::new(&image.folder).join("zoo.cfg"), Vec::new());
-    match volumes.bitnami_config_file().filter(|_| !file.exists()) {
-        Some(Ok(mounted)) => file = mounted,
-        Some(Err(warning)) => warnings.push(warning),
-        None => {}
-    }
-    let has_file = file.exists();
-    let mut parsed = if has_file {
-        load_file(&file, &options, variables)?
-    } else {
-        let (flags, more) = load_flags(Some(&file), options.mode, variables)?;
-        let flags = [image_flags, flags].concat();
-        let properties = system_properties(&flags, "");
-        let settings = [flags, image.properties].concat();
-        let mut parsed = Config::parse_with_extra("", "the ZOO_ variables", settings)?;
-        parsed.config.file = file.display().to_string();
-        warnings.extend(more);
-        warnings.extend(volumes.select(&mut parsed.config)?);
-        load_referenced_files(parsed, warnings, &properties, &options)?
-    };
-    // The user did not write the target's defaults, so it does not matter if one has no effect.
-    parsed
-        .warnings
-        .retain(|it| it.place.name != ImageVariables::TARGET);
-    if options.mode == LoadMode::Start {
-        let ignored = of_image.check(&parsed.config, has_file);
-        parsed.warnings.extend(ignored?);
-    }
-    Ok(parsed)
 }
 
 /// Returns the JVM flags from the environment and from the scripts beside `file`.

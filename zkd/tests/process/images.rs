@@ -144,7 +144,7 @@ fn bitnamis_target_can_require_sasl_and_warns_only_about_the_users_settings() {
     let node = &mut containers(1).nodes[0];
     set(
         node,
-        "ZKD_IMAGE_TARGET=bitnami ZOO_CFG_EXTRA=admin.serverPort=1",
+        "ZKD_IMAGE_TARGET=bitnami ZOO_ENABLE_ADMIN_SERVER=no ZOO_CFG_EXTRA=admin.serverPort=1",
     );
     set(
         node,
@@ -171,4 +171,40 @@ fn a_file_on_the_command_line_does_not_drop_the_requested_authentication() {
         code == Some(2) && log.contains("authProvider.sasl"),
         "{log}"
     );
+}
+
+#[test]
+fn a_new_root_is_not_restricted_to_users_who_cannot_authenticate() {
+    let jaas =
+        "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_x=\"y\"; };";
+    for cause in [
+        "JVMFLAGS=-Djava.security.auth.login.config=jaas",
+        "ZOO_FIPS_MODE=yes",
+    ] {
+        let node = &mut containers(1).nodes[0];
+        fs::write(node.dir.path().join("jaas"), jaas).unwrap();
+        let open = node.environment.clone();
+        set(
+            node,
+            "ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=ops ZOO_SERVER_PASSWORDS=two",
+        );
+        set(node, cause);
+        let locked = node.environment.clone();
+
+        // The root is new without a database, and also in a database that was only read.
+        for (command, expected) in [("ls /", "zookeeper"), ("create /used", "Created")] {
+            let (code, log) = node.run_to_exit();
+            assert!(
+                code == Some(2) && log.contains("cannot authenticate"),
+                "{log}"
+            );
+
+            node.environment.clone_from(&open);
+            node.start();
+            assert_cli(node, "", command, expected);
+            node.stop();
+            node.environment.clone_from(&locked);
+        }
+        node.start();
+    }
 }

@@ -50,7 +50,7 @@ pub use launch::{FlagDifference, script_flags};
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };
-pub use other_images::ImageVariables;
+pub use other_images::{ImageSources, ImageVariables};
 pub use parse::ParsedConfig;
 pub use properties::Property;
 pub use script::{Script, ShellVariables};

@@ -1,29 +1,37 @@
 //! Maps the variables of Bitnami's and Confluent's container images to keys of `zoo.cfg`.
 //!
-//! Invariants:
-//! - A setting in the official image's variables takes precedence, unless it is a default.
-//!   Only in the target `bitnami` does `ZOO_CFG_*` override it.
-//! - A server does not start without the authentication, the TLS or the ensemble that a variable
-//!   requests.
-//! - Messages contain no values, which may be passwords.
+//! `sources` defines their precedence, and `protection` checks the result.
+//!
+//! Invariant: messages contain no values that may be passwords.
 //!
 //! No variable of these images moves the data. `config_files::volumes` finds their volumes.
 
 mod authentication;
+mod protection;
+mod sources;
 mod vendor;
+mod vendor_files;
 
-use self::authentication::{CLIENT_SWITCH, JAAS_KEY, QUORUM_SWITCH, SASL_PROVIDER};
-use self::vendor::{BITNAMI, TARGET_VAR, VENDORS, Vendor};
-use super::env::{self, ContainerEnvConfig, SERVERS_VAR};
+use self::authentication::{CLIENT_SWITCH, QUORUM_SWITCH, SASL_PROVIDER};
+pub use self::sources::ImageSources;
+use self::vendor::{TARGET_VAR, VENDORS, Vendor};
+use super::env::{self, SERVERS_VAR};
 use super::error::{ConfigError, ConfigWarning, SourceLocation};
 use super::{Config, EnvLookup, Property, settings, unknown_keys};
 
-const DEFAULT_CLIENT_PORT: &str = "2181";
-const WHITELIST_KEY: &str = "4lw.commands.whitelist";
 /// Variables with the server's id, in the order of their precedence.
 const ID_VARIABLES: [&str; 3] = ["ZOO_MY_ID", "ZOO_SERVER_ID", "ZOOKEEPER_SERVER_ID"];
-/// Confluent's variables with JVM flags.
-const FLAG_VARIABLES: [&str; 2] = ["EXTRA_ARGS", "KAFKA_OPTS"];
+/// Confluent's variables with JVM flags. Of two equal flags, the later one applies.
+const FLAG_VARIABLES: [&str; 7] = [
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+];
+const UNCLEAR_SWITCH_MESSAGE: &str = "Bitnami's image reads this value as no; set yes or no";
 
 /// Variables whose key does not follow from their name.
 const KEYS: &[(&str, &str)] = &[
@@ -198,84 +206,35 @@ impl ImageVariables {
         })
     }
 
-    /// Adds the settings from the variables to `image`, and returns their JVM flags.
-    pub fn apply(&self, image: &mut ContainerEnvConfig) -> Vec<Property> {
-        if let Some(id) = ID_VARIABLES.iter().find_map(|name| self.get(name)) {
-            id.clone_into(&mut image.my_id);
-        }
-        let (mut official, mut added) = (std::mem::take(&mut image.properties), self.settings());
-        let is_unset = |it: &Property| self.get(&it.place.name).is_none();
-        let target = VENDORS.iter().find(|vendor| self.is_target_of(vendor));
-        for (key, value) in target.iter().flat_map(|vendor| vendor.defaults) {
-            if !has_key(&added, key) && official.iter().all(|it| it.key != *key || is_unset(it)) {
-                added.push(property(TARGET_VAR, key, value));
-            }
-        }
-        official.retain(|it| {
-            !((is_unset(it) || env::is_image_default(it)) && has_key(&added, &it.key))
-        });
-        if !self.has_official_members() {
-            official.retain(|it| it.place.name != SERVERS_VAR);
-            let port = added.iter().rfind(|it| it.key == "clientPort");
-            let members = self.members(port.map_or(DEFAULT_CLIENT_PORT, |it| &it.value));
-            added.extend(members);
-        } else if official.iter().any(has_client_address) {
-            added.retain(|it| it.key != "clientPort");
-        }
-        added.extend(official);
-        if self.is_target_of(&BITNAMI) {
-            added.sort_by_key(is_override);
-        }
-        self.add_default_member_and_port(&mut added);
-        let mut flags = Vec::from_iter(self.jaas_flag());
-        let is_for_bitnami = self.is_target_of(&BITNAMI) || self.variable_of(&BITNAMI).is_some();
-        if is_for_bitnami && !has_key(&added, WHITELIST_KEY) {
-            let flag = format!("-Dzookeeper.{WHITELIST_KEY}=srvr,mntr");
-            flags.extend(env::split_flags("the defaults of Bitnami's image", &flag));
-        }
-        for name in FLAG_VARIABLES {
-            flags.extend(env::split_flags(name, self.get(name).unwrap_or("")));
-        }
-        // A warning about several keys has the place of the first, which must be the user's.
-        added.sort_by_key(|it| it.place.name == TARGET_VAR);
-        image.properties = added;
-        flags
+    /// Returns the server's id, if a variable sets it.
+    #[must_use]
+    pub fn server_id(&self) -> Option<&str> {
+        ID_VARIABLES.iter().find_map(|name| self.get(name))
     }
 
     /// Returns a warning for each variable that has no effect on `config`. `has_file` is true if
     /// `config` comes from a `zoo.cfg`, which takes precedence over the variables.
     ///
     /// # Errors
-    /// If `config` lacks a protection that such a variable requests.
+    /// If Bitnami's image would not admit anonymous clients.
     pub fn check(
         &self,
         config: &Config,
         has_file: bool,
     ) -> Result<Vec<ConfigWarning>, ConfigError> {
-        let (mut warnings, mut problems) = (Vec::from_iter(self.better_target()), Vec::new());
+        let mut warnings = Vec::from_iter(self.better_target());
         for (name, value) in &self.0 {
-            let reason = self.reason_to_ignore(name, value, config, has_file);
-            let ignored = "ignoring this variable of another ZooKeeper image";
-            let dropped = dropped_switch(name, value, config).filter(|_| has_file);
-            if let Some(missing) = missing_protection(name, value, config).or(dropped) {
-                let reason = match has_file {
-                    true => format!("{} takes precedence", config.file),
-                    false => reason.unwrap_or("another setting overrides it".to_owned()),
-                };
-                let what = format!("{ignored} would leave the server without {missing}; {reason}");
-                problems.extend(ConfigError::without_line_number(name, what).problems);
-            } else if let Some(reason) = reason {
-                warnings.push(warning(name, &format!("{ignored}; {reason}")));
+            if let Some(reason) = self.reason_to_ignore(name, value, config, has_file) {
+                let what = format!("ignoring this variable of another ZooKeeper image; {reason}");
+                warnings.push(warning(name, &what));
+            } else if is_unclear_switch(name, value) {
+                warnings.push(warning(name, UNCLEAR_SWITCH_MESSAGE));
             }
         }
-        match self.check_anonymous_access() {
-            Ok(found) => warnings.extend(found.map(|(name, what)| warning(name, what))),
-            Err(error) => problems.extend(error.problems),
-        }
-        match problems.is_empty() {
-            true => Ok(warnings),
-            false => Err(ConfigError { problems }),
-        }
+
+        let anonymous_access = self.check_anonymous_access()?;
+        warnings.extend(anonymous_access.map(|(name, what)| warning(name, what)));
+        Ok(warnings)
     }
 
     /// Names the target for the vendor whose variables are set, unless this image is such a target.
@@ -338,8 +297,16 @@ impl ImageVariables {
             found.extend(defaults.map(|(key, value)| property(feature.switch, key, value)));
             found.extend(set);
         }
-        found.sort_by_key(is_override);
         found
+    }
+
+    /// Returns the JVM flags that the vendors' images derive from their variables.
+    fn flags(&self) -> Vec<Property> {
+        let mut flags = Vec::from_iter(self.jaas_flag());
+        for name in FLAG_VARIABLES {
+            flags.extend(env::split_flags(name, self.get(name).unwrap_or("")));
+        }
+        flags
     }
 
     /// Returns the member list from Confluent's lists, or else from Bitnami's `ZOO_SERVERS`.
@@ -353,7 +320,9 @@ impl ImageVariables {
                 found.push(property(name, key, value));
             }
         }
-        let bitnami = self.get(SERVERS_VAR).filter(|_| found.is_empty());
+        let bitnami = self
+            .get(SERVERS_VAR)
+            .filter(|_| found.is_empty() && !self.has_official_members());
         let bitnami = Vec::from_iter(entries(bitnami, &[';', ',', ' ', '\n']));
         // Bitnami's image runs a standalone server for a list of one, whatever its id is.
         if bitnami.len() == 1 {
@@ -367,29 +336,6 @@ impl ImageVariables {
             found.push(property(SERVERS_VAR, &key, &value));
         }
         found
-    }
-
-    /// Completes settings that have no member list or no client port.
-    fn add_default_member_and_port(&self, settings: &mut Vec<Property>) {
-        let is_ensemble = settings
-            .iter()
-            .rfind(|it| it.key == "standaloneEnabled")
-            .is_some_and(|it| !it.value.eq_ignore_ascii_case("true"));
-        let has_other_members = (settings.iter())
-            .any(|it| it.key.starts_with("server.") && it.place.name == env::CFG_EXTRA_VAR);
-        let is_tls_only = self.get("ZOOKEEPER_SECURE_CLIENT_PORT").is_some()
-            || self.has_official_members() && has_key(settings, "secureClientPort");
-        let has_port = has_key(settings, "clientPort") || settings.iter().any(has_client_address);
-        if !has_port && !is_tls_only {
-            settings.push(property(SERVERS_VAR, "clientPort", DEFAULT_CLIENT_PORT));
-        }
-        let has_list = self.get(SERVERS_VAR).is_some() || has_key(settings, "server.1");
-        if (is_ensemble || has_other_members) && !has_list {
-            let port = settings.iter().rfind(|it| it.key == "clientPort");
-            let port = port.map_or_else(String::new, |it| format!(";{}", it.value));
-            let line = format!("localhost:2888:3888{port}");
-            settings.push(property(SERVERS_VAR, "server.1", &line));
-        }
     }
 
     /// Returns why a variable of another image has no effect, or what to set instead.
@@ -468,50 +414,6 @@ fn known_key(name: &str) -> Option<&'static str> {
     keys.find(|key| letters(key) == wanted)
 }
 
-/// Returns the protection that a variable requests, if `config` lacks it.
-fn missing_protection(name: &str, value: &str, config: &Config) -> Option<String> {
-    let settings;
-    let (protection, is_present) = match name {
-        CLIENT_SWITCH | QUORUM_SWITCH => {
-            let missing = authentication::missing_settings(name, config);
-            settings = format!("authentication, which needs {}", missing.join(" and "));
-            (settings.as_str(), missing.is_empty())
-        }
-        "EXTRA_ARGS" | "KAFKA_OPTS" if value.contains(JAAS_KEY) => {
-            ("authentication", config.auth.jaas_file.is_some())
-        }
-        "ZOO_TLS_CLIENT_ENABLE" | "ZOOKEEPER_SECURE_CLIENT_PORT" => {
-            ("TLS", config.tls.client_port.is_some())
-        }
-        "ZOO_TLS_QUORUM_ENABLE" | "ZOOKEEPER_SSL_QUORUM" => ("quorum TLS", config.tls.quorum),
-        "ZOOKEEPER_SERVERS" if entries(Some(value), &[';']).count() > 1 => {
-            ("the other members", config.is_distributed())
-        }
-        _ => return None,
-    };
-    (is_on(value) && !is_present).then(|| protection.to_owned())
-}
-
-/// Returns the protective switches that a variable or its flags turn on.
-fn requested_switches(name: &str, value: &str) -> Vec<Property> {
-    let mut requested = match FLAG_VARIABLES.contains(&name) {
-        true => env::split_flags(name, &value.replace("-Dzookeeper.", "-D")),
-        false => Vec::from_iter(key_of(name).map(|key| property(name, &key, value))),
-    };
-    requested.retain(|it| unknown_keys::enables_protection(&it.key, &it.value));
-    requested
-}
-
-/// Returns one of [`requested_switches`] that `config` lacks.
-fn dropped_switch(name: &str, value: &str, config: &Config) -> Option<String> {
-    requested_switches(name, value)
-        .iter()
-        .find_map(|Property { key, value, .. }| {
-            let actual = (settings::find(key)?.format_value)(config).unwrap_or_default();
-            (!actual.eq_ignore_ascii_case(value)).then(|| format!("{key}={value}"))
-        })
-}
-
 /// Returns the second column of the row whose first column lists `name`.
 fn find(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
     let mut rows = table.iter();
@@ -529,13 +431,19 @@ fn entries<'t>(list: Option<&'t str>, separators: &'t [char]) -> impl Iterator<I
     entries.filter(|entry| !entry.is_empty())
 }
 
+/// Returns true for the values that Bitnami's `is_boolean_yes` accepts.
 fn is_on(value: &str) -> bool {
-    !["no", "false", "0"].contains(&value.to_ascii_lowercase().as_str())
+    ["yes", "true", "1"].contains(&value.to_ascii_lowercase().as_str())
 }
 
-/// Returns true for the variables that Bitnami's image applies after its named ones.
-fn is_override(property: &Property) -> bool {
-    property.place.name.starts_with("ZOO_CFG_")
+fn is_off(value: &str) -> bool {
+    ["", "no", "false", "0", "off"].contains(&value.to_ascii_lowercase().as_str())
+}
+
+/// Returns true if one of Bitnami's switches is off, although its value may have meant on.
+fn is_unclear_switch(name: &str, value: &str) -> bool {
+    let is_feature = FEATURES.iter().any(|feature| feature.switch == name);
+    (is_feature || find(SWITCHES, name).is_some()) && !is_on(value) && !is_off(value)
 }
 
 fn is_directory(key: &str) -> bool {
@@ -544,10 +452,6 @@ fn is_directory(key: &str) -> bool {
 
 fn has_key(properties: &[Property], key: &str) -> bool {
     properties.iter().any(|it| it.key == key)
-}
-
-fn has_client_address(property: &Property) -> bool {
-    property.key.starts_with("server.") && property.value.contains(';')
 }
 
 fn property(variable: &str, key: &str, value: &str) -> Property {

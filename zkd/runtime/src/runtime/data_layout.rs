@@ -20,13 +20,19 @@ pub(super) fn is_volume_of_a_pod(data_dir: &Path) -> bool {
     record.is_some_and(|record| record.stateful_set.is_some())
 }
 
+/// Returns true if the server has a snapshot or a transaction log.
+pub(super) fn has_database(config: &Config) -> bool {
+    has_file(&config.data_dir.join(VERSION_DIR), "snapshot.")
+        || has_file(&config.data_log_dir.join(VERSION_DIR), "log.")
+}
+
 /// Returns the directory of a database in the wrong place on the volume, if the server has none.
 ///
 /// A server that has run here before was wiped on purpose, and only logs what it found.
 pub(super) fn find_database_elsewhere(config: &Config) -> Option<PathBuf> {
-    let (data, logs) = (&config.data_dir, &config.data_log_dir);
+    let data = &config.data_dir;
     let expected = data.join(VERSION_DIR);
-    if has_file(&expected, "snapshot.") || has_file(&logs.join(VERSION_DIR), "log.") {
+    if has_database(config) {
         return None;
     }
     let path = find_misplaced(data, "snapshot.")?;

@@ -9,7 +9,7 @@ pub(crate) mod dynamic_config;
 pub(crate) mod metrics;
 pub(crate) mod oracle;
 mod reconfig;
-mod root_acl;
+pub(crate) mod root_acl;
 pub(crate) mod slow_log;
 mod turn;
 

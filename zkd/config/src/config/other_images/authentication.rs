@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::vendor::BITNAMI;
-use super::{ImageVariables, entries, property, requested_switches};
-use crate::config::{Config, ConfigError, ConfigWarning, Property, Scheme, Secret};
+use super::{ImageVariables, entries, is_on, property};
+use crate::config::{Config, ConfigError, ConfigWarning, Property, Secret};
 
 pub(super) const CLIENT_SWITCH: &str = "ZOO_ENABLE_AUTH";
 pub(super) const QUORUM_SWITCH: &str = "ZOO_ENABLE_QUORUM_AUTH";
@@ -70,14 +70,10 @@ impl ImageVariables {
         Some((user.to_owned(), self.get(CLIENT.passwords)?.into()))
     }
 
-    /// Returns true if a variable enables authentication, or turns on another protective switch.
+    /// Returns true if one of Bitnami's switches enables authentication.
     #[must_use]
-    pub fn requests_protection(&self) -> bool {
-        let mut switches = self
-            .0
-            .iter()
-            .flat_map(|(name, value)| requested_switches(name, value));
-        self.jaas_flag().is_some() || switches.next().is_some()
+    pub fn requests_authentication(&self) -> bool {
+        self.jaas_flag().is_some()
     }
 
     /// Returns true if `config` takes its users from the variables, and not from a JAAS file.
@@ -161,7 +157,7 @@ impl ImageVariables {
         let mut values = names.iter().filter_map(|name| self.get(name));
         let what = "without ZOO_ENABLE_AUTH=yes, anonymous clients can write; set that variable, or \
                     confirm with ALLOW_ANONYMOUS_LOGIN=yes";
-        if values.any(|it| ["yes", "true", "1"].contains(&it.to_ascii_lowercase().as_str())) {
+        if values.any(is_on) {
             Ok(None)
         } else if self.is_target_of(&BITNAMI) {
             Err(ConfigError::without_line_number(names[0], what.to_owned()))
@@ -232,22 +228,4 @@ fn is_valid_user(user: &str) -> bool {
 fn section_of(name: &str) -> Option<JaasSection> {
     let mut sections = SECTIONS.into_iter().chain([CLIENT]);
     sections.find(|it| it.users == name || it.passwords == name)
-}
-
-/// Returns all settings that the variable `switch` stands for and that `config` lacks.
-pub(super) fn missing_settings(switch: &str, config: &Config) -> Vec<String> {
-    let (auth, quorum) = (&config.auth, &config.quorum_auth);
-    let provider = format!("authProvider.sasl={SASL_PROVIDER}");
-    let jaas = format!("-D{JAAS_KEY}=FILE in JVMFLAGS");
-    let mut settings = match switch {
-        CLIENT_SWITCH => vec![(provider.as_str(), auth.schemes().has(Scheme::Sasl))],
-        _ => vec![
-            ("quorum.auth.enableSasl=true", quorum.enabled),
-            ("quorum.auth.learnerRequireSasl=true", quorum.logs_in),
-            ("quorum.auth.serverRequireSasl=true", quorum.required),
-        ],
-    };
-    settings.push((&jaas, auth.jaas_file.is_some()));
-    let missing = settings.into_iter().filter(|(_, is_present)| !is_present);
-    missing.map(|(setting, _)| setting.to_owned()).collect()
 }

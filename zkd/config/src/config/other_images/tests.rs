@@ -1,24 +1,29 @@
 //! Tests of the variables of Bitnami's and Confluent's images.
 
 use super::*;
-use crate::config::{FourLetterWord, LearnerType};
+use crate::config::{ContainerEnvConfig, FourLetterWord, LearnerType};
 use crate::ids::ServerId;
 
 /// Loads assignments that are separated by `|`, as the image does with or without `zoo.cfg`.
+/// A name that starts with a slash is the path of a vendor's file.
 fn load(assignments: &str, zoo_cfg: Option<&str>) -> Result<(Config, String), ConfigError> {
     let pairs = assignments.split('|').filter_map(|it| it.split_once('='));
     let pairs = Vec::from_iter(pairs.chain([("ZOO_TICK_TIME", "2000")]));
     let names = Vec::from_iter(pairs.iter().map(|it| it.0.to_owned()));
     let variables = |name: &str| Some(pairs.iter().find(|it| it.0 == name)?.1.to_owned());
-    let mut image = ContainerEnvConfig::from_env(&variables)?.unwrap();
+    let image = ContainerEnvConfig::from_env(&variables)?.unwrap();
+    let flags = env::jvm_flags(&variables);
     let variables = ImageVariables::new(&names, &variables);
-    let flags = variables.apply(&mut image);
-    let config = match zoo_cfg {
-        Some(text) => Config::parse(text, "zoo.cfg")?.0,
-        None => Config::parse_with_extra("", "", [flags, image.properties].concat())?.config,
-    };
-    let (config, _) = config.with_my_id(&image.my_id, "myid")?;
+    let file = Some("zoo.cfg").zip(zoo_cfg);
+    let mut sources = ImageSources::new(&variables, image.properties, flags, file)?;
+    for (path, text) in pairs.iter().filter(|(name, _)| name.starts_with('/')) {
+        sources.add_vendor_file(path, text)?;
+    }
+
+    let my_id = variables.server_id().unwrap_or(&image.my_id);
+    let (config, _) = sources.parse()?.config.with_my_id(my_id, "myid")?;
     let (config, _) = variables.add_users(config)?;
+    sources.check_protections(&config)?;
     let warnings = variables.check(&config, zoo_cfg.is_some())?;
     Ok((config, warnings.iter().map(ToString::to_string).collect()))
 }
@@ -233,12 +238,6 @@ fn a_mounted_file_must_have_each_protection_that_a_variable_turns_on() {
         );
         load(&format!("{variable}=true"), Some(enforcing)).unwrap();
         load(&format!("{variable}=false"), Some(enforcing)).unwrap();
-        for is_on in [true, false] {
-            let assignment = format!("{variable}={is_on}");
-            let (name, value) = assignment.split_once('=').unwrap();
-            let variables = ImageVariables(vec![(name.to_owned(), value.to_owned())]);
-            assert_eq!(variables.requests_protection(), is_on);
-        }
     }
 }
 
@@ -325,12 +324,6 @@ fn a_target_has_its_vendors_defaults_unless_a_variable_is_set() {
         }
     }
     assert_eq!(config(confluent).tick_time_ms, 3000);
-    assert!(!config(bitnami).admin.enabled);
-    assert!(
-        config(&format!("{bitnami}|ZOO_ENABLE_ADMIN_SERVER=yes"))
-            .admin
-            .enabled
-    );
 }
 
 #[test]
@@ -357,4 +350,161 @@ fn only_known_variables_are_read_from_files() {
         Some("/f".into())
     });
     assert_eq!(Vec::from_iter(variables.files().map(|it| it.0)), names[2..]);
+}
+
+const TEMPLATE: &str = "/etc/confluent/docker/zookeeper.properties.template";
+
+#[test]
+fn no_pair_of_sources_drops_a_protection() {
+    let flags = FLAG_VARIABLES
+        .iter()
+        .chain(&["JVMFLAGS", "SERVER_JVMFLAGS"]);
+    let mut sources = Vec::from_iter(flags.map(|name| format!("{name}=-Dzookeeper.audit.enable")));
+    sources.extend(
+        [
+            "ZOO_CFG_EXTRA=audit.enable",
+            "ZOO_CFG_audit_enable",
+            "ZOOKEEPER_AUDIT_ENABLE",
+        ]
+        .map(String::from),
+    );
+    let applied_count = sources.len();
+    sources.extend(vendor_files::paths().map(|path| format!("{path}=audit.enable")));
+
+    for (index, on) in sources.iter().enumerate() {
+        assert_eq!(
+            load(&format!("{on}=true"), None).is_ok(),
+            index < applied_count,
+            "{on}"
+        );
+        load(&format!("{on}=false"), None).expect(on);
+
+        for off in sources.iter().filter(|other| *other != on) {
+            let both = format!("{on}=true|{off}=false");
+            load(&both, Some("dataDir=/d\naudit.enable=true")).expect(&both);
+            for file in [
+                None,
+                Some("dataDir=/d"),
+                Some("dataDir=/d\naudit.enable=false"),
+            ] {
+                match load(&both, file) {
+                    Ok((config, _)) => assert!(config.auth.audit, "{both}"),
+                    Err(error) => assert!(on.starts_with(&error.problems[0].place.name), "{error}"),
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_vendors_file_stops_the_start_only_if_it_may_request_a_missing_protection() {
+    let script = "/etc/confluent/docker/launch";
+    for (path, text, starts) in [
+        (
+            TEMPLATE,
+            "4lw.commands.whitelist=*\nclientPortAddress=0.0.0.0",
+            true,
+        ),
+        (TEMPLATE, "clientPortAddress=127.0.0.1", false),
+        (
+            TEMPLATE,
+            "{#\naudit.enable=true #}\n#audit.enable=true",
+            true,
+        ),
+        (
+            TEMPLATE,
+            "{% if a %}audit.enable=true{% else %}audit.enable=false{% endif %}",
+            false,
+        ),
+        (TEMPLATE, "audit.enable={% if a %}true{% endif %}", false),
+        (TEMPLATE, "audit.enable={{ env['ON'] }}", false),
+        (TEMPLATE, "audit.enable={{ env.get('OFF', 'true') }}", true),
+        (
+            TEMPLATE,
+            "audit.enable={{ env.get('UNSET', 'true') }}",
+            false,
+        ),
+        (TEMPLATE, "audit.enable={{ other }}", false),
+        (TEMPLATE, "secureClientPort={{ env['UNSET'] }}", true),
+        (TEMPLATE, "secureClientPort=2281", false),
+        (
+            TEMPLATE,
+            "{% set keys = {'A': 'tickTime',\n'ON' : 'audit.enable'} -%}",
+            false,
+        ),
+        (
+            TEMPLATE,
+            "{% set keys = {'UNSET': 'audit.enable'} %}{{key}}={{env[name]}}",
+            true,
+        ),
+        (TEMPLATE, "{% include 'more' %}", false),
+        (TEMPLATE, "{% if", false),
+        (TEMPLATE, "authProvider.1=com.example.Provider", false),
+        (TEMPLATE, "server.1=a:1:2", true),
+        (TEMPLATE, "server.1=a:1:2\nserver.2=b:1:2", false),
+        (
+            script,
+            "export KAFKA_OPTS='-Dzookeeper.audit.enable=true'",
+            false,
+        ),
+        (
+            script,
+            "export ZOO_ENABLE_AUTH=\"${ZOO_ENABLE_AUTH:-yes}\"",
+            false,
+        ),
+        (
+            script,
+            "export ZOO_ENABLE_AUTH=\"${ZOO_ENABLE_AUTH:-no}\"",
+            true,
+        ),
+        (script, "# echo audit.enable=true", true),
+    ] {
+        let loaded = load(&format!("ON=true|OFF=false|{path}={text}"), None);
+        assert_eq!(loaded.is_ok(), starts, "{text}");
+    }
+}
+
+#[test]
+fn only_bitnamis_words_turn_a_switch_on() {
+    for value in ["yes", "TRUE", "1"] {
+        assert!(config(&format!("ZOO_RECONFIG_ENABLED={value}")).reconfig_enabled);
+    }
+    for value in ["no", "False", "0", "off"] {
+        let both = format!("ZOO_RECONFIG_ENABLED={value}|ZOO_ENABLE_AUTH={value}");
+        assert_eq!(config(&both), config("ALLOW_ANONYMOUS_LOGIN=yes"));
+    }
+    for value in ["on", "y", "2", "\"yes\""] {
+        let (config, warnings) = load(&format!("ZOO_RECONFIG_ENABLED={value}"), None).unwrap();
+        assert!(
+            !config.reconfig_enabled && warnings.contains("as no"),
+            "{value}"
+        );
+        load(&format!("ZOO_TLS_CLIENT_ENABLE={value}"), None).expect_err(value);
+    }
+}
+
+#[test]
+fn bitnamis_target_opens_the_admin_port_for_health_checks_unless_the_user_decides() {
+    let file = Some("dataDir=/d");
+    for (more, file, expected) in [
+        ("", None, Some(true)),
+        ("", file, Some(true)),
+        ("ZOO_ADMIN_SERVER_PORT_NUMBER=1", None, Some(true)),
+        ("ZOO_ENABLE_ADMIN_SERVER=yes", None, Some(false)),
+        ("ZOO_ENABLE_ADMIN_SERVER=no", None, None),
+        ("ZOO_ENABLE_ADMIN_SERVER=no", file, None),
+        ("", Some("dataDir=/d\nadmin.enableServer=false"), None),
+        ("JVMFLAGS=-Dzookeeper.admin.enableServer=false", None, None),
+        ("ZOO_ADMIN_SERVER_ADDRESS=0.0.0.0", None, None),
+        ("ZOO_CFG_admin_needClientAuth=true", None, None),
+    ] {
+        let assignments = format!("ZKD_IMAGE_TARGET=bitnami|ALLOW_ANONYMOUS_LOGIN=yes|{more}");
+        let admin = load(&assignments, file).unwrap().0.admin;
+        assert_eq!(
+            admin.enabled.then_some(admin.is_for_health_checks),
+            expected,
+            "{more}"
+        );
+        assert!(!admin.enabled || admin.address == "127.0.0.1", "{more}");
+    }
 }

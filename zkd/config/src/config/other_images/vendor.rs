@@ -28,7 +28,6 @@ pub(super) const BITNAMI: Vendor = Vendor {
         ("syncLimit", "5"),
         ("maxSessionTimeout", "40000"),
         ("electionPortBindRetry", "0"),
-        ("admin.enableServer", "false"),
         ("admin.serverAddress", "127.0.0.1"),
     ],
 };

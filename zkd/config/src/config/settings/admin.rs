@@ -18,6 +18,10 @@ const NULL_CLASS: &str = "org.apache.zookeeper.metrics.impl.NullMetricsProvider"
 pub struct AdminConfig {
     /// Enables the admin server (`admin.enableServer`).
     pub enabled: bool,
+    /// True if only an image's default has enabled the admin server. It then offers only Apache's
+    /// unprivileged commands, and the server also starts if the port is taken.
+    #[doc(hidden)]
+    pub is_for_health_checks: bool,
     /// Bind address of the admin server (`admin.serverAddress`).
     pub address: String,
     /// Port of the admin server (`admin.serverPort`).
@@ -62,6 +66,7 @@ impl Default for AdminConfig {
     fn default() -> Self {
         Self {
             enabled: false,
+            is_for_health_checks: false,
             address: "0.0.0.0".to_owned(),
             port: 8080,
             command_url: "/commands".to_owned(),

@@ -82,15 +82,19 @@ impl RateLimiter {
 
 impl Handler for AdminServer {
     async fn handle(&self, request: HttpRequest) -> Response<Body> {
+        let is_complete = !self.status.startup_config.admin.is_for_health_checks;
         match request.path() {
-            "/live" => return self.liveness_probe().await,
-            "/ready" => return self.readiness_probe(),
+            "/live" if is_complete => return self.liveness_probe().await,
+            "/ready" if is_complete => return self.readiness_probe(),
             _ => {}
         }
         let url = &self.status.startup_config.admin.command_url;
         let name = match request.path().strip_prefix(url.as_str()) {
-            Some("" | "/") => return command_index(url),
+            Some("" | "/") => return command_index(url, is_complete),
             Some(rest) if rest.starts_with('/') => rest[1..].to_owned(),
+            _ if !is_complete => {
+                return http::text(StatusCode::NOT_FOUND, &format!("Commands are at {url}.\n"));
+            }
             _ => {
                 let text = format!("Commands are at {url}, probes at /live and /ready.\n");
                 return http::text(StatusCode::NOT_FOUND, &text);
@@ -101,6 +105,11 @@ impl Handler for AdminServer {
             Method::POST => true,
             _ => return http::text(StatusCode::METHOD_NOT_ALLOWED, "Expected GET or POST.\n"),
         };
+        if !is_complete && is_privileged(&name) {
+            let error = "this port is open only for health checks; set ZOO_ENABLE_ADMIN_SERVER=yes, or \
+                         admin.enableServer=true in a mounted zoo.cfg";
+            return error_response(&name, (StatusCode::FORBIDDEN, error.to_owned()));
+        }
         if let Some(command) = DiagnosticCommand::find(&name) {
             return self.run_diagnostic(command, is_post, &request).await;
         }
@@ -402,9 +411,15 @@ fn probe_response(name: &str, is_ok: bool) -> Response<Body> {
     json_response(status, &json!({name: is_ok}))
 }
 
-fn command_index(url: &str) -> Response<Body> {
+fn is_privileged(name: &str) -> bool {
+    DiagnosticCommand::find(name).is_some()
+        || Command::find(name).is_some_and(Command::requires_auth)
+}
+
+fn command_index(url: &str, is_complete: bool) -> Response<Body> {
     let names = Command::ALL.iter().map(|command| command.names()[0]);
     let names = names.chain(DiagnosticCommand::ALL.map(DiagnosticCommand::name));
+    let names = names.filter(|name| is_complete || !is_privileged(name));
     let link = |name| format!("<a href=\"{url}/{name}\">{name}</a>\n<br/>\n");
     let page: String = names.map(link).collect();
     http::response(StatusCode::OK, "text/html; charset=utf-8", page)

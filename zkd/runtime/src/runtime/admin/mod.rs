@@ -88,7 +88,7 @@ pub(super) async fn start_http_services(
         let address = (admin.address.clone(), admin.port);
         let port = match bind("admin", address, "admin.serverPort").await {
             // As in `QuorumPeer.start`. Members that share a host often leave this port alone.
-            Err(error) if status.startup_config.is_distributed() => {
+            Err(error) if status.startup_config.is_distributed() || admin.is_for_health_checks => {
                 log::warn!("Problem starting AdminServer: {}", error.message);
                 return Ok(());
             }

@@ -34,8 +34,8 @@ use self::validate::ValidatedConfig;
 use super::admin;
 use super::driver::RuntimeDriver;
 use super::driver::metrics::DriverMetrics;
-use super::driver::oracle;
 use super::driver::slow_log::SlowLog;
+use super::driver::{oracle, root_acl};
 use super::error::ServeError;
 use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender};
@@ -134,6 +134,12 @@ fn serve_on(
     )?;
     let dirs = database::data_dirs(config, &disk);
     let database = database::open(config, &dirs, pod.as_ref().map(Pod::stateful_set))?;
+    if let Some(lockout) = root_acl::describe_lockout(config) {
+        if root_acl::is_root_new(&database.recovered.tree) {
+            return Err(ServeError::invalid_config(lockout));
+        }
+        log::warn!("{lockout}");
+    }
     if let Err(error) = members.log_and_persist() {
         if !purge_if_full(&dirs, &database::start_settings(config), &error) {
             return Err(error.into());

@@ -12,7 +12,9 @@ use crate::config::{Config, MetricsProvider, canonical_host};
 use crate::data_state::DataReason;
 use crate::error::ExitStatus;
 use crate::quorum::View;
+use crate::runtime::data_layout::has_database;
 use crate::runtime::driver::dynamic_config::StartupMemberList;
+use crate::runtime::driver::root_acl;
 use crate::runtime::error::ServeError;
 use crate::runtime::kerberos;
 use crate::runtime::net::endpoints::own_address_warning;
@@ -71,6 +73,7 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
         members.warnings,
         tls.warnings,
         unwritable_dir_warnings(&config),
+        root_acl::describe_lockout(&config).into_iter().collect(),
         own_address_warning(&config).into_iter().collect(),
     ]
     .concat();
@@ -127,6 +130,11 @@ impl ValidatedConfig {
         }
         if let Some(obstacle) = config.quorum_auth_problem() {
             return Err(ServeError::invalid_config(obstacle));
+        }
+        if let Some(lockout) = root_acl::describe_lockout(&config)
+            && !has_database(&config)
+        {
+            return Err(ServeError::invalid_config(lockout));
         }
         kerberos::check::require_library(&config).map_err(ServeError::invalid_config)?;
         let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
@@ -192,7 +200,7 @@ fn listeners(config: &Config) -> Vec<ListenerAddress<'_>> {
         (
             "admin.serverPort",
             Some(&admin.address),
-            admin.enabled.then_some(admin.port),
+            (admin.enabled && !admin.is_for_health_checks).then_some(admin.port),
         ),
         (
             "metricsProvider.httpPort",

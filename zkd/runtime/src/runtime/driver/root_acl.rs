@@ -8,12 +8,14 @@
 use zkd_proto::log;
 
 use crate::auth::Ids;
+use crate::config::{Config, JaasRole};
 use crate::ids::{Xid, Zxid};
 use crate::jute::Record;
 use crate::pipeline::{Origin, Request, ZkServer};
 use crate::record::data::{Acl, Id, perms};
 use crate::record::opcode::OpCode;
 use crate::record::proto::SetAclRequest;
+use crate::tree::DataTree;
 
 /// The znodes that Bitnami's image restricts. The root is last, so that the next leader completes
 /// an interrupted attempt.
@@ -22,7 +24,7 @@ const PATHS: [&str; 3] = ["/zookeeper/quota", "/zookeeper", "/"];
 /// Returns the requests that must precede those of this server's clients.
 #[inline]
 pub(super) fn due_requests(server: &ZkServer) -> Vec<Request> {
-    match server.options().auth.root_users.is_empty() || !is_root_new(server) {
+    match server.options().auth.root_users.is_empty() || !is_root_new(&server.tree().read()) {
         true => Vec::new(),
         false => restricting_requests(server),
     }
@@ -31,7 +33,7 @@ pub(super) fn due_requests(server: &ZkServer) -> Vec<Request> {
 /// Warns if the root is open and stays so, because the database was used without authentication.
 pub(super) fn warn_if_open(server: &ZkServer) {
     let users = &server.options().auth.root_users;
-    if users.is_empty() || is_root_new(server) {
+    if users.is_empty() || is_root_new(&server.tree().read()) {
         return;
     }
     let is_open = |acl: &Acl| *acl == Acl::world(acl.perms) && acl.perms != perms::READ;
@@ -49,8 +51,37 @@ pub(super) fn warn_if_open(server: &ZkServer) {
     }
 }
 
-fn is_root_new(server: &ZkServer) -> bool {
-    let stat = server.tree().read().node("/").map(|root| root.stat());
+/// Describes why none of the users who get access to a new root can authenticate.
+pub(crate) fn describe_lockout(config: &Config) -> Option<String> {
+    let auth = &config.auth;
+    let section = &auth.sasl_section;
+    // Only the KDC knows the users of Kerberos.
+    if auth.root_users.is_empty() || auth.jaas.kerberos(section).is_some() {
+        return None;
+    }
+
+    let defined = auth.jaas.users(section);
+    let is_defined = |user: &String| {
+        defined.contains_key(user) || user == "super" && auth.sasl_super_password.is_some()
+    };
+    let cause = match auth.section_problem(section, JaasRole::Accepts) {
+        Some(problem) => problem,
+        None if auth.root_users.iter().any(is_defined) => return None,
+        None => format!(
+            "section {section} of {} has none of them; add them there, or list its users in the \
+             variable",
+            auth.jaas.file
+        ),
+    };
+    Some(format!(
+        "ZOO_SERVER_USERS: with ZOO_ENABLE_AUTH, only these users get access to the root of a new \
+         database, but they cannot authenticate: {cause}"
+    ))
+}
+
+/// Returns true if no client has changed the root, its ACL or its children.
+pub(crate) fn is_root_new(tree: &DataTree) -> bool {
+    let stat = tree.node("/").map(|root| root.stat());
     stat.is_some_and(|it| it.aversion == 0 && it.mzxid.max(it.pzxid) <= Zxid::ZERO)
 }
 
