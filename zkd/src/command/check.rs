@@ -1,6 +1,7 @@
 //! `zkd check`: validates a configuration as `zkd serve` does and prints the effective settings. It
 //! also tests the server's credentials, and compares its flags with those of a running Apache server.
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,6 +15,9 @@ use super::{CommandError, print, print_stderr};
 pub(crate) struct CheckArgs {
     /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     pub(crate) file: Option<PathBuf>,
+    /// Also list the default settings, which are otherwise left out on a terminal.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 /// Prints the effective configuration, or the error and exit status that `serve` would give.
@@ -41,6 +45,36 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
     if !errors.is_empty() {
         return Err(CommandError::invalid(errors.join("\n")));
     }
-    let listing = parsed.config.annotated_effective_text(&parsed.lines) + &report.summary;
-    Ok(print(&listing, ExitStatus::Success))
+
+    let mut listing = parsed.config.annotated_effective_text(&parsed.lines);
+    if std::io::stdout().is_terminal() && !args.verbose {
+        listing = without_defaults(&listing);
+    }
+    Ok(print(&(listing + &report.summary), ExitStatus::Success))
+}
+
+/// Replaces the last section of a listing, which has the defaults, by their number.
+fn without_defaults(listing: &str) -> String {
+    let Some((explicit, defaults)) = listing.rsplit_once("\n# Defaults:\n") else {
+        return listing.to_owned();
+    };
+    let count = defaults.lines().count();
+    format!("{explicit}\n# {count} other settings have their defaults; --verbose lists them.\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_listing_has_no_defaults() {
+        let listing = zkd::config::Config::default().annotated_effective_text(&[]);
+        assert!(listing.contains("tickTime="));
+
+        let short = without_defaults(&listing);
+        assert!(
+            short.starts_with("# Used:") && !short.contains("tickTime="),
+            "{short}"
+        );
+    }
 }
