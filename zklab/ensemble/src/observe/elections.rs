@@ -38,6 +38,8 @@ struct ServerElection {
     /// Votes that the server has cast. It resends its last vote on every new connection, even long
     /// after the election.
     cast: BTreeSet<Ballot>,
+    /// Newest epoch in which the server was seen to be up to date.
+    joined_epoch: i64,
     /// Number of votes received since the server entered the LOOKING state.
     votes_received: u64,
     /// Likely reason for the server's next election.
@@ -223,12 +225,23 @@ impl ElectionEventInferrer {
             };
         }
         if ballot.claim != VoteState::Looking {
-            self.end_election(obs.at_us, obs.from, ballot.leader, ballot.round, events);
+            // The result of an earlier round can arrive after a new vote, on another connection.
+            if server.vote.is_none_or(|vote| vote.round <= ballot.round) {
+                self.end_election(obs.at_us, obs.from, ballot.leader, ballot.round, events);
+            }
             return;
         }
         // Apache responds to an observer with the result of its previous election, which is no vote
         // (`FastLeaderElection.Messenger.WorkerReceiver`).
         if !self.is_voter_by_index[obs.to] {
+            return;
+        }
+        // A server never votes for an older epoch than its own, so this vote was sent before it
+        // joined its leader. TCP can deliver such a vote long after a partition has healed.
+        if server.vote.is_none()
+            && ballot.leader >= 0
+            && (0..server.joined_epoch).contains(&ballot.epoch)
+        {
             return;
         }
         if server.vote == Some(ballot) || !server.cast.insert(ballot) {
@@ -241,7 +254,7 @@ impl ElectionEventInferrer {
             let reason = server
                 .next_election_reason
                 .take()
-                .unwrap_or("the node lost its leader");
+                .unwrap_or("sent a new vote");
             // Servers that started their election earlier have already sent it their votes.
             server.votes_received = others;
             let reason = reason.to_owned();
@@ -376,6 +389,8 @@ impl ElectionEventInferrer {
                     .learners
                     .get(&(leader, learner))
                     .map_or(0, |progress| progress.epoch);
+                self.servers[leader].joined_epoch = epoch;
+                self.servers[learner].joined_epoch = epoch;
                 let leader = NodeId::from_index(leader);
                 let kind = LabEventKind::UpToDate { leader, epoch };
                 events.push((obs.at_us, NodeId::from_index(learner), kind));
@@ -581,6 +596,34 @@ mod tests {
             "n1 election.started the node started",
             "n1 election.vote 1 n1 0x9 1",
         ]);
+    }
+
+    #[test]
+    fn vote_from_before_a_rejoin_starts_no_election() {
+        // The votes of the script have epoch 1.
+        for (joined_epoch, is_late) in [(1, false), (2, true), (3, true)] {
+            let mut script = new_script();
+            script.vote(1, 3, VoteState::Looking, 1, 1);
+            script.learner(1, 3, FOLLOWERINFO, 0, Some(1));
+            script.leader(3, 1, LEADERINFO, joined_epoch << 32);
+            script.leader(3, 1, UPTODATE, -1);
+            script.events.clear();
+
+            script.vote(1, 2, VoteState::Looking, 2, 2);
+            assert_eq!(script.events.is_empty(), is_late, "{:?}", script.events);
+        }
+    }
+
+    #[test]
+    fn result_of_an_earlier_round_ends_no_election() {
+        for round in 1..=3 {
+            let mut script = new_script();
+            script.vote(1, 2, VoteState::Looking, 1, 2);
+            script.events.clear();
+
+            script.vote(1, 3, VoteState::Following, 3, round);
+            assert_eq!(script.events.is_empty(), round < 2, "{:?}", script.events);
+        }
     }
 
     #[test]
