@@ -58,7 +58,7 @@ def check_controls(browser: Browser) -> None:
         return list(browser.evaluate('[+part("input").value, part(".play").textContent]'))
 
     # The test fires the player's timer itself, so that a slow host cannot change the result.
-    browser.evaluate("var due; setTimeout = (call) => { due = call; return 1; }; clearTimeout = () => { due = null; }")
+    browser.evaluate("var due, delay; setTimeout = (call, ms) => { due = call; delay = ms; return 1; }; clearTimeout = () => { due = null; }")
     last = browser.evaluate("playback.frames.length - 1")
     for key, expected in [("End", [last, "Replay"]), ("ArrowLeft", [last - 1, "Play"]), ("Home", [0, "Play"]), (" ", [1, "Pause"])]:
         browser.press(key)
@@ -73,6 +73,11 @@ def check_controls(browser: Browser) -> None:
     ]:
         browser.evaluate(script)
         assert state() == expected, (script, state())
+
+    for speed in (0.5, 4, 1):
+        browser.evaluate(f'part(".speed").value = {speed}; part(".speed").dispatchEvent(new Event("change"))')
+        assert browser.evaluate("playback.frames[0].show_ms / delay") == speed and state() == [0, "Pause"], speed
+    assert browser.evaluate('all("details").map((details) => details.open)') == [False, False]
 
 
 def check_preferences(browser: Browser, report: Path) -> None:

@@ -79,6 +79,8 @@ impl RowKind {
 pub struct Election {
     /// Time of the election's first event.
     pub from_us: u64,
+    /// Time of the fault that hit the previous leader, if one did.
+    pub(crate) fault_us: Option<u64>,
     /// Time of the election's last event.
     pub to_us: u64,
     /// Reason why the election started.
@@ -94,6 +96,11 @@ pub struct Election {
 }
 
 impl Election {
+    /// Returns the time from which durations count: that of the fault, or else of the first event.
+    pub(crate) fn origin_us(&self) -> u64 {
+        self.fault_us.unwrap_or(self.from_us)
+    }
+
     /// Returns true if a new leader was established, unlike in a rejoin.
     pub(crate) fn is_won(&self) -> bool {
         matches!(self.end, ElectionOutcome::Won { .. })
@@ -158,6 +165,10 @@ pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
     let election = |period: LookingPeriod| {
         let mut election = Election {
             from_us: period.from_us,
+            fault_us: match period.end {
+                PeriodEnd::Elected { record, .. } => records[record].fault_us,
+                PeriodEnd::Joined | PeriodEnd::Unresolved => None,
+            },
             to_us: period.to_us,
             reason: period
                 .started_by

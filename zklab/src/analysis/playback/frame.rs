@@ -11,6 +11,11 @@ use crate::event::election::CatchUp;
 use crate::event::{DeliveryStatus, HexZxid, Role, WireMessageDetails};
 use crate::id::NodeId;
 
+/// Time for reading one word: 200 words a minute.
+const WORD_MS: usize = 300;
+/// Time for following the arrows of a step.
+const PICTURE_MS: usize = 1_000;
+
 /// A phase of Zab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -46,6 +51,8 @@ pub(super) struct Frame {
     pub(super) t_us: u64,
     /// Time since the first frame, formatted.
     clock: String,
+    /// Time for which the player shows the frame at normal speed.
+    pub(super) show_ms: usize,
     pub(super) phase: Option<Phase>,
     pub(super) text: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -98,6 +105,13 @@ pub(super) struct DrawnMessage {
 }
 
 impl Frame {
+    /// Returns the time for the picture, the sentence, and the details that no earlier frame had.
+    pub(super) fn reading_time_ms(&self, earlier: &[Self]) -> usize {
+        let is_new = |line: &&String| earlier.iter().all(|frame| !frame.details.contains(line));
+        let lines = self.details.iter().filter(is_new).chain([&self.text]);
+        PICTURE_MS + WORD_MS * lines.flat_map(|line| line.split_whitespace()).count()
+    }
+
     pub(super) fn of(
         scene: &Scene<'_>,
         step: &Step<'_>,
@@ -117,6 +131,7 @@ impl Frame {
         Self {
             t_us: step.t_us,
             clock: format_clock(step.t_us.saturating_sub(scene.from_us)),
+            show_ms: 0,
             phase,
             text: narration::sentence(scene, step),
             details: narration::details(scene, step),

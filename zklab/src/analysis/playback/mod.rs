@@ -24,15 +24,9 @@ use crate::event::{EventSource, HexZxid, LabEventKind, WireMessageDetails};
 use crate::id::NodeId;
 use crate::scenario::artifacts::read::RecordedEvent;
 
-/// Time in which an election plays, unless that takes a step outside [`STEP_RANGE_MS`].
-const PLAY_MS: usize = 28_000;
-const STEP_RANGE_MS: (usize, usize) = (700, 3_000);
-
 /// The frames of one election, rejoin or vote without a result.
 #[derive(Debug, Serialize)]
 pub(crate) struct Playback {
-    /// Time for which the player shows each frame.
-    step_ms: usize,
     /// The zxids of all frames in ascending order. The drawn length of a log is its rank here.
     zxids: BTreeSet<HexZxid>,
     /// Why no message is drawn, if none was recorded.
@@ -230,6 +224,7 @@ impl Playback {
             let mut frame = Frame::of(scene, step, &steps[..index], phase, &ring);
             let previous = std::mem::replace(&mut shown, frame.servers.clone());
             frame.servers.retain(|card| !previous.contains(card));
+            frame.show_ms = frame.reading_time_ms(&frames);
             frames.push(frame);
         }
         let cards = frames.iter().flat_map(|frame| &frame.servers);
@@ -240,7 +235,6 @@ impl Playback {
             None => Some("No messages were recorded.".to_owned()),
         };
         Self {
-            step_ms: (PLAY_MS / (frames.len() - 1)).clamp(STEP_RANGE_MS.0, STEP_RANGE_MS.1),
             zxids: cards
                 .flat_map(|card| &card.log)
                 .map(|part| part.1)

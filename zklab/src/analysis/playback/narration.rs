@@ -129,7 +129,23 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
             record.leader
         ));
     }
+    lines.extend(explain_several_leaders(state));
     lines.into_iter().map(|line| line + ".").collect()
+}
+
+/// Says why it is safe that several servers are LEADING, if they are.
+fn explain_several_leaders(state: &EnsembleState<'_>) -> Option<String> {
+    let leading = state.members().filter(|(id, server)| {
+        server.leader == Some(*id) && server.stage >= Stage::Decided && !state.is_paused(*id)
+    });
+    let leaders = Servers::from_iter(leading.map(|(id, _)| id));
+    (leaders.len() > 1).then(|| {
+        format!(
+            "{} are LEADING at once. That is safe: a write needs a quorum, and each server follows \
+         only one leader, so at most one of them can commit new writes",
+            names(&leaders)
+        )
+    })
 }
 
 /// Returns the rule of the protocol that a reader needs in order to understand a step.

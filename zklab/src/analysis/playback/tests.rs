@@ -124,11 +124,30 @@ fn failover_runs_from_the_fault_to_the_last_synchronization() {
 }
 
 #[test]
-fn playing_time_does_not_depend_on_real_time() {
+fn each_step_can_be_read_whatever_its_real_time() {
     for pace_us in [1, 250, 400_000] {
         let playback = play_all(&events_of(FAILOVER, pace_us)).remove(1);
-        assert!((20_000..=30_000).contains(&(playback.step_ms * playback.frames.len())));
+        for frame in &playback.frames {
+            let words_per_minute = frame.text.split(' ').count() * 60_000 / frame.show_ms;
+            assert!((20..200).contains(&words_per_minute), "{frame:?}");
+        }
     }
+}
+
+#[test]
+fn two_leaders_are_explained_whenever_they_are_drawn() {
+    let frames = play_with("#voted", "").frames;
+    let mut explained = 0;
+    for (index, frame) in frames.iter().enumerate() {
+        let leaders = (1..=3).filter(|id| last_card(&frames[..=index], *id).state == "LEADING");
+        let is_explained = frame
+            .details
+            .iter()
+            .any(|line| line.contains("That is safe"));
+        assert_eq!(is_explained, leaders.count() > 1, "{frame:?}");
+        explained += usize::from(is_explained);
+    }
+    assert!(explained > 0);
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn report_explains_failure_in_order() {
         "zklab run configs/scenarios/isolate-and-pause.toml --seed 8f21d1",
         "<h2>Timeline",
         "Elections and their messages",
-        "n5 became leader of epoch 3 after 209 ms",
+        "n5 became leader of epoch 3 after 1.21 s",
         "<h2>Steps",
         "<h2>Expectations",
         "Consistency checks",
@@ -403,6 +403,11 @@ fn election_has_a_duration_only_from_an_observed_start() {
             "probe",
             vec![],
             "n2 became leader of epoch 2; the start was not observed",
+        ),
+        (
+            "wire",
+            vec![first.clone(), kill.clone()],
+            "was killed (k1); n2 became leader of epoch 2 after 4",
         ),
         (
             "probe",

@@ -100,11 +100,11 @@ pub(in crate::report::run) fn rows(
         election_times(story).len().to_string()
     });
     row(
-        "time to a leader, median=median election time",
+        "time to a leader, median=median time to a new leader",
         &|_, story| quantile(election_times(story), 50),
     );
     row(
-        "time to a leader, longest=longest election time",
+        "time to a leader, longest=longest time to a new leader",
         &|_, story| quantile(election_times(story), 100),
     );
     row("epochs", &|_, story| story.epochs.len().to_string());
@@ -217,7 +217,7 @@ fn election_times(timeline: &RunTimeline) -> Vec<u64> {
         .elections
         .iter()
         .filter_map(|election| match election.end {
-            ElectionOutcome::Won { at_us, .. } => Some(at_us.saturating_sub(election.from_us)),
+            ElectionOutcome::Won { at_us, .. } => Some(at_us.saturating_sub(election.origin_us())),
             _ => None,
         })
         .skip(1)

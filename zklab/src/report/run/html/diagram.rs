@@ -76,12 +76,12 @@ pub(super) fn elections_section(
 
 /// Returns a one-line summary of an election.
 fn summary(election: &Election, record: Option<&ElectionRecord>) -> String {
-    let since = |t_us: u64| format_duration(t_us.saturating_sub(election.from_us));
+    let since = |t_us: u64| format_duration(t_us.saturating_sub(election.origin_us()));
     let who = Vec::from_iter(election.looking.iter().map(String::as_str)).join(" ");
     let mut parts = Vec::from_iter(record.and_then(|one| one.fault_us.and(one.fault.clone())));
     let is_start_known = record.is_none_or(|one| one.started_us.is_some());
-    // Durations count from the last part before the result.
-    if is_start_known {
+    // Durations count from the part before the result.
+    if is_start_known && parts.is_empty() {
         parts.push(format!("{who} entered LOOKING"));
     }
     parts.push(match &election.end {
@@ -129,7 +129,7 @@ fn open_election(
     if election.is_won() {
         page.element("b", &[], number);
     }
-    page.element("time", &[], format_time_since_start(election.from_us));
+    page.element("time", &[], format_time_since_start(election.origin_us()));
     page.text(" ")
         .text(summary(election, record))
         .close("summary");

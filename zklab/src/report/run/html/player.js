@@ -4,6 +4,8 @@
   const CARD = { width: 156, height: 112 };
   // Below this width in pixels, the ring is tall instead of wide.
   const NARROW = 560;
+  // Time in which a message moves along its arrow at normal speed.
+  const TRAVEL_MS = 900;
 
   const add = (parent, tag, attributes = {}, text = "") => {
     const element = document.createElementNS(parent.namespaceURI, tag);
@@ -125,11 +127,11 @@
     }
   }
 
-  function drawStage(stage, { frames, zxids, step_ms }, index, isMoving) {
+  function drawStage(stage, { frames, zxids }, index, isMoving, speed = 1) {
     // A frame lists only the servers that have changed.
     const serversAt = (last) => new Map(frames.slice(0, last + 1).flatMap((one) => one.servers).map((one) => [one.id, one]));
     const frame = frames[index], servers = serversAt(index), before = serversAt(index - 1);
-    const layout = layOut([...servers.keys()], stage.parentNode.clientWidth < NARROW), travel = Math.min(900, step_ms * 0.45);
+    const layout = layOut([...servers.keys()], stage.parentNode.clientWidth < NARROW), travel = TRAVEL_MS / speed;
     stage.replaceChildren();
     stage.setAttribute("viewBox", `0 0 ${layout.width} ${layout.height}`);
     stage.setAttribute("aria-label", [...servers.values()].map((one) => `${one.id} ${one.state}, ${one.activity}`).join("; "));
@@ -162,7 +164,8 @@
     const others = new Map();
     for (const one of frame.messages.filter((one) => !one.is_main)) others.set(one.label, [...others.get(one.label) ?? [], `${one.from}→${one.to}`]);
     const list = [...others].map(([label, links]) => `“${label}” ${links.join(", ")}`).join("; ");
-    meanwhile.textContent = list && `Also arrived (thin arrows): ${list}.`;
+    meanwhile.hidden = !list;
+    meanwhile.lastChild.textContent = list;
   }
 
   function createPlayer(data) {
@@ -175,8 +178,8 @@
       const isMoving = wanted === index + 1 && wanted <= last;
       index = Math.max(0, Math.min(last, wanted));
       clearTimeout(timer);
-      timer = isPlaying && index < last ? setTimeout(() => show(index + 1, true), playback.step_ms) : null;
-      const frame = playback.frames[index];
+      const frame = playback.frames[index], speed = +part(".speed").value;
+      timer = isPlaying && index < last ? setTimeout(() => show(index + 1, true), frame.show_ms / speed) : null;
       part(".play").textContent = timer ? "Pause" : index === last ? "Replay" : "Play";
       part(".position").textContent = `step ${index + 1} of ${last + 1}`;
       part(".clock b").textContent = frame.clock;
@@ -185,19 +188,20 @@
       slider.value = index;
       slider.setAttribute("aria-valuetext", `step ${index + 1}, ${frame.clock}`);
       for (const phase of part(".phases").children) phase.ariaCurrent = phase.dataset.phase === frame.phase ? "step" : null;
-      drawStage(part(".stage"), playback, index, isMoving);
+      drawStage(part(".stage"), playback, index, isMoving, speed);
       drawPanel(part(".panel"), frame, playback.gap);
     };
     const toggle = () => timer ? show(index) : show(index === last ? 0 : index + 1, true);
     const keys = { " ": toggle, ArrowLeft: () => show(index - 1), ArrowRight: () => show(index + 1), Home: () => show(0), End: () => show(last) };
     slider.max = last;
     slider.oninput = () => show(+slider.value);
+    part(".speed").onchange = () => show(index, !!timer);
     part(".play").onclick = toggle;
     part(".back").onclick = keys.ArrowLeft;
     part(".next").onclick = keys.ArrowRight;
     player.onkeydown = (event) => {
-      const isButtonPress = event.key === " " && event.target.tagName === "BUTTON";
-      if (!keys[event.key] || isButtonPress || event.altKey || event.ctrlKey || event.metaKey) return;
+      const isForControl = event.key === " " && event.target.matches("button, summary, select");
+      if (!keys[event.key] || isForControl || event.altKey || event.ctrlKey || event.metaKey) return;
       event.preventDefault();
       keys[event.key]();
     };

@@ -31,9 +31,7 @@ impl ElectionFocus {
         let best = later.max_by_key(|(election, record)| match self {
             Self::Epoch(epoch) => u64::from(record.epoch == epoch),
             Self::LastBefore(t_us) => u64::from(election.from_us <= t_us),
-            Self::Slowest => {
-                (election.to_us).saturating_sub(record.fault_us.unwrap_or(election.from_us))
-            }
+            Self::Slowest => (election.to_us).saturating_sub(election.origin_us()),
         });
         best.map(|(_, record)| record)
     }

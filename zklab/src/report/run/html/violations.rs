@@ -66,12 +66,12 @@ fn relation_to_first(
         && zxid < before
     {
         return Some(format!(
-            "caused by the same data loss: {zxid} was also lost"
+            "in the same gap of the history: {zxid} was also lost"
         ));
     }
     match check.rule.as_str() {
         "digest" if first.rule == "logs" => {
-            Some("a consequence of the diverged transaction logs".to_owned())
+            Some("the transaction logs have diverged too".to_owned())
         }
         "watches" => {
             let session = check.witness.iter().any(|line| {
