@@ -29,7 +29,7 @@ pub struct ChaosMeshArgs {
     #[arg(long, default_value = "1")]
     pub seed: HexSeed,
     /// The current leader; without this option, steps that name a role are omitted
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", value_parser = super::value::parse_node)]
     pub leader: Option<NodeId>,
     /// Number of pods, all of them voters; overrides the scenario's node count
     #[arg(long, default_value = "3", value_name = "N", value_parser = clap::value_parser!(u64).range(1..=25))]

@@ -8,11 +8,17 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::time::parse_wall_time_ms;
 
 pub use crate::clock::duration;
+use crate::ensemble::select::expand_numbers;
 use crate::event::HexZxid;
 use crate::id::NodeId;
 
 #[doc(hidden)]
 pub use crate::compat::in_cli_value::*;
+
+/// Parses a node, such as `n3` or `3`.
+pub(super) fn parse_node(text: &str) -> Result<NodeId, String> {
+    expand_numbers(text).parse()
+}
 
 /// Parses a node and its server, such as `n3=PATH`.
 ///
@@ -22,7 +28,7 @@ pub fn parse_node_server(text: &str) -> Result<(NodeId, String), String> {
     let (node, server) = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?} is not of the form n3=PATH"))?;
-    Ok((node.parse()?, server.to_owned()))
+    Ok((parse_node(node)?, server.to_owned()))
 }
 
 /// Parses a hexadecimal zxid, such as `0x100000003`.

@@ -27,6 +27,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError> {
     let mut arguments = take_global_options(context, args.words);
+    if let Some(first) = arguments.first_mut() {
+        *first = select::expand_numbers(first);
+    }
     let has_node = (arguments.get(..1))
         .is_some_and(|first| select::split(first).all(select::is_node_selector));
     let node = has_node.then(|| arguments.remove(0));

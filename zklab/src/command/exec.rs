@@ -11,6 +11,7 @@ use nix::sched::{CloneFlags, setns};
 
 use super::Context;
 use crate::cli::ExecArgs;
+use crate::ensemble::select::expand_numbers;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::proxy::extend_environment;
 use crate::net::{NamespacePaths, mount_own_proc};
@@ -36,7 +37,7 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
         error
     };
     let request = Request::Door {
-        node: args.node.clone(),
+        node: expand_numbers(&args.node),
     };
     let access: EndpointAccess = context.request_supervisor(&request).map_err(explain)?;
     let cannot = || format!("cannot run {}", program.display());
@@ -51,7 +52,7 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
     extend_environment(&mut command, &access.environment);
     let status = command
         .args(arguments)
-        .env("ZKLAB_NODE", &args.node)
+        .env("ZKLAB_NODE", expand_numbers(&args.node))
         .status()
         .doing(cannot)
         .map_err(explain)?;

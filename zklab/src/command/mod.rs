@@ -117,6 +117,7 @@ impl Context {
         info: &'a LabInfo,
         selectors: &[String],
     ) -> Result<Vec<&'a NodeInfo>, LabError> {
+        let selectors = &select::expand_all_numbers(selectors);
         let ids: Vec<NodeId> = info.nodes.iter().map(|node| node.id).collect();
         let is_name = |word: &str| word.parse::<NodeId>().is_ok();
         let chosen = if selectors.is_empty() {

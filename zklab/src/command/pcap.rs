@@ -10,6 +10,7 @@ use nix::sys::signal::{SigSet, Signal};
 use super::up::millis;
 use super::{Context, hangup};
 use crate::cli::PcapArgs;
+use crate::ensemble::select::expand_all_numbers;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::terminal::network;
 use crate::supervisor::client::{Connection, InterimMessage};
@@ -45,7 +46,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
         })
         .doing(cannot)?;
     let request = Request::Pcap(PcapRequest {
-        nodes: args.nodes,
+        nodes: expand_all_numbers(&args.nodes),
         for_ms: args.for_.map(millis),
         count: args.count,
     });

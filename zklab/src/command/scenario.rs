@@ -27,7 +27,10 @@ pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, L
         ScenarioCommand::New {
             file,
             from_lab: true,
-        } => save_lab(context, &file),
+        } => {
+            save_lab(context, &file)?.print(context);
+            Ok(Exit::Ok)
+        }
         ScenarioCommand::New { file, .. } => save_template(context, &file),
         ScenarioCommand::Check { files } => {
             for scenario in scenarios(&files, None)? {
@@ -66,7 +69,45 @@ fn create_file(file: &Path, text: &str) -> Result<(), LabError> {
         .doing(|| format!("cannot write {name}"))
 }
 
-fn save_lab(context: &Context, file: &Path) -> Result<Exit, LabError> {
+/// Scenario file that was written from a running lab.
+pub(super) struct SavedLab {
+    name: String,
+    actions: usize,
+    notes: Vec<String>,
+    /// The command that runs the file.
+    run: String,
+}
+
+impl SavedLab {
+    /// Returns the confirmation, followed by the notes.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let Self {
+            name,
+            actions,
+            notes,
+            run,
+        } = self;
+        let plural = if *actions == 1 { "" } else { "s" };
+        let mut lines = vec![
+            format!("created {name} with {actions} action{plural}; run it with `{run}`"),
+            "note: a standard workload replaces the requests and the data of your own clients"
+                .to_owned(),
+        ];
+        lines.extend(notes.iter().map(|note| format!("note: {note}")));
+        lines
+    }
+
+    fn print(&self, context: &Context) {
+        context.out.json(&json!({
+            "v": 1, "cmd": "scenario new", "file": self.name, "actions": self.actions,
+            "notes": self.notes, "run": self.run,
+        }));
+        context.out.line(&self.lines().join("\n"));
+    }
+}
+
+/// Writes the lab's options and its actions so far to a new scenario file.
+pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabError> {
     let report: CommandsReport = context.request_supervisor(&Request::Commands)?;
     let RecordedScenario {
         text,
@@ -94,18 +135,12 @@ fn save_lab(context: &Context, file: &Path) -> Result<Exit, LabError> {
         ))
     })?;
     create_file(file, &text)?;
-    context.out.json(&json!({"v": 1, "cmd": "scenario new", "file": name, "actions": actions, "notes": notes, "run": run}));
-    let plural = if actions == 1 { "" } else { "s" };
-    context.out.line(&format!(
-        "created {name} with {actions} action{plural}; run it with `{run}`"
-    ));
-    context
-        .out
-        .line("note: a standard workload replaces the requests and the data of your own clients");
-    for note in notes {
-        context.out.line(&format!("note: {note}"));
-    }
-    Ok(Exit::Ok)
+    Ok(SavedLab {
+        name,
+        actions,
+        notes,
+        run,
+    })
 }
 
 fn save_template(context: &Context, file: &Path) -> Result<Exit, LabError> {

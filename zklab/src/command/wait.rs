@@ -23,6 +23,7 @@ use crate::probe::readiness;
 use crate::report::format_ms;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::client::Connection;
+use crate::supervisor::command_log::CommandsReport;
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{LabInfo, NodeInfo, Request};
 
@@ -42,6 +43,13 @@ pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, LabError> 
         thread::sleep(length);
         context.out.json(&json!({"v": 1, "cmd": "wait", "lab": context.lab, "for": "time", "nodes": [], "ms": length.as_secs_f64() * 1e3}));
         return Ok(Exit::Ok);
+    }
+    if let [word] = &args.nodes[..]
+        && word.parse::<u64>().is_ok()
+    {
+        let hint =
+            format!("`zklab wait {word}s` sleeps, and `zklab wait n{word}` waits for a node");
+        return Err(LabError::usage(format!("{word} could be a time or a node")).hint(hint));
     }
     wait_until_serving(context, args)
 }
@@ -66,11 +74,16 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
         resolve_nodes(context, args, &info, (&runtime, &mut changes, deadline))?
     };
     let servers = addresses(&nodes)?;
+    let commands: Option<CommandsReport> = context.request_supervisor(&Request::Commands).ok();
+    let has_serving_leader = commands.is_none_or(|report| report.up.settings.has_serving_leader());
     let work = async {
         if is_quorum {
             wait_for_any_serving(&servers, changes).await
         } else {
-            wait_for_all_serving(&servers, changes).await
+            wait_for_all_serving(&servers, changes, |server| {
+                !has_serving_leader && is_leader_of_quorum(context, server)
+            })
+            .await
         }
     };
     let done = runtime.block_on(async { timeout_at(deadline, work).await });
@@ -176,14 +189,29 @@ async fn wait_for_any_serving(
     }
 }
 
-/// Waits until each server has accepted a session. Returns `None` if the lab stops first.
+fn is_leader_of_quorum(context: &Context, server: SocketAddr) -> bool {
+    let Ok(status) = context.request_supervisor::<Status>(&Request::Status) else {
+        return false;
+    };
+    let leader = status
+        .nodes
+        .iter()
+        .find(|node| Some(node.id) == status.leader);
+    status.quorum && leader.is_some_and(|node| node.addr == server.to_string())
+}
+
+/// Waits until each server has accepted a session, or is ready without one. Returns `None` if the
+/// lab stops first.
 async fn wait_for_all_serving(
     servers: &[SocketAddr],
     mut changes: Receiver<()>,
+    is_ready_without_session: impl Fn(SocketAddr) -> bool,
 ) -> Option<Vec<SocketAddr>> {
     for server in servers {
         changes.mark_unchanged();
-        while !readiness::accepts_session(*server, PROBE_TIMEOUT).await {
+        while !readiness::accepts_session(*server, PROBE_TIMEOUT).await
+            && !is_ready_without_session(*server)
+        {
             wait_for_event(&mut changes).await.then_some(())?;
             changes.mark_unchanged();
         }

@@ -14,6 +14,7 @@ mod members;
 pub mod poll;
 mod quorum;
 mod relay;
+mod roles;
 pub mod select;
 pub mod status;
 pub(crate) mod target;
@@ -173,6 +174,8 @@ struct ObservedState {
     has_serving_quorum: Option<bool>,
     /// Whether the packet decoder has understood a message between servers.
     has_wire_events: bool,
+    /// The last leader whose election the packets have shown, with its epoch, until it exits.
+    last_elected: Option<(NodeId, i64)>,
     /// Nodes that a restart has switched to a different server program than their spec names.
     server_overrides: BTreeMap<NodeId, ServerKind>,
 }
@@ -203,6 +206,7 @@ impl Ensemble {
                 epochs: EpochTracker::default(),
                 has_serving_quorum: None,
                 has_wire_events: false,
+                last_elected: None,
                 server_overrides: BTreeMap::new(),
             }),
             faults: Mutex::default(),
@@ -496,7 +500,7 @@ impl Ensemble {
         }
         Err(
             LabError::environment("a server process did not exit after SIGKILL")
-                .hint("it is blocked in the kernel, probably on disk I/O"),
+                .hint("`ps -eo pid,stat,wchan,cmd` shows where the process waits"),
         )
     }
 
@@ -601,6 +605,15 @@ impl Ensemble {
         // Hold the lock until all events are appended, so that derived events stay in order.
         let mut observed = self.observed();
         let bumped = observed.epochs.event_if_new_epoch(src, &kind);
+        match kind {
+            LabEventKind::LeaderElected { epoch } if src == EventSource::Wire => {
+                observed.last_elected = Some((id, epoch))
+            }
+            LabEventKind::NodeExited { .. } => {
+                observed.last_elected.take_if(|(leader, _)| *leader == id);
+            }
+            _ => {}
+        }
         let quorum = if src == EventSource::Wire {
             observed.has_wire_events = true;
             None

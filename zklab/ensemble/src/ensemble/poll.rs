@@ -45,7 +45,7 @@ impl PollHistory {
         let is_new_epoch = epoch > self.served_epoch;
         self.served_epoch = self.served_epoch.max(epoch);
         if previous == Some(role) && !is_elected {
-            // A learner's zxid shows the new epoch only after that epoch's first write.
+            // A learner can join a new epoch between two polls.
             let serves = is_new_epoch && role != Role::Looking;
             return Vec::from_iter(serves.then_some(LabEventKind::NodeServing {
                 role,
@@ -124,7 +124,7 @@ impl Ensemble {
     async fn poll(&self, id: NodeId) -> Option<ProbeResult> {
         let response = four_letter::send(self.net.way(id).ok()?, "srvr", POLL_TIMEOUT).await;
         let response = response.ok().filter(|text| !text.is_empty())?;
-        Some(four_letter::parse_status("", &response))
+        Some(self.interpret_probe(id, four_letter::parse_status("", &response)))
     }
 
     /// Returns true if all nodes serve and no fault is active.

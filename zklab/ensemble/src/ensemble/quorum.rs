@@ -59,8 +59,7 @@ pub(super) fn find_obstacle(
     if is_cut {
         return Some(format!("cut off from the leader {}", leader.id));
     }
-    // The epoch of an Apache learner is that of its last transaction, which may be an older one.
-    if lab.node(node.id).server.has_feed() && node.epoch < leader.epoch {
+    if node.epoch < leader.epoch {
         return Some(format!(
             "has not joined the epoch of the leader {}",
             leader.id

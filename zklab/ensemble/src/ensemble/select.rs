@@ -12,6 +12,9 @@ use crate::id::{NodeId, VotingRole};
 #[doc(hidden)]
 pub use crate::compat::in_ensemble_select::*;
 
+/// The characters between the names in a selector.
+pub(crate) const SEPARATORS: [char; 3] = [':', '>', ','];
+
 /// The selectors that choose nodes by role.
 pub const ROLES: [&str; 9] = [
     "leader",
@@ -37,6 +40,39 @@ pub fn is_node_selector(selector: &str) -> bool {
 pub fn split(selectors: &[String]) -> impl Iterator<Item = &str> {
     let words = selectors.iter().flat_map(|word| word.split(','));
     words.map(str::trim)
+}
+
+/// Returns a selector such as `1:2` with node names in place of its numbers.
+#[must_use]
+pub fn expand_numbers(selector: &str) -> String {
+    let expand = |part: &str| {
+        let name = format!("n{part}");
+        let is_node = name.trim_end_matches(SEPARATORS).parse::<NodeId>().is_ok();
+        if is_node && !part.starts_with('+') {
+            name
+        } else {
+            part.to_owned()
+        }
+    };
+    selector.split_inclusive(SEPARATORS).map(expand).collect()
+}
+
+/// Applies [`expand_numbers`] to a command's selectors. A single number after a name stays as it
+/// is, because it may be an amount, as in `pause n1 5`.
+#[must_use]
+pub fn expand_all_numbers(selectors: &[impl AsRef<str>]) -> Vec<String> {
+    let mut expanded = Vec::new();
+    let mut has_name = false;
+    for selector in selectors.iter().map(AsRef::as_ref) {
+        let is_number = selector.parse::<u8>().is_ok();
+        expanded.push(if is_number && has_name {
+            selector.to_owned()
+        } else {
+            expand_numbers(selector)
+        });
+        has_name |= selector.contains(char::is_alphabetic);
+    }
+    expanded
 }
 
 /// Parses an indexed role such as `follower[1]` (the second follower by id) or `observer[0]`.

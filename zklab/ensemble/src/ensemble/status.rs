@@ -290,12 +290,6 @@ pub fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
     names.join(" + ")
 }
 
-/// Returns true unless the lab's settings keep the leader from accepting clients.
-pub(crate) fn leader_serves(lab: &Ensemble) -> bool {
-    let mut settings = lab.spec.settings.config.iter();
-    !settings.any(|(key, value)| key == "leaderServes" && value == "no")
-}
-
 fn node_status(
     lab: &Ensemble,
     id: NodeId,
@@ -303,14 +297,7 @@ fn node_status(
     stopped: bool,
     answer: Option<ProbeResult>,
 ) -> NodeStatus {
-    // With `leaderServes=no`, the leader answers a probe like a server without a leader.
-    let answer = answer.map(|mut answer| {
-        let leads = view.serving && view.state == Some(Role::Leader);
-        if answer.role == Role::Looking && leads && !leader_serves(lab) {
-            (answer.role, answer.epoch) = (Role::Leader, Some(view.epoch));
-        }
-        answer
-    });
+    let answer = answer.map(|answer| lab.interpret_probe(id, answer));
     let state = match (&view.process, stopped, &answer) {
         (None, ..) => NodeState::Down,
         (Some(_), true, _) => NodeState::Paused,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
+use super::action_scope::ActionScope;
 use super::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR, network_slot};
 use super::status::Status;
 use super::{Ensemble, select};
@@ -78,7 +79,11 @@ pub(crate) fn resolve(
             None if selector == ALL_APPS_SELECTOR && !lab.apps.is_empty() => {
                 (0..lab.apps.len()).map(Target::App).collect()
             }
-            None => from_nodes(&resolve_nodes(lab, status, selector)?),
+            None => {
+                let nodes = resolve_nodes(lab, status, selector)?;
+                ActionScope::record_selection(lab, selector, &nodes);
+                from_nodes(&nodes)
+            }
         };
         for target in matched {
             if !targets.contains(&target) {

@@ -245,9 +245,14 @@ pub async fn heal_scope(
             report.exit = Exit::Missed;
         }
     }
-    let voters = ensemble.voters().into_iter();
-    report.serving = voters
-        .filter(|id| ensemble.reported_state(*id).serving)
+    let serves = |id: &&NodeId| {
+        let process = ensemble.reported_state(**id).process;
+        ensemble.node(**id).is_voter() && process.is_some_and(|process| !process.is_stopped())
+    };
+    report.serving = ensemble
+        .nodes_in_current_epoch()
+        .iter()
+        .filter(serves)
         .count();
     Ok(report)
 }
@@ -273,6 +278,7 @@ async fn undo_non_link_effects(lab: &FaultContext, fault: &Fault) -> Result<u64,
 ///
 /// # Errors
 /// Fails if a node has exited unexpectedly since `begin_us`, such as one that the heal restarted.
+/// A heal of all process faults also fails if a node is still down after an earlier such exit.
 async fn wait_until_serving(
     lab: &Ensemble,
     scope: &HealScope,
@@ -286,21 +292,17 @@ async fn wait_until_serving(
         _ => lab.voters(),
     };
     let serves = |lab: &Ensemble| {
-        let leader = lab.serving_leader();
-        leader.is_some_and(|(_, leader)| {
-            waited_for.iter().all(|id| {
-                let view = lab.reported_state(*id);
-                // A node that was partitioned may still report an old epoch.
-                view.serving && view.epoch >= leader.epoch || view.process.is_none()
-            })
-        })
+        let serving = lab.nodes_in_current_epoch();
+        let is_done =
+            |id: &NodeId| serving.contains(id) || lab.reported_state(*id).process.is_none();
+        !serving.is_empty() && waited_for.iter().all(is_done)
     };
+    let expects_all_nodes = matches!(scope, HealScope::All | HealScope::Proc);
     let exited = |lab: &Ensemble| {
         lab.reported_states().into_iter().find_map(|(id, view)| {
-            let end = view
-                .end
-                .filter(|end| !end.expected && end.at_us >= begin_us)?;
-            Some((id, end.how))
+            let end = view.end.filter(|end| !end.expected)?;
+            let is_missing = expects_all_nodes && view.process.is_none();
+            (is_missing || end.at_us >= begin_us).then_some((id, end.how))
         })
     };
     let deadline = Instant::now() + VOTERS_SERVING_TIMEOUT;
@@ -310,8 +312,10 @@ async fn wait_until_serving(
     let Some((id, how)) = exited(lab) else {
         return Ok(is_over);
     };
-    let cause = format!("the faults were healed, but {id} exited unexpectedly ({how})");
-    Err(LabError::new(Exit::NodeDied, cause).hint(format!("see `zklab logs {id}`")))
+    let cause = format!("{id} exited unexpectedly ({how}), which a heal does not undo");
+    Err(LabError::new(Exit::NodeDied, cause).hint(format!(
+        "`zklab start {id}` starts it; see also `zklab logs {id}`"
+    )))
 }
 
 /// Returns when the first packet crossed one of these links, or `None` on timeout.

@@ -11,6 +11,7 @@ pub mod clock;
 pub mod description;
 pub mod disk;
 pub mod heal;
+pub mod label;
 pub mod links;
 pub mod members;
 pub mod message;

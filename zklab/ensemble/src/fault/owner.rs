@@ -7,13 +7,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::registry::{StepOptions, StepParseError};
+use crate::ensemble::select::SEPARATORS;
 use crate::error::{Exit, LabError};
 use crate::event::owner::ZnodeOwner;
 
 /// The keyword before the path, and the name of the owner in a link.
 pub const OWNER: &str = "owner";
-/// The characters between the names in a selector.
-const SEPARATORS: [char; 3] = [':', '>', ','];
 
 /// Current owner of a znode or a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -377,7 +377,7 @@ fn isolation_plan(
 }
 
 /// Returns true if the words are groups of nodes, such as `n1,n2 n3`, and not a kind of partition.
-fn is_list_of_groups(words: &[impl AsRef<str>]) -> bool {
+pub fn is_list_of_groups(words: &[impl AsRef<str>]) -> bool {
     words
         .first()
         .map(AsRef::as_ref)

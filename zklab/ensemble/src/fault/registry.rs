@@ -168,6 +168,7 @@ impl StepParseError {
 /// Fails if a token is unknown, or an option does not apply to the action.
 pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep, StepParseError> {
     let text = &syntax::to_step(text, &options.apps)?;
+    let text = &super::label::with_placeholders(text, &options.apps);
     if let Some((text, options)) = super::owner::with_placeholder(text, options)? {
         return parse(&text, &options, nodes);
     }

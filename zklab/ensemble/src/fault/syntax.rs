@@ -12,6 +12,7 @@ use super::network::NetworkRequest;
 use super::owner::OWNER;
 use super::registry::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
 use super::{Request, partition};
+use crate::ensemble::select::{expand_all_numbers, expand_numbers};
 use crate::error::{LabError, closest_match};
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as
@@ -134,9 +135,62 @@ fn tokenize<'a>(
     tokens
 }
 
+/// Returns the words of an action with `n2` in place of `2`, wherever a number can only be a node.
+fn with_node_names(words: &[&str]) -> Vec<String> {
+    let mut named = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
+    let options = words
+        .first()
+        .and_then(|verb| options_of(verb))
+        .unwrap_or_default();
+
+    // The positions of the words that are neither options nor their values.
+    let mut arguments = Vec::new();
+    let mut at = 1;
+    while let Some(word) = words.get(at) {
+        let (key, inline) = word.split_once('=').unwrap_or((word, ""));
+        match options
+            .iter()
+            .find(|(name, _)| *name == key.trim_start_matches("--"))
+        {
+            Some((name, has_value)) => {
+                let selects_nodes = matches!(*name, "from" | "to" | "core");
+                at += usize::from(*has_value && inline.is_empty());
+                if selects_nodes && !inline.is_empty() {
+                    named[at] = format!("{key}={}", expand_numbers(inline));
+                } else if selects_nodes && at < words.len() {
+                    named[at] = expand_numbers(words[at]);
+                }
+            }
+            None => arguments.push(at),
+        }
+        at += 1;
+    }
+
+    let first = arguments.first().map_or("", |at| words[*at]);
+    let targets = match (words.first().copied().unwrap_or_default(), first) {
+        (_, "") => &[],
+        ("link", "set" | "show" | "reset") => &arguments[1..],
+        ("partition", kind) if PARTITION_VERBS.contains(&kind) => &arguments[1..],
+        // Without a comma, the numbers could be the sizes of the sides.
+        ("partition", _) if words.concat().contains(',') => &arguments[..],
+        ("throttle", _) => &arguments[..arguments.len() - 1],
+        ("kill" | "stop" | "pause" | "start" | "resume" | "restart", _) => &arguments[..],
+        ("link" | "disk" | "clock" | "rm" | "route", _) => &arguments[..],
+        (verb, _) if PARTITION_VERBS.contains(&verb) => &arguments[..],
+        _ => &[],
+    };
+    let selectors = Vec::from_iter(targets.iter().map(|at| words[*at]));
+    for (at, selector) in targets.iter().zip(expand_all_numbers(&selectors)) {
+        named[*at] = selector;
+    }
+    named
+}
+
 /// Returns the arguments of the command for an action. Other commands stay as they are.
 #[must_use]
 pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Vec<String> {
+    let named = with_node_names(words);
+    let words = Vec::from_iter(named.iter().map(String::as_str));
     let Some((&verb, rest)) = words.split_first() else {
         return Vec::new();
     };
@@ -175,7 +229,8 @@ pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Vec<String> 
 /// Fails if an option with dashes is unknown or lacks its value.
 pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
     let words = Vec::from_iter(text.split_whitespace().map(unquote));
-    let words = words.strip_prefix(&["zklab"]).unwrap_or(&words);
+    let named = with_node_names(words.strip_prefix(&["zklab"]).unwrap_or(&words));
+    let words = Vec::from_iter(named.iter().map(String::as_str));
     let Some(known) = words.first().and_then(|verb| options_of(verb)) else {
         return Ok(words.join(" "));
     };
@@ -411,6 +466,34 @@ pub fn fatal_signal(name: &str) -> Result<Signal, LabError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn number_is_a_node_wherever_it_cannot_be_an_amount() {
+        // `#` marks the numbers that are nodes.
+        for pattern in [
+            "kill #2 #3,#4",
+            "kill --signal 9 #2",
+            "pause n1 5",
+            "throttle #2 64",
+            "link set #1:#2 leader>#3 --loss 1",
+            "partition isolate #2",
+            "partition #1 #2,#3",
+            "partition 2 3",
+            "hold ACK from #1 --to=#2 nth 3",
+            "disk #2 fail-fsync eio every 2",
+            "heal core #1,#2",
+            "heal 2",
+            "add 2",
+            "kill-leader 2",
+            "wait 2",
+            "kill 0",
+            "hold ACK from",
+        ] {
+            let typed = pattern.replace('#', "");
+            let named = with_node_names(&Vec::from_iter(typed.split(' ')));
+            assert_eq!(named.join(" "), pattern.replace('#', "n"));
+        }
+    }
 
     #[test]
     fn accepts_only_fatal_signals() {

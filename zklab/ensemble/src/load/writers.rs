@@ -19,7 +19,7 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::log;
 
 use crate::clock::{ms, now_us};
-use crate::ensemble::{Ensemble, status};
+use crate::ensemble::Ensemble;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
 use crate::probe::session::{Session, SessionError};
@@ -374,7 +374,7 @@ fn client_facing_nodes(lab: &Ensemble) -> Vec<NodeId> {
     let serving = lab.reported_states().into_iter().filter(|(_, view)| {
         view.serving
             && !view.process.is_some_and(|process| process.is_stopped())
-            && (status::leader_serves(lab) || view.state != Some(Role::Leader))
+            && (lab.spec.settings.has_serving_leader() || view.state != Some(Role::Leader))
     });
     serving.map(|(id, _)| id).collect()
 }

@@ -105,6 +105,13 @@ pub fn parse_variable(text: &str) -> Result<(String, String), String> {
 }
 
 impl Settings {
+    /// Returns true unless the settings keep the leader from accepting clients.
+    #[must_use]
+    pub fn has_serving_leader(&self) -> bool {
+        let mut settings = self.config.iter();
+        !settings.any(|(key, value)| key == "leaderServes" && value == "no")
+    }
+
     /// Validates the `zoo.cfg` entries with zkd's parser and returns its warnings.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! Log of the actions that have changed a lab, from which `scenario new --from-lab` writes steps.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::protocol::{Fault, UpRequest};
 use crate::ensemble::Ensemble;
 use crate::ensemble::action_scope::ActionScope;
+pub use crate::ensemble::action_scope::RoleSnapshot;
 use crate::error::LabError;
 use crate::event::FaultDetails;
 use crate::fault::description::action_of;
@@ -24,12 +26,29 @@ pub struct LoggedAction {
     pub begin_us: u64,
     /// When the action succeeded. `None` if it is still running, has failed or was cancelled.
     pub end_us: Option<u64>,
-    /// The leader when the action started.
-    pub leader: Option<NodeId>,
+    /// The roles when the action selected its targets.
+    pub roles: RoleSnapshot,
+    /// The nodes that each of its selectors matched.
+    pub selections: BTreeMap<String, Vec<NodeId>>,
     /// The faults that the action injected.
     pub injected: Vec<FaultDetails>,
     /// Ids of the faults that the action healed.
     pub healed_ids: Vec<String>,
+}
+
+impl LoggedAction {
+    /// Returns true if the action restarts the servers of a lab that does not intercept disk calls.
+    #[must_use]
+    pub fn may_restart_servers(&self) -> bool {
+        matches!(
+            self.request,
+            Fault::Disk(_)
+                | Fault::Kill {
+                    lose_unsynced: true,
+                    ..
+                }
+        )
+    }
 }
 
 /// Everything that was requested of a lab so far.
@@ -80,7 +99,8 @@ impl CommandLog {
             request,
             begin_us: lab.journal.elapsed_us(),
             end_us: None,
-            leader: lab.serving_leader().map(|(id, _)| id),
+            roles: RoleSnapshot::of(lab),
+            selections: BTreeMap::new(),
             injected: Vec::new(),
             healed_ids: Vec::new(),
         };
@@ -111,6 +131,8 @@ impl CommandLog {
             LoggedAction {
                 injected: changes.injected,
                 healed_ids: changes.healed_ids,
+                selections: changes.selections,
+                roles: changes.roles.unwrap_or_else(|| action.roles.clone()),
                 ..action.clone()
             }
         });

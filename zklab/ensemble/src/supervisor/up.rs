@@ -195,6 +195,7 @@ pub async fn run(
     progress: ProgressSink,
 ) -> Result<UpReport, LabError> {
     let ensemble = &lab.ensemble;
+    ensemble.check_leader_is_observable()?;
     let dir = &ensemble.spec.data_dir;
     fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     let from = import_data(ensemble, request, &progress).await?;
@@ -213,7 +214,7 @@ pub async fn run(
         }
     }
     progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
-    wait_unless_server_exits(ensemble, deadline, "no leader was elected", |lab| {
+    wait_unless_server_exits(ensemble, deadline, "no server was seen to lead", |lab| {
         lab.serving_leader().is_some()
     })
     .await?;
@@ -329,11 +330,10 @@ async fn wait_unless_server_exits(
             format!("{id} {state}")
         })
         .collect();
-    Err(LabError::environment(format!(
-        "timed out because {missing}: {}",
-        states.join(", ")
-    ))
-    .hint("increase --timeout; `zklab doctor` checks this host for problems"))
+    Err(
+        LabError::environment(format!("timed out, and {missing}: {}", states.join(", ")))
+            .hint("increase --timeout; `zklab doctor` checks this host for problems"),
+    )
 }
 
 /// Opens a session on the leader or, if the leader accepts no clients (`leaderServes=no`), on

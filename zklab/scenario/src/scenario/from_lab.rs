@@ -2,18 +2,21 @@
 //!
 //! Invariant: an option or an action that the scenario does not repeat is named in a note.
 
+mod outcomes;
+mod targets;
+
 use std::collections::{HashMap, HashSet};
 
+use self::outcomes::LabOutcomes;
+use self::targets::TargetWriter;
 use super::spec::setup::{LabSetup, quoted};
-use crate::ensemble::select;
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::fault::amount::Unit;
 use crate::fault::client::ClientRequest;
-use crate::fault::description::{action_of, server_argument};
+use crate::fault::description::server_argument;
 use crate::fault::message::matched_fault_id;
 use crate::fault::registry::{self, ParsedStep, StepOptions};
 use crate::fault::syntax::has_wait;
-use crate::id::NodeId;
 use crate::net::NetKind;
 use crate::supervisor::command_log::{CommandsReport, LoggedAction};
 use crate::supervisor::lab_dir::DataLocation;
@@ -38,13 +41,27 @@ pub struct RecordedScenario {
 /// Converts a lab's actions and events to a scenario.
 #[must_use]
 pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario {
-    let mut writer = StepWriter::new(report, events);
+    let outcomes = LabOutcomes::of(report, events);
+    let mut targets = TargetWriter::new(report, &outcomes);
+    let mut writer = StepWriter::new(report, events, &outcomes);
     for (index, action) in report.actions.iter().enumerate() {
         let next = report.actions.get(index + 1);
-        writer.add(action, next.map_or(report.now_us, |next| next.begin_us));
+        writer.add(
+            action,
+            targets.rewrite(index),
+            next.map_or(report.now_us, |next| next.begin_us),
+        );
     }
     writer.wait_until(report.now_us);
+
     let mut notes = omitted_options(&report.up);
+    notes.extend_from_slice(&outcomes.notes);
+    if report.up.profile.is_some() {
+        notes.push(
+            "the steps select nodes by role; use names where the sites of the profile matter"
+                .to_owned(),
+        );
+    }
     notes.append(&mut writer.notes);
     if report.omitted > 0 {
         let count = report.omitted;
@@ -54,6 +71,7 @@ pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario 
     }
     let mut seen = HashSet::new();
     notes.retain(|note| seen.insert(note.clone()));
+
     let mut lines = Vec::from_iter(notes.iter().map(|note| comment(note)));
     lines.extend([
         format!(
@@ -63,14 +81,20 @@ pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario 
         lab_table(&report.up),
         comment("This workload replaces the lab's clients, such as `zklab cli` and `zklab load`."),
         "load = { clients = 4, rate = 400 }".to_owned(),
-        "step = [".to_owned(),
     ]);
+    if writer.lines.iter().any(|line| line.contains('@')) {
+        lines.push(comment(
+            "A label after @ selects the same target in each step, whatever its name is in a run.",
+        ));
+    }
+    lines.push("step = [".to_owned());
     lines.append(&mut writer.lines);
-    lines.extend([
-        "]".to_owned(),
-        comment("Consistency is always checked. To also limit the outages, set for example:"),
-        comment("expect = { no_writes_max = \"5s\", sessions_lost = 0 }"),
-    ]);
+    lines.push("]".to_owned());
+    lines.push(comment(
+        "Consistency is always checked. `expect` can also limit no_writes_max and sessions_lost.",
+    ));
+    lines.extend(outcomes.expect_table(writer.faults.len()));
+
     RecordedScenario {
         text: lines.join("\n") + "\n",
         actions: writer.actions,
@@ -142,13 +166,16 @@ struct RepeatedFault<'a> {
     details: &'a FaultDetails,
     /// The fault's id in a run, which numbers only the faults of the steps.
     run_id: String,
-    /// Whether a role selected the target, so that a run may hit another node.
-    is_by_role: bool,
 }
 
 /// Converter of actions to steps.
 struct StepWriter<'a> {
     events: &'a [LabEvent],
+    outcomes: &'a LabOutcomes,
+    /// Number of elections for which the steps have waited.
+    awaited_elections: usize,
+    /// The last owner for which the steps have waited, by path.
+    awaited_owners: HashMap<&'a str, &'a str>,
     options: StepOptions,
     /// When each fault ended, by its id in the lab.
     ends_us: HashMap<&'a str, u64>,
@@ -163,7 +190,7 @@ struct StepWriter<'a> {
 }
 
 impl<'a> StepWriter<'a> {
-    fn new(report: &CommandsReport, events: &'a [LabEvent]) -> Self {
+    fn new(report: &CommandsReport, events: &'a [LabEvent], outcomes: &'a LabOutcomes) -> Self {
         let ends = events.iter().filter_map(|event| match &event.kind {
             LabEventKind::FaultOff(fault) => Some((fault.id.as_str(), event.t_us)),
             _ => None,
@@ -171,6 +198,9 @@ impl<'a> StepWriter<'a> {
         let apps = report.up.apps.iter().map(|app| app.name.clone()).collect();
         Self {
             events,
+            outcomes,
+            awaited_elections: 0,
+            awaited_owners: HashMap::new(),
             options: StepOptions {
                 apps,
                 ..StepOptions::default()
@@ -186,8 +216,7 @@ impl<'a> StepWriter<'a> {
     }
 
     /// Adds the steps for an action. The next action started at `next_us`.
-    fn add(&mut self, action: &'a LoggedAction, next_us: u64) {
-        let text = action_of(&action.request).unwrap_or_default();
+    fn add(&mut self, action: &'a LoggedAction, text: String, next_us: u64) {
         let parsed = match self.parse(action, &text) {
             Ok(parsed) => parsed,
             Err(why) => {
@@ -206,7 +235,10 @@ impl<'a> StepWriter<'a> {
         let waits =
             has_wait(&action.request) && end_us.is_some() && !is_unmatched && untimed.is_none();
         let wait = if waits { " wait" } else { "" };
-        let optional = if is_unmatched {
+        // A process that no fault has ended may be running in a run.
+        let may_be_running =
+            matches!(action.request, Fault::Start { .. }) && action.healed_ids.is_empty();
+        let optional = if is_unmatched || may_be_running {
             ", optional = true"
         } else {
             ""
@@ -285,34 +317,19 @@ impl<'a> StepWriter<'a> {
     }
 
     fn note_differences(&mut self, action: &LoggedAction, text: &str) {
-        let names = Vec::from_iter(text.split([' ', ',', ':', '>', '\'']));
-        let leader = action.leader.map(|leader| leader.to_string());
-        let has_node = names.iter().any(|name| name.parse::<NodeId>().is_ok());
-        let has_app = names.iter().any(|name| self.options.has_app(name));
-        let note = match (&action.request, leader) {
-            (Fault::Client(_), _) if !has_app => {
+        let mut names = text.split([' ', ',', ':', '>', '\'']);
+        let names_app = names.any(|name| self.options.has_app(name));
+        let note = match &action.request {
+            Fault::Client(_) if self.options.apps.is_empty() => {
                 "needs matching requests from the workload or from an application in `lab.apps`"
-                    .to_owned()
             }
-            (request, _) if action.injected.is_empty() && !matches!(request, Fault::Rm { .. }) => {
-                return;
-            }
-            (_, Some(leader)) if names.contains(&leader.as_str()) => {
-                format!(
-                    "names {leader}, which was the leader; a run may elect another, so write `leader` if you meant that"
-                )
-            }
-            _ if has_node
-                && self
-                    .active_at(action.begin_us)
-                    .any(|fault| fault.is_by_role) =>
+            Fault::Network(NetworkRequest::Partition(partition))
+                if partition.words == ["bridge"] || partition.words == ["ring"] =>
             {
-                "names a node, which the role in an earlier step may also select in a run"
-                    .to_owned()
+                "may cut other links in a run"
             }
-            _ if has_app && self.options.apps.len() > 1 => {
-                "names an application; write `owner PATH` if you meant the owner of a znode"
-                    .to_owned()
+            _ if names_app && self.options.apps.len() > 1 && !action.injected.is_empty() => {
+                "keeps the application's name, because the lab saw no znode change its owner"
             }
             _ => return,
         };
@@ -328,16 +345,8 @@ impl<'a> StepWriter<'a> {
                 details.what.id_prefix_letter(),
                 self.faults.len() + 1
             );
-            let is_role = |word: &str| {
-                word != "all" && select::is_node_selector(word) && word.parse::<NodeId>().is_err()
-            };
-            let is_by_role = details.fault.split([' ', ',', ':', '>', '\'']).any(is_role);
             ids.push(run_id.clone());
-            self.faults.push(RepeatedFault {
-                details,
-                run_id,
-                is_by_role,
-            });
+            self.faults.push(RepeatedFault { details, run_id });
             let end_us = self.ends_us.get(details.id.as_str()).copied().unwrap_or(0);
             if parsed.lasts_us > 0 && end_us >= action.begin_us.saturating_add(parsed.lasts_us) {
                 self.last_expiry_us = self.last_expiry_us.max(end_us);
@@ -354,21 +363,18 @@ impl<'a> StepWriter<'a> {
             .filter(move |fault| end_us(fault).is_none_or(|end_us| end_us > t_us))
     }
 
-    /// Returns other steps for an action that ended faults by an id or a node that may differ in a
-    /// run, as `start n4` does after `kill leader`.
+    /// Returns other steps for an action that ended faults by an id, or by a running node whose
+    /// label an election may have moved since.
     fn healing_steps(&self, action: &LoggedAction) -> Option<Vec<String>> {
         let is_healed = |fault: &&RepeatedFault<'_>| action.healed_ids.contains(&fault.details.id);
         let healed = Vec::from_iter(self.faults.iter().filter(is_healed));
-        let is_by_role = healed.iter().any(|fault| fault.is_by_role);
         let (for_all, is_covered): (_, fn(FaultKind) -> bool) = match &action.request {
             Fault::Network(NetworkRequest::Heal { what: Some(id), .. })
                 if id.ends_with(|c: char| c.is_ascii_digit()) =>
             {
                 ("heal", |_| true)
             }
-            _ if !is_by_role => return None,
-            Fault::Start { .. } => ("start all", FaultKind::ends_processes),
-            Fault::Resume { .. } => ("resume all", |kind| kind == FaultKind::Pause),
+            _ if healed.is_empty() => return None,
             Fault::Clock(clock) if clock.reset => {
                 ("clock all reset", |kind| kind == FaultKind::Clock)
             }
@@ -381,6 +387,13 @@ impl<'a> StepWriter<'a> {
             .active_at(action.begin_us)
             .filter(|fault| !is_healed(fault));
         if others.any(|fault| is_covered(fault.details.what)) {
+            // A reset may also have healed some links of the other faults.
+            if matches!(
+                action.request,
+                Fault::Network(NetworkRequest::LinkReset { .. })
+            ) {
+                return None;
+            }
             return Some(Vec::from_iter(
                 healed.iter().map(|fault| format!("heal {}", fault.run_id)),
             ));
@@ -388,11 +401,38 @@ impl<'a> StepWriter<'a> {
         Some(vec![for_all.to_owned()])
     }
 
-    /// Adds a step that waits for the lab's time `until_us`, without most of the idle time.
+    /// Adds the steps that wait for the lab's time `until_us`, and for its elections and takeovers
+    /// until then. A slower run would otherwise heal a fault before it has had its effect.
     fn wait_until(&mut self, until_us: u64) {
+        let (length, remark) = self.time_until(until_us);
+        let elections = self.outcomes.count_elections(until_us);
+        if elections > self.awaited_elections {
+            self.awaited_elections = elections;
+            let epoch = elections + 1;
+            self.lines.extend([
+                format!("  {{ do = \"wait {length}\", id = \"w{elections}\" }},{remark}"),
+                format!(
+                    "  {{ do = \"wait\", after = \"w{elections}\", when = {{ epoch = {epoch} }} }},"
+                ),
+            ]);
+        } else {
+            self.lines
+                .push(format!("  {{ do = \"wait {length}\" }},{remark}"));
+        }
+
+        for (path, app) in self.outcomes.owners_at(until_us) {
+            if self.awaited_owners.insert(path, app) != Some(app) {
+                let step = quoted(&format!("wait owner@{app} {path}"));
+                self.lines.push(format!("  {{ do = {step} }},"));
+            }
+        }
+    }
+
+    /// Returns the time until `until_us` without most of the idle time, and a comment on that.
+    fn time_until(&mut self, until_us: u64) -> (String, String) {
         let Some(from_us) = self.written_us else {
             // The workload writes some data before the first fault.
-            return self.lines.push("  { do = \"wait 500ms\" },".to_owned());
+            return ("500ms".to_owned(), String::new());
         };
         let changes = self
             .events
@@ -418,8 +458,7 @@ impl<'a> StepWriter<'a> {
         } else {
             format!(" # shortened from {real}")
         };
-        self.lines
-            .push(format!("  {{ do = \"wait {kept}\" }},{remark}"));
+        (kept, remark)
     }
 }
 
@@ -438,13 +477,17 @@ fn is_change_of_state(event: &LabEvent) -> bool {
 mod tests {
     use super::*;
     use crate::event::EventSource;
+    use crate::id::NodeId;
     use crate::node::ServerKind;
     use crate::scenario::spec::Scenario;
+    use crate::supervisor::command_log::RoleSnapshot;
 
     /// Records a script. Each line has a time in seconds, an action or `-`, and its effects: `+ID`
-    /// injects a fault, `-ID` heals one, and `!` is a change of a server's state.
+    /// injects a fault, `-ID` heals one, `!` is a change of a server's state, and `^NODE` an
+    /// election. At first, n5 leads.
     fn recorded(script: &[(u64, &str, &str)]) -> (String, Vec<String>) {
         let (mut actions, mut events) = (Vec::new(), Vec::new());
+        let mut leader = NodeId(5);
         for (seconds, text, effects) in script {
             let t_us = seconds * 1_000_000;
             let ids = |sign| {
@@ -469,6 +512,7 @@ mod tests {
                 .map(details)
                 .map(LabEventKind::FaultOff)
                 .chain(changes)
+                .chain(ids('^').map(|_| LabEventKind::EpochBumped { from: 1, to: 2 }))
             {
                 events.push(LabEvent {
                     v: 1,
@@ -487,11 +531,18 @@ mod tests {
                         .request,
                     begin_us: t_us,
                     end_us: Some(t_us),
-                    leader: Some(NodeId(5)),
+                    roles: RoleSnapshot {
+                        leader: Some(leader),
+                        voters: (1..=5).map(NodeId).collect(),
+                        serving: (1..=5).map(NodeId).collect(),
+                        ..RoleSnapshot::default()
+                    },
+                    selections: [("any-follower".to_owned(), vec![NodeId(1)])].into(),
                     injected: ids('+').map(details).collect(),
                     healed_ids: ids('-').map(str::to_owned).collect(),
                 }
             }));
+            leader = ids('^').next().map_or(leader, |name| name.parse().unwrap());
         }
         let up = UpRequest::new("a".to_owned(), 5, ServerKind::Zkd("zkd".into()));
         let now_us = script.last().unwrap().0 * 1_000_000;
@@ -524,7 +575,7 @@ mod tests {
                     (change, "-", "!"),
                     (change + idle, "heal", "-f1"),
                 ];
-                let expected = format!("isolate n1; wait {}s; heal", change + idle.min(3));
+                let expected = format!("isolate follower@A; wait {}s; heal", change + idle.min(3));
                 assert_eq!(recorded(&script).0, expected);
             }
         }
@@ -541,19 +592,19 @@ mod tests {
         ];
         assert_eq!(
             recorded(&expired).0,
-            "isolate n1 for 20s; wait 10s; kill n2; wait 13s; start n2"
+            "isolate follower@A for 20s; wait 10s; kill follower@B; wait 13s; start @B"
         );
         assert_eq!(
             recorded(&[first, (19, "heal", "-f1")]).0,
-            "isolate n1; wait 3s; heal"
+            "isolate follower@A; wait 3s; heal"
         );
     }
 
     #[test]
     fn healing_does_not_depend_on_the_lab_s_leader_or_ids() {
         let script = [
-            (0, "kill leader", "+k7"),
-            (0, "kill leader", "+k8"),
+            (0, "kill leader", "+k7 ^n4"),
+            (0, "kill n4", "+k8 ^n3"),
             (0, "isolate leader", "+f9"),
             (1, "start n5", "-k7"),
             (2, "heal f9", "-f9"),
@@ -562,16 +613,50 @@ mod tests {
         let steps = recorded(&script).0.replace("wait 1s; ", "");
         assert_eq!(
             steps,
-            "kill leader; kill leader; isolate leader; heal k1; heal f3; start all"
+            "kill leader@A; kill leader@B; isolate leader; wait; start @A; heal f3; start @B"
         );
+    }
+
+    #[test]
+    fn targets_become_roles_and_get_labels_where_steps_share_them() {
+        for (first, second, expected) in [
+            ("kill n5", "heal", "kill leader; heal"),
+            (
+                "throttle n5 1mbit",
+                "kill n5",
+                "throttle leader 1mbit; kill leader",
+            ),
+            ("kill any-follower", "heal", "kill any-follower; heal"),
+            ("kill any-follower", "start n1", "kill follower@A; start @A"),
+            (
+                "cut n5:n2",
+                "kill n3 n2",
+                "cut leader:follower@A; kill follower@B follower@A",
+            ),
+            (
+                "partition n5 n1",
+                "heal",
+                "partition leader@A follower@B; heal",
+            ),
+            (
+                "hold ACK from n2",
+                "kill n2",
+                "hold ACK from follower@A; kill follower@A",
+            ),
+        ] {
+            assert_eq!(
+                recorded(&[(0, first, "+f1"), (0, second, "+f2")]).0,
+                expected
+            );
+        }
     }
 
     #[test]
     fn omissions_and_differences_are_named() {
         for (text, effects, is_kept, note) in [
             ("expire session 0x1f", "+q1", false, "session ids"),
-            ("kill n1", "", false, "no effect"),
-            ("kill n5", "+k1", true, "was the leader"),
+            ("kill all", "", false, "no effect"),
+            ("partition ring", "+f1", true, "other links"),
             ("drop-response create", "+q1", true, "matching requests"),
         ] {
             let (steps, notes) = recorded(&[(0, text, effects)]);

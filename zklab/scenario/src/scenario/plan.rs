@@ -20,6 +20,7 @@ use crate::disk::InterceptMode;
 use crate::error::LabError;
 use crate::fault::Request;
 use crate::fault::amount::Unit;
+use crate::fault::label::Label;
 use crate::fault::members::is_add_step;
 use crate::fault::network::NetworkRequest;
 use crate::fault::registry as words;
@@ -121,12 +122,18 @@ impl PlannedStep {
         action::exec_command(&self.do_)
     }
 
+    /// Returns true if the action has a label, such as `leader@A`, which only a run in a lab resolves.
+    pub(crate) fn has_labels(&self) -> bool {
+        self.exec_command().is_none() && !Label::all_in(&self.do_, &self.options.apps).is_empty()
+    }
+
     /// Parses the step's action. Returns `None` for an `exec` or `wait` step.
     ///
     /// # Errors
     /// Fails if the action names a node that a lab of this size does not have.
     pub fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
-        if self.exec_command().is_some() || self.do_ == action::WAIT {
+        let is_wait = self.do_ == action::WAIT || action::awaited_owner(&self.do_).is_some();
+        if self.exec_command().is_some() || is_wait {
             return Ok(None);
         }
         let parsed = words::parse(&self.do_, &self.options, nodes);

@@ -8,7 +8,6 @@ mod color;
 mod draw;
 mod feed;
 mod model;
-mod record;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +22,7 @@ use ratatui::crossterm::style;
 
 use self::feed::Update;
 use self::model::{KeyAction, ViewModel};
-use super::{Context, hangup};
+use super::{Context, hangup, scenario};
 use crate::cli::WatchArgs;
 use crate::clock::now_us;
 use crate::error::{ErrorContext as _, Exit, LabError};
@@ -98,11 +97,10 @@ fn run_ui(
                 Some(KeyAction::RunStep(step)) => {
                     feed::submit_step(&context.lab, &step, screen.node_count(), sender);
                 }
-                Some(KeyAction::Save) => match save(screen) {
-                    Ok(name) => {
-                        let line = format!("saved as {}", name.display());
-                        screen.show_message(now_us(), line.clone(), true);
-                        messages.push(line);
+                Some(KeyAction::Save) => match save(context) {
+                    Ok(lines) => {
+                        screen.show_message(now_us(), lines[0].clone(), true);
+                        messages.extend(lines);
                     }
                     Err(failure) => screen.show_message(now_us(), failure.cause, false),
                 },
@@ -119,29 +117,11 @@ fn run_ui(
     }
 }
 
-/// Saves the recorded actions as a scenario under an unused file name.
-fn save(screen: &ViewModel) -> Result<PathBuf, LabError> {
-    let text = record::scenario(screen)?;
-    for number in 1.. {
-        let name = PathBuf::from(format!("watched-{}-{number}.toml", screen.lab()));
-        let made = std::fs::OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .open(&name);
-        match made {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => {
-                return Err(LabError::environment(format!(
-                    "cannot write {}: {error}",
-                    name.display()
-                )));
-            }
-            Ok(mut file) => {
-                io::Write::write_all(&mut file, text.as_bytes())
-                    .doing(|| format!("cannot write {}", name.display()))?;
-                return Ok(name);
-            }
-        }
-    }
-    unreachable!("the range of file numbers is unbounded")
+/// Saves the lab as a scenario under an unused file name. Returns the lines that report it.
+fn save(context: &Context) -> Result<Vec<String>, LabError> {
+    let mut files =
+        (1_u64..).map(|number| PathBuf::from(format!("watched-{}-{number}.toml", context.lab)));
+    let file = files.find(|file| file.symlink_metadata().is_err());
+    let file = file.expect("the range of file numbers is unbounded");
+    Ok(scenario::save_lab(context, &file)?.lines())
 }

@@ -8,7 +8,6 @@ use super::feed::Update;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::election::ElectionRecord;
 use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
-use crate::node::VotingRole;
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
 use crate::supervisor::protocol::LabInfo;
 
@@ -26,21 +25,8 @@ pub(super) enum KeyAction {
     Quit,
     /// Apply this scenario step to the lab.
     RunStep(String),
-    /// Save the applied actions as a scenario.
+    /// Save the lab as a scenario.
     Save,
-}
-
-/// An action that the user applied to the lab.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct AppliedAction {
-    /// Time of the action on the monotonic clock.
-    pub(super) at_us: u64,
-    /// The step as it is saved in a scenario, with a role in place of the node where one applies.
-    pub(super) scenario_step: String,
-    /// The step as it was sent to the supervisor.
-    sent_step: String,
-    /// Whether the action succeeded.
-    ok: bool,
 }
 
 /// State history of one node, displayed as one row.
@@ -48,7 +34,6 @@ pub(super) struct AppliedAction {
 pub(super) struct NodeLane {
     /// Name of the node.
     pub(super) node: String,
-    voter: bool,
     /// Whether the node has its own event feed. Otherwise its state comes from polling and packets.
     has_feed: bool,
     /// State changes with their times, oldest first.
@@ -117,7 +102,6 @@ pub(super) struct ViewModel {
     pub(super) view_frozen_at_us: Option<u64>,
     pub(super) help: bool,
     zoom: usize,
-    applied_actions: Vec<AppliedAction>,
     message: Option<(u64, String, bool)>,
 }
 
@@ -126,7 +110,6 @@ impl ViewModel {
     pub(super) fn new(info: &LabInfo) -> Self {
         let lanes = info.nodes.iter().map(|node| NodeLane {
             node: node.id.to_string(),
-            voter: node.membership == VotingRole::Voter,
             has_feed: false,
             states: VecDeque::new(),
             status: None,
@@ -149,7 +132,6 @@ impl ViewModel {
             view_frozen_at_us: None,
             help: false,
             zoom: 2,
-            applied_actions: Vec::new(),
             message: None,
         }
     }
@@ -162,17 +144,6 @@ impl ViewModel {
     /// Returns the number of nodes.
     pub(super) fn node_count(&self) -> usize {
         self.lanes.len()
-    }
-
-    /// Returns the numbers of voters and observers.
-    pub(super) fn voter_and_observer_counts(&self) -> (usize, usize) {
-        let voters = self.lanes.iter().filter(|lane| lane.voter).count();
-        (voters, self.lanes.len() - voters)
-    }
-
-    /// Returns the actions that succeeded.
-    pub(super) fn successful_actions(&self) -> Vec<&AppliedAction> {
-        self.applied_actions.iter().filter(|deed| deed.ok).collect()
     }
 
     /// Returns the time at the right edge of the view, relative to the start of the lab.
@@ -227,18 +198,10 @@ impl ViewModel {
                 step: words,
                 result,
             } => {
-                let done = self
-                    .applied_actions
-                    .iter_mut()
-                    .rev()
-                    .find(|deed| deed.sent_step == words);
                 let (text, ok) = match result {
                     Ok(text) => (format!("{words}: {text}"), true),
                     Err(failure) => (failure.cause, false),
                 };
-                if let Some(deed) = done {
-                    deed.ok = ok;
-                }
                 self.show_message(now_us, text, ok);
             }
             Update::Ended(_) => {}
@@ -358,7 +321,6 @@ impl ViewModel {
                 None => {
                     self.lanes.push(NodeLane {
                         node: name,
-                        voter: node.membership == VotingRole::Voter,
                         has_feed: false,
                         states: VecDeque::new(),
                         status: None,
@@ -439,7 +401,7 @@ impl ViewModel {
             KeyCode::Char('+' | '=') => self.zoom = self.zoom.saturating_sub(1),
             KeyCode::Char('-') => self.zoom = (self.zoom + 1).min(ZOOM_COLUMN_US.len() - 1),
             KeyCode::Char('s') => return Some(KeyAction::Save),
-            KeyCode::Char('h') => return Some(self.record_action("heal", "heal")),
+            KeyCode::Char('h') => return Some(self.start_action("heal")),
             KeyCode::Char(verb @ ('k' | 'p' | 'i' | 't')) => return self.node_action_for_key(verb),
             _ => {}
         }
@@ -464,33 +426,19 @@ impl ViewModel {
             return None;
         };
         let node = lane.node.clone();
-        let is_leader = lane.status.as_ref().is_some_and(NodeStatus::is_leader);
-        let (verb, is_undo) = match (verb, lane.current_state()) {
-            ('k', Some(NodeDisplayState::Down)) => ("start", true),
-            ('p', Some(NodeDisplayState::Paused)) => ("resume", true),
-            ('k', _) => ("kill", false),
-            ('p', _) => ("pause", false),
-            ('t', _) => ("throttle", false),
-            _ => ("isolate", false),
-        };
-        // Record the role instead of the node, because a replay may have a different leader.
-        let selector = match (is_leader, is_undo) {
-            (_, true) => "all",
-            (true, false) => "leader",
-            (false, false) => &node,
+        let verb = match (verb, lane.current_state()) {
+            ('k', Some(NodeDisplayState::Down)) => "start",
+            ('p', Some(NodeDisplayState::Paused)) => "resume",
+            ('k', _) => "kill",
+            ('p', _) => "pause",
+            ('t', _) => "throttle",
+            _ => "isolate",
         };
         let rate = if verb == "throttle" { " 64kbit" } else { "" };
-        let request = format!("{verb} {node}{rate}");
-        Some(self.record_action(&request, &format!("{verb} {selector}{rate}")))
+        Some(self.start_action(&format!("{verb} {node}{rate}")))
     }
 
-    fn record_action(&mut self, request: &str, step: &str) -> KeyAction {
-        self.applied_actions.push(AppliedAction {
-            at_us: self.now_us,
-            scenario_step: step.to_owned(),
-            sent_step: request.to_owned(),
-            ok: false,
-        });
+    fn start_action(&mut self, request: &str) -> KeyAction {
         self.show_message(self.now_us, format!("{request} …"), true);
         KeyAction::RunStep(request.to_owned())
     }

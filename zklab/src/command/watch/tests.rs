@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use super::draw;
 use super::feed::Update;
 use super::model::{KeyAction, ViewModel};
-use super::record;
 use crate::error::LabError;
 
 /// Start time of the lab on the monotonic clock.
@@ -345,9 +344,8 @@ fn key_without_leader_shows_error() {
 }
 
 #[test]
-fn successful_actions_are_saved_as_scenario() {
+fn keys_run_steps_and_show_their_results() {
     let mut screen = sample_model();
-    assert!(record::scenario(&screen).is_err(), "no actions to save");
     let mut done = |key: char, words: &str, at_ms: u64, result: Result<String, LabError>| {
         screen.tick(START_US + at_ms * 1000);
         assert_eq!(
@@ -372,13 +370,6 @@ fn successful_actions_are_saved_as_scenario() {
     );
     done('h', "heal", 11_250, Ok("healed f2".to_owned()));
     assert_eq!(screen.message(), Some(("heal: healed f2", true)));
-    let text = record::scenario(&screen).unwrap();
-    assert!(text.contains(
-        "{ at = \"500ms\", do = \"kill leader\" },\n  { at = \"1750ms\", do = \"heal\" },"
-    ));
-    let scenario = crate::scenario::spec::Scenario::parse("saved.toml", &text).unwrap();
-    assert_eq!(scenario.name, "recorded in lab demo");
-    assert_eq!(scenario.steps.len(), 2);
 }
 
 #[test]

@@ -170,6 +170,9 @@ impl<'a> WorkflowBuilder<'a> {
         if step.do_ == crate::scenario::spec::action::WAIT {
             return Ok(());
         }
+        if step.has_labels() {
+            return Err("a label needs a local lab; use a name or a role".to_owned());
+        }
         let parsed = step
             .parse_action(self.plan.last_node())
             .map_err(|failure| failure.cause)?;

@@ -3,6 +3,7 @@
 use zkd_proto::prng::Prng;
 
 use super::{Plan, PlannedStep};
+use crate::ensemble::select::expand_numbers;
 use crate::fault::registry::{self, StepOptions};
 use crate::scenario::spec::action::action_with_target;
 use crate::scenario::spec::{RandomFaultSpec, Scenario};
@@ -87,7 +88,7 @@ fn pick_weighted_fault<'a>(faults: &'a [RandomFaultSpec], prng: &mut Prng) -> &'
 /// kind.
 fn draw_target(model: &RandomFaultSpec, plan: &Plan, prng: &mut Prng) -> String {
     if !model.on.is_empty() {
-        return prng.pick(&model.on).clone();
+        return expand_numbers(prng.pick(&model.on).as_str());
     }
     let node = |prng: &mut Prng| format!("n{}", prng.between(1, u64::from(plan.total_nodes())));
     let voter = format!("n{}", prng.between(1, u64::from(plan.nodes)));

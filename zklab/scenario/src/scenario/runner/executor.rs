@@ -97,6 +97,8 @@ pub(crate) struct ExecutionRecords {
     pub(crate) programs: Vec<(ProgramResult, bool)>,
     /// The takeover records that the run reports.
     pub(super) takeovers: Vec<Takeover>,
+    /// The targets of the steps' labels.
+    pub(super) labels: super::labels::LabelTable,
     /// The id of the network fault that each step has injected, by step id.
     fault_ids: HashMap<String, String>,
     /// The effect of these faults, by fault id.
@@ -265,7 +267,7 @@ impl Executor {
     async fn run_step(&self, round: &Round, step: PlannedStep) {
         let due = async {
             self.await_triggers(round, &step).await?;
-            self.with_resolved_owner(&step).await
+            self.with_resolved_targets(&step).await
         };
         let waited = tokio::select! {
             biased;
@@ -283,7 +285,7 @@ impl Executor {
             },
             Err(why) => self.record_failure(&step, why),
         };
-        if action::healed_step(&step.do_).is_none() {
+        if action::healed_step(&step.do_).is_none() && line.do_ != action::WAIT {
             line.do_ = step.text();
         }
         let t_us = self.lab.timeline_now_us();

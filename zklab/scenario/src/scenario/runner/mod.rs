@@ -14,6 +14,7 @@ pub mod host_monitor;
 mod initial_leader;
 pub mod kubernetes;
 pub(crate) mod lab;
+mod labels;
 mod liveness;
 pub(crate) mod message;
 mod owners;

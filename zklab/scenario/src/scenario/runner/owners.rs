@@ -1,4 +1,4 @@
-//! Resolves `owner PATH` in a step, and evaluates the expectation `no_owner_max`.
+//! Resolves labels and `owner PATH` in a step, and evaluates the expectation `no_owner_max`.
 
 use std::time::Duration;
 
@@ -11,12 +11,15 @@ use crate::event::owner::OwnerChange;
 use crate::fault::owner::{self, OwnerReport};
 use crate::observe::ownership::{changes_by_path, gaps, is_selected};
 use crate::scenario::plan::PlannedStep;
+use crate::scenario::spec::action;
 use crate::scenario::spec::expect::{self, ExpectationResult, NO_OWNER_MAX, render_measured};
 use crate::supervisor::protocol::Request;
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
 /// to expire.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which a step waits for a node that has the role of a label.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which the run waits for a late owner, so that a missed limit has its real time.
 const LATE_OWNER_WAIT: Duration = Duration::from_secs(30);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,12 +35,69 @@ impl Executor {
         self.lab.call(Request::Owner { path }).await
     }
 
-    /// Returns the step with the name of the application that `owner PATH` selects, once there is
-    /// one.
-    pub(super) async fn with_resolved_owner(
+    /// Returns the step with names in place of its labels and its `owner PATH`.
+    pub(super) async fn with_resolved_targets(
         &self,
         step: &PlannedStep,
     ) -> Result<PlannedStep, String> {
+        let mut step = step.clone();
+        if let Some((path, label)) = action::awaited_owner(&step.do_) {
+            self.await_next_owner(path, label).await?;
+            action::WAIT.clone_into(&mut step.do_);
+        } else if step.has_labels() {
+            step.do_ = self.resolve_labels(&step).await?;
+        }
+        self.with_resolved_owner(&step).await
+    }
+
+    async fn resolve_labels(&self, step: &PlannedStep) -> Result<String, String> {
+        let begin_us = self.lab.timeline_now_us();
+        loop {
+            let status = self.lab.status().await.map_err(|failure| failure.cause)?;
+            let apps = &step.options.apps;
+            let named =
+                self.records()
+                    .labels
+                    .resolve(&step.do_, apps, &status.nodes, status.leader);
+            if let Some(named) = named {
+                return Ok(named);
+            }
+
+            if self.has_timed_out(begin_us, self.lab.scale_timeout(ROLE_TIMEOUT)) {
+                return Err(format!(
+                    "no nodes currently match the labels of {:?}",
+                    step.do_
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a path has another owner than at the previous such wait.
+    async fn await_next_owner(&self, path: &str, label: Option<&str>) -> Result<(), String> {
+        let begin_us = self.lab.timeline_now_us();
+        loop {
+            let report = self.find_owner(path).await;
+            let state = match report.and_then(|report| report.application(false).map(str::to_owned))
+            {
+                Ok(app) if self.records().labels.accept_owner(path, &app, label) => return Ok(()),
+                Ok(app) => format!("{app} still owns {path}"),
+                Err(failure) => failure.cause,
+            };
+
+            if self.has_timed_out(begin_us, OWNER_TIMEOUT) {
+                return Err(format!(
+                    "timed out after {} s: {state}",
+                    OWNER_TIMEOUT.as_secs()
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the step with the name of the application that `owner PATH` selects, once there is
+    /// one.
+    async fn with_resolved_owner(&self, step: &PlannedStep) -> Result<PlannedStep, String> {
         let words = Vec::from_iter(step.do_.split_whitespace());
         let Some(path) = owner::path_in_step(&words).filter(|_| step.exec_command().is_none())
         else {

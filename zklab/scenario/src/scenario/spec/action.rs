@@ -17,6 +17,18 @@ pub(crate) fn wait_us(action: &str) -> Option<Result<u64, String>> {
     Some(Unit::Time.parse(action.strip_prefix("wait ")?))
 }
 
+/// Returns the path and the label of an action such as `wait owner@a /lock`.
+pub(crate) fn awaited_owner(action: &str) -> Option<(&str, Option<&str>)> {
+    let (label, path) = action.strip_prefix("wait owner")?.split_once(' ')?;
+    if !path.starts_with('/') || path.contains(' ') {
+        return None;
+    }
+    match label {
+        "" => Some((path, None)),
+        _ => Some((path, Some(label.strip_prefix('@')?))),
+    }
+}
+
 /// The `kill` that a `kill-leader` step stands for.
 pub(super) struct LeaderKills {
     pub(super) action: String,

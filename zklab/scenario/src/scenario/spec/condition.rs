@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::reader::{self, Section, Value};
 use super::{UnresolvedStep, bounded_choice};
+use crate::ensemble::select::expand_numbers;
 use crate::error::LabError;
 use crate::event::{EventSource, LabEvent, LabEventKind, Role};
 use crate::fault::amount::{AmountDistribution, Unit};
@@ -168,7 +169,7 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
     let node = match section.get("node") {
         None => None,
         Some(node) => {
-            let word = node.text()?;
+            let word = expand_numbers(&node.text()?);
             let known = word.parse::<NodeId>().ok();
             words::parse(
                 &format!("pause {word}"),
@@ -254,7 +255,7 @@ fn parse_message_trigger(
         let Some(value) = section.get(key) else {
             return Ok(None);
         };
-        let word = value.text()?;
+        let word = expand_numbers(&value.text()?);
         let step = format!("pause {word}");
         words::parse(&step, &StepOptions::default(), node_count)
             .map_err(|wrong| value.error(wrong.cause))?;

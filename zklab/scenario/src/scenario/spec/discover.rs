@@ -213,9 +213,9 @@ fn scenario_files(dir: &Path) -> Result<Vec<PathBuf>, LabError> {
     }))
 }
 
-/// Returns true if a JSON file is probably a scenario, and not results or settings: it has a `name`
-/// and mostly scenario keys. A file that cannot be parsed also counts, so that its error is
-/// reported.
+/// Returns true if a JSON file is probably a scenario, and not results or settings: it has mostly
+/// scenario keys, among them a `name`, `step` or `fault`. A file that cannot be parsed also counts,
+/// so that its error is reported.
 fn looks_like_scenario(path: &Path) -> bool {
     let Ok(bytes) = std::fs::read(path) else {
         return true;
@@ -229,5 +229,6 @@ fn looks_like_scenario(path: &Path) -> bool {
         .filter(|key| super::KEYS.contains(&key.as_str()));
     let is_named =
         matches!(table.get("name"), Some((_, node)) if matches!(node.kind, ValueKind::Text(_)));
-    is_named && known.count() * 2 > table.len()
+    let has_actions = table.contains_key("step") || table.contains_key("fault");
+    (is_named || has_actions) && known.count() * 2 > table.len()
 }

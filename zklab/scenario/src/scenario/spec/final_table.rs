@@ -2,6 +2,7 @@
 
 use super::reader::{Section, Value};
 use super::{FinalCondition, FinalHeal, FinalModel, error_at};
+use crate::ensemble::select::expand_numbers;
 use crate::error::LabError;
 use crate::fault::amount::Unit;
 use crate::fault::registry as words;
@@ -21,14 +22,14 @@ pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalMode
         model.heal = match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["all"] => FinalHeal::All,
             ["random", "core"] | ["random", "core", "quorum"] => FinalHeal::RandomCore,
-            ["core", nodes] => {
+            ["core", nodes] if !nodes.contains('@') => {
                 words::parse(
                     &format!("pause {nodes}"),
                     &StepOptions::default(),
                     node_count,
                 )
                 .map_err(|wrong| error_at(&heal, wrong))?;
-                FinalHeal::Core(nodes.split(',').map(str::to_owned).collect())
+                FinalHeal::Core(nodes.split(',').map(expand_numbers).collect())
             }
             _ => {
                 return Err(heal

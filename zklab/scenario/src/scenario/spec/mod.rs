@@ -333,7 +333,11 @@ impl Scenario {
         if seeds == Some(0) {
             return Err(top.require("seeds")?.error("seeds must be at least 1"));
         }
-        let name = top.require("name")?.text()?;
+        let name = match top.get("name") {
+            Some(name) => name.text()?,
+            None if table.is_empty() => return Err(top.error("the scenario is empty")),
+            None => stem(&source.name),
+        };
         Ok(Self {
             about: match top.get("about") {
                 Some(about) => about.text()?,

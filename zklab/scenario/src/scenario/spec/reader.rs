@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use super::ast::{self, AstNode, Table, ValueKind};
+use crate::ensemble::select::expand_numbers;
 use crate::error::{LabError, closest_match};
 use crate::fault::amount::{AmountDistribution, Unit};
 use crate::id::NodeId;
@@ -207,7 +208,7 @@ impl<'a> Value<'a> {
     /// # Errors
     /// Fails for any other value.
     pub(crate) fn node(&self, count: u64) -> Result<NodeId, LabError> {
-        let node = self.text()?.parse::<NodeId>().ok();
+        let node = expand_numbers(&self.text()?).parse::<NodeId>().ok();
         node.filter(|node| (1..=count).contains(&node.0.into()))
             .ok_or_else(|| self.type_error(&format!("a node from n1 to n{count}")))
     }

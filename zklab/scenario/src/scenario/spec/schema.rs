@@ -64,7 +64,7 @@ pub fn schema() -> Value {
     let mut top = table(json!({
         "$schema": { "type": "string", "description": "Location of this schema, for editors" },
         "v": { "type": "integer" },
-        "name": { "type": "string", "description": "Name shown in reports" },
+        "name": { "type": "string", "description": "Name shown in reports; by default, that of the file" },
         "about": { "type": "string", "description": "One-line description" },
         "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
@@ -79,7 +79,6 @@ pub fn schema() -> Value {
     }));
     top["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     top["title"] = json!("zklab scenario");
-    top["required"] = json!(["name"]);
     debug_assert!(has_all_keys(&top));
     top
 }

@@ -60,7 +60,18 @@ pub(super) fn check_step(
         return Ok(());
     };
     for (item, text) in actions.items().iter().zip(&step.do_) {
-        if let Some(length) = action::wait_us(text) {
+        if let Some((_, label)) = action::awaited_owner(text) {
+            if !step
+                .apps
+                .iter()
+                .any(|app| label.is_none_or(|label| label == app))
+            {
+                let error = item.error(format!("{text:?} matches no application"));
+                return Err(
+                    error.hint("list the applications in lab.apps; a label is one of their names")
+                );
+            }
+        } else if let Some(length) = action::wait_us(text) {
             length.map_err(|why| item.error(why).hint(WAIT_HINT))?;
         } else if text != action::WAIT {
             check_action(section, step, (item, text), node_count)?;

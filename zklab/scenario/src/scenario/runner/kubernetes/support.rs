@@ -159,6 +159,11 @@ impl ClusterTarget {
         if step.do_ == crate::scenario::spec::action::WAIT {
             return Ok(());
         }
+        if step.has_labels() {
+            return Err(unsupported(
+                "a label needs a local lab; use a name or a role",
+            ));
+        }
         let parsed = step.parse_action(plan.last_node())?;
         let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
         crate::fault::syntax::check_portable(&parsed.request).map_err(|why| unsupported(&why))?;

@@ -1,0 +1,155 @@
+//! The elections and takeovers that followed a lab's actions, which its scenario must repeat.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::event::{LabEvent, LabEventKind};
+use crate::fault::amount::Unit;
+use crate::fault::takeover::{Takeover, TakeoverOutcome};
+use crate::observe::ownership::changes_by_path;
+use crate::scenario::spec::setup::quoted;
+use crate::supervisor::command_log::CommandsReport;
+
+/// The elections and takeovers of a lab. Times are in microseconds since its start.
+pub(super) struct LabOutcomes {
+    /// The time of each election that a run can repeat.
+    elections_us: Vec<u64>,
+    /// For each path for which applications compete, its live owner from each time on.
+    owners: BTreeMap<String, Vec<(u64, Option<String>)>>,
+    /// The `takeover_max` of each path.
+    takeover_limits_us: BTreeMap<String, u64>,
+    pub(super) notes: Vec<String>,
+}
+
+impl LabOutcomes {
+    pub(super) fn of(report: &CommandsReport, events: &[LabEvent]) -> Self {
+        let mut outcomes = Self {
+            elections_us: Vec::new(),
+            owners: BTreeMap::new(),
+            takeover_limits_us: BTreeMap::new(),
+            notes: Vec::new(),
+        };
+        outcomes.find_elections(report, events);
+        if report.up.apps.len() > 1 {
+            outcomes.find_takeovers(report, events);
+        }
+        outcomes
+    }
+
+    fn find_elections(&mut self, report: &CommandsReport, events: &[LabEvent]) {
+        let mut crash_us = None;
+        for event in events {
+            match event.kind {
+                LabEventKind::NodeExited {
+                    expected: false, ..
+                } => {
+                    crash_us = Some(event.t_us);
+                    let note = |node| format!("not carried over: the unexpected exit of {node}");
+                    self.notes.extend(event.node.map(note));
+                }
+                LabEventKind::EpochBumped { .. } => {
+                    let Some(action) = report
+                        .actions
+                        .iter()
+                        .rfind(|action| action.begin_us <= event.t_us)
+                    else {
+                        continue;
+                    };
+                    // The first disk fault restarts the servers, and only then selects its nodes.
+                    let is_preparation =
+                        event.t_us < action.roles.t_us && action.may_restart_servers();
+                    if !is_preparation && crash_us < Some(action.begin_us) {
+                        self.elections_us.push(event.t_us);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn find_takeovers(&mut self, report: &CommandsReport, events: &[LabEvent]) {
+        for (path, changes) in changes_by_path(events) {
+            let owners = changes.iter().map(|(t_us, change)| {
+                (
+                    *t_us,
+                    change.live_owner().and_then(|owner| owner.app.clone()),
+                )
+            });
+            self.owners.insert(path.to_owned(), owners.collect());
+        }
+
+        // A path with one owner may only register a member, unless no other application has one.
+        let count_apps = |owners: &[(u64, Option<String>)]| {
+            BTreeSet::from_iter(owners.iter().filter_map(|(_, app)| app.as_ref())).len()
+        };
+        self.owners.retain(|_, owners| count_apps(owners) > 0);
+        if self.owners.len() > 1 {
+            self.owners.retain(|_, owners| count_apps(owners) > 1);
+        }
+
+        let takeovers = Takeover::all_in(events, &(0..report.now_us));
+        for path in self.owners.keys() {
+            // `takeover_max` fails for a fault without a successor, which the lab may have had too.
+            let own = Vec::from_iter(takeovers.iter().filter(|takeover| takeover.path == *path));
+            let has = |outcome| own.iter().any(|takeover| takeover.outcome == outcome);
+            if !has(TakeoverOutcome::TakenOver)
+                || has(TakeoverOutcome::Regained)
+                || has(TakeoverOutcome::NoSuccessor)
+            {
+                continue;
+            }
+
+            // A session expires at a tick, so a takeover may take one more than in the lab.
+            let longest_us = own
+                .iter()
+                .map(|takeover| takeover.observed_us)
+                .max()
+                .unwrap_or(0);
+            let limit_us = 2 * (longest_us + report.up.tick_ms * 1000);
+            self.takeover_limits_us
+                .insert(path.clone(), limit_us.next_multiple_of(1_000_000));
+        }
+    }
+
+    /// Returns the number of elections before a time.
+    pub(super) fn count_elections(&self, until_us: u64) -> usize {
+        self.elections_us
+            .iter()
+            .filter(|t_us| **t_us < until_us)
+            .count()
+    }
+
+    /// Returns each path that had a live owner at a time, with that application.
+    pub(super) fn owners_at(&self, at_us: u64) -> Vec<(&str, &str)> {
+        Vec::from_iter(self.owners.iter().filter_map(|(path, owners)| {
+            let (_, app) = owners.iter().rfind(|(t_us, _)| *t_us < at_us)?;
+            Some((path.as_str(), app.as_deref()?))
+        }))
+    }
+
+    /// Returns true if applications have competed for a path.
+    pub(super) fn has_owners(&self) -> bool {
+        !self.owners.is_empty()
+    }
+
+    /// Returns the `expect` table, unless it is empty. Under a run's workload, each of the `faults`
+    /// may cause an election that it did not cause in an idle lab.
+    pub(super) fn expect_table(&self, faults: usize) -> Option<String> {
+        let mut entries = Vec::new();
+        let elections = self.elections_us.len();
+        if elections > 0 {
+            entries.push(format!(
+                "epoch_bumps = \"{elections}..{}\"",
+                elections + faults.max(1)
+            ));
+        }
+
+        let limits = Vec::from_iter(self.takeover_limits_us.iter().map(|(path, limit_us)| {
+            format!("{} = \"{}\"", quoted(path), Unit::Time.render(*limit_us))
+        }));
+        if !limits.is_empty() {
+            entries.push(format!("takeover_max = {{ {} }}", limits.join(", ")));
+        }
+
+        (!entries.is_empty()).then(|| format!("expect = {{ {} }}", entries.join(", ")))
+    }
+}
