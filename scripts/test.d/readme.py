@@ -31,7 +31,7 @@ OUTCOMES = [
     "5 leaders killed",
     "every acknowledged write is there",
     "read on n1 n2 n3 n4 n5",
-    "8 of 20 links set",
+    "8 of 20 one-way links affected",
     "5/5 voters serving",
     "1 passed, 0 failed, 0 skipped",
     "an acknowledged write was lost",

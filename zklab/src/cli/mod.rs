@@ -91,7 +91,7 @@ pub struct GlobalArgs {
     /// Print only errors
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub quiet: bool,
-    /// Log progress details to stderr
+    /// Print more details, and log progress to stderr
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub verbose: bool,
     /// When to use color

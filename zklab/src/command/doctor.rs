@@ -198,9 +198,8 @@ fn check_stalls() -> Result<String, LabError> {
         crate::clock::ms(longest)
     );
     if longest > STALL_MAX_US {
-        return Err(
-            LabError::environment(text).hint("timings will be unreliable because the host is busy")
-        );
+        return Err(LabError::environment(text)
+            .hint("such stalls make timings unreliable; check the load of the host"));
     }
     Ok(text)
 }

@@ -98,6 +98,11 @@ fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Optio
     let Some(report) = report else {
         return Ok((Exit::Interrupted, None));
     };
+    if let [kill] = &report.kills[..]
+        && (args.restart || args.restart_after.is_some())
+    {
+        out.line(&format!("{} was restarted, and serves again", kill.victim));
+    }
     election::print_result(out, &report);
     if report.exit != Exit::Ok {
         print_unverified_nodes(context, &report);
@@ -139,7 +144,7 @@ fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
     let Some(longest) = longest else { return };
     let why = match report.exit {
         Exit::Inconclusive if longest.has_verdict(BudgetVerdict::Inconclusive) => format!(
-            "; host stalls of up to {} explain the excess, so the result is inconclusive",
+            "; host stalls of up to {} can explain the excess, so the result is inconclusive",
             format_ms(longest.host_stall_max_ms)
         ),
         _ => String::new(),

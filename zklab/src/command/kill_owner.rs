@@ -216,7 +216,9 @@ fn print_takeover(context: &Context, args: &KillLeaderArgs, kill: &KillResult) {
     out.line(&outcome);
     if let Some(budget) = args.budget.filter(|_| kill.exit != Exit::Ok) {
         let why = match kill.exit {
-            Exit::Inconclusive => "; host stalls explain the excess, so the result is inconclusive",
+            Exit::Inconclusive => {
+                "; host stalls can explain the excess, so the result is inconclusive"
+            }
             _ => "",
         };
         out.line(&format!(

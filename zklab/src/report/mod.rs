@@ -28,7 +28,7 @@ pub struct Printer {
     pub json: bool,
     /// Print only errors.
     pub quiet: bool,
-    /// Log progress details to stderr.
+    /// Print more details, and log progress to stderr.
     pub verbose: bool,
     /// Show progress on stderr.
     pub progress: bool,
@@ -109,6 +109,13 @@ impl Printer {
         if !self.json && !self.quiet {
             // A closed pipe is ignored.
             record_write_error(writeln!(io::stdout().lock(), "{text}"));
+        }
+    }
+
+    /// Like [`Self::line`], but in verbose mode only.
+    pub(crate) fn detail(&self, text: &str) {
+        if self.verbose {
+            self.line(text);
         }
     }
 

@@ -121,10 +121,8 @@ fn five_servers_elect_one_leader_and_survive_failover() {
     assert!((sum - ms("no_writes")).abs() < 0.05, "{kill}");
     assert_ne!(kill["new_leader"], kill["victim"]);
     assert_eq!(lab.expect(0, "cli get /a").trim(), "hello");
-    let output = lab.expect(0, "kill-leader");
-    let (_, after_totals) = output.split_once(" lost\n").unwrap();
-    let line = after_totals.lines().next().unwrap();
-    assert!(line.contains(" on the killed server)"), "{output}");
+    let output = lab.expect(0, "kill-leader --verbose");
+    assert!(output.contains(" on the killed server)"), "{output}");
     lab.expect(0, "down");
     lab.assert_nothing_left();
 }
@@ -461,7 +459,7 @@ fn the_demo_shows_an_election_and_leaves_nothing() {
     let steps = output.matches("\n$ zklab -L demo-").count();
     assert_eq!(steps, 7, "{output}");
     for expected in [
-        "without a leader",
+        "without writes",
         "\nhello\n",
         "on n1 n2 n3 n4 n5",
         "nothing left",

@@ -65,7 +65,10 @@ fn failed_fsync_stops_the_server() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 3 --net loopback --disk-faults");
     let output = lab.expect(0, "disk n2 --fail-fsync eio");
-    assert!(output.contains("n2 d1 every fsync fails"), "{output}");
+    assert!(
+        output.contains("n2 every fsync fails; fault d1"),
+        "{output}"
+    );
     let deadline = Instant::now() + Duration::from_secs(30);
     while !lab.expect(0, "status").contains("n2    down") {
         assert!(Instant::now() < deadline, "{}", lab.expect(0, "logs n2"));

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::fixture::LabFixture;
@@ -10,20 +12,17 @@ fn status(lab: &LabFixture) -> Value {
     serde_json::from_str(&lab.expect(0, "status --json")).unwrap()
 }
 
-/// Returns the injected faults in a stream of events, without the nodes that they hit.
+/// Returns the injected faults in a stream of events, without their targets.
 fn injected_actions(events: &str) -> Vec<String> {
     let events = events
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let faults = events.filter(|event| event["kind"] == "fault.on");
     Vec::from_iter(faults.map(|event| {
-        event["fault"]
-            .as_str()
-            .unwrap()
-            .split(" (")
-            .next()
-            .unwrap()
-            .to_owned()
+        let action = event["fault"].as_str().unwrap().split(" (").next().unwrap();
+        let mut words = Vec::from_iter(action.split(' '));
+        words.remove(1);
+        words.join(" ")
     }))
 }
 
@@ -39,9 +38,9 @@ fn faults_have_one_description_and_are_repeated_by_the_saved_scenario() {
     for (command, description) in [
         (
             "link set leader --rate 9000kbit",
-            "l2 throttle leader 9mbit (n",
+            "throttle leader 9mbit (n",
         ),
-        ("link n1>n2 loss 0.001", "l3 link 'n1>n2' loss 0.1%"),
+        ("link 1>2 loss 0.001", "link 'n1>n2' loss 0.1%"),
         (
             "pause any-follower --for 1h",
             "pause any-follower for 3600s (n",
@@ -71,6 +70,58 @@ fn faults_have_one_description_and_are_repeated_by_the_saved_scenario() {
             .map(|action| action.replace(" for 3600s", "")),
     );
     assert_eq!(injected_actions(&read("runs/last/events.ndjson")), expected);
+}
+
+#[test]
+fn saved_scenario_repeats_a_failover_by_name_and_fails_without_it() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 3 --net loopback --timeout 60s --one-by-one");
+    let leader = status(&lab)["leader"].as_str().unwrap().to_owned();
+    for command in [
+        &format!("kill {leader}"),
+        "wait",
+        &format!("start {leader}"),
+    ] {
+        lab.expect(0, command);
+    }
+    let dir = lab.dir.path().display();
+    lab.expect(0, &format!("scenario new {dir}/a.toml --from-lab"));
+    lab.expect(0, "down");
+
+    let text = std::fs::read_to_string(lab.dir.path().join("a.toml")).unwrap();
+    assert!(
+        text.contains("kill leader@A") && text.contains("start @A"),
+        "{text}"
+    );
+    let output = lab.expect(0, &format!("run {dir}/a.toml --runs {dir}/runs"));
+    assert!(output.contains("(won by"), "{output}");
+
+    // Without the wait for the epoch, the run fails at once. The name is optional.
+    let lines = text
+        .lines()
+        .filter(|line| !line.contains("when =") && !line.starts_with("name"));
+    let harmless = Vec::from_iter(lines)
+        .join("\n")
+        .replace("leader@", "follower@");
+    std::fs::write(lab.dir.path().join("b.toml"), harmless).unwrap();
+    let output = lab.expect(3, &format!("run {dir}/b.toml --runs {dir}/runs"));
+    assert!(output.contains("epoch_bumps 0"), "{output}");
+}
+
+#[test]
+fn heal_reports_a_server_that_was_killed_from_outside() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 3 --net loopback --timeout 60s");
+    let pid = i32::try_from(status(&lab)["nodes"][0]["pid"].as_i64().unwrap()).unwrap();
+    kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while status(&lab)["nodes"][0]["state"] != "down" {
+        assert!(Instant::now() < deadline, "n1 did not exit");
+    }
+
+    assert!(lab.expect(6, "heal --wait").contains("`zklab start n1`"));
+    lab.expect(0, "start 1");
+    assert!(lab.expect(0, "heal --wait").contains("3/3 voters serving"));
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn running_lab_has_a_report() {
     assert!(code == 2 && text.contains("zklab report DIR"), "{text}");
     lab.fixture.expect(0, "up -n 3 --net loopback");
     let text = lab.fixture.expect(0, "kill-leader --times 2");
-    assert_has_all(&text, &["2 elections, epoch ", "servers converged within "]);
+    assert_has_all(&text, &["2 leaders killed ", "servers converged within "]);
     assert!(text.ends_with("slow motion: zklab report\n"), "{text}");
     let (code, text) = lab.run_line("kill-leader --html missing/e.html");
     assert!(code == 2 && !text.contains("killed"), "{text}");

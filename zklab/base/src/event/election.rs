@@ -313,25 +313,35 @@ impl ElectionRecord {
         servers
     }
 
-    /// Returns one line for each server: its values, and how it caught up.
+    /// Returns the servers' values, and how they caught up. Equal servers share a line.
     pub fn describe_servers(&self) -> Vec<String> {
-        let servers = self.servers();
-        let present = servers
-            .iter()
-            .filter(|(id, _)| self.catch_up_of(*id).is_some());
-        let width = present.map(|(_, text)| text.len()).max().unwrap_or(0);
-        let line = |(id, values): &(NodeId, String)| {
-            let after = match self.catch_up_of(*id) {
-                _ if *id == self.leader => format!("leads epoch {}", self.epoch),
-                Some(catch_up) => catch_up.describe(),
-                None if self.absent.iter().any(|(absent, _)| absent == id) => String::new(),
-                None => "synchronization not observed".to_owned(),
+        let mut rows: Vec<(String, String)> = Vec::new();
+        for (id, values) in self.servers() {
+            let text = match self.catch_up_of(id) {
+                _ if id == self.leader => format!("{values}; leads epoch {}", self.epoch),
+                Some(CatchUp {
+                    mode: SyncMode::Diff,
+                    received: Some(0),
+                    ..
+                }) => format!("{values}; already up to date"),
+                Some(catch_up) => format!("{values}; {}", catch_up.describe()),
+                None if self.absent.iter().any(|(absent, _)| *absent == id) => values,
+                None => format!("{values}; synchronization not observed"),
             };
-            format!("{id} {values:width$}  {after}")
-                .trim_end()
-                .to_owned()
-        };
-        servers.iter().map(line).collect()
+            let is_known =
+                |candidate: &Candidate| candidate.id == id && candidate.ballot().is_some();
+            let text = if self.candidates.iter().any(is_known) {
+                format!("had {text}")
+            } else {
+                text
+            };
+
+            match rows.iter_mut().find(|(_, other)| *other == text) {
+                Some((names, _)) => *names += &format!(" {id}"),
+                None => rows.push((id.to_string(), text)),
+            }
+        }
+        Vec::from_iter(rows.iter().map(|(names, text)| format!("{names} {text}")))
     }
 
     /// Says what preceded the election: the fault, and the first server that reacted.
@@ -376,9 +386,16 @@ impl ElectionRecord {
         if !skipped.is_empty() {
             text += &format!(" ({})", skipped.join("; "));
         }
-        if let (Some(from), Some(to)) = (self.started_us, self.caught_up_us) {
+        if let (Some(from), Some(to)) = (self.fault_us.or(self.started_us), self.caught_up_us) {
             let took = format_span(from, to);
-            text += &format!("; all reachable servers had the leader's history after {took}");
+            let origin = if self.fault_us.is_some() {
+                "fault"
+            } else {
+                "election started"
+            };
+            text += &format!(
+                "; all reachable servers had the leader's history {took} after the {origin}"
+            );
         }
         text
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::analysis::root_cause::RootCause;
+use crate::net::NetKind;
 use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
 use crate::report::{Printer, format_ms, takeover};
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
@@ -77,7 +78,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
     }
     match record.verdict {
         Verdict::Pass => out.line(&format!(
-            "  {} {label}  {}  {} {}, {} ops, longest write pause {}",
+            "  {} {label}  took {}, {} {}, {} requests, longest write pause {}",
             paint.green("PASS"),
             format_ms(record.ms),
             record.faults,
@@ -227,15 +228,21 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
     }));
     let count = summary.cases.len();
     let ran = summary.cases.iter().filter(|case| !case.is_unsupported());
-    let network = run::describe_networks(ran.map(|case| case.net.as_str()));
-    let network = network.map_or_else(String::new, |text| format!(", {text}"));
-    out.line(&format!(
-        "{count} {} in {}, {jobs} {}{network}, host stall max {}",
-        if count == 1 { "case" } else { "cases" },
-        format_ms(summary.ms),
-        if jobs == 1 { "job" } else { "jobs" },
-        format_ms(stall),
-    ));
+    let mut line = match &summary.cases[..] {
+        [case] => format!("1 case (seed {}) in {}", case.seed, format_ms(summary.ms)),
+        _ => format!("{count} cases in {}", format_ms(summary.ms)),
+    };
+    if jobs > 1 && count > 1 {
+        line += &format!(", up to {jobs} at a time");
+    }
+    let networks = ran.map(|case| case.net.as_str());
+    let is_usual = networks.clone().all(|net| net == NetKind::Tun.to_string());
+    if let Some(text) = run::describe_networks(networks).filter(|_| out.verbose || !is_usual) {
+        line += &format!(", {text}");
+    }
+    out.line(&line);
+    out.detail(&format!("longest host stall: {}", format_ms(stall)));
+
     let left_out = match summary.left_out {
         0 => String::new(),
         count => format!(", {count} not started (time budget)"),

@@ -5,93 +5,134 @@ use std::collections::BTreeSet;
 
 use crate::event::EventSource;
 use crate::event::election::ElectionRecord;
+use crate::id::NodeId;
 use crate::load::writers::WriterStats;
 use crate::observe::waterfall::{Reelection, join_names};
 use crate::report::{Printer, format_ms};
-use crate::supervisor::protocol::KillReport;
+use crate::supervisor::protocol::{FailureMode, KillReport};
 
 /// Width of the waterfall's bars in columns.
 const BAR_WIDTH: f64 = 14.0;
 /// Column at which a phase's note starts, after its name, bar and duration.
-const NOTE_COLUMN: usize = 35;
+const NOTE_COLUMN: usize = 36;
 
 /// Formats one failover as a multi-line waterfall chart of its phases.
 #[must_use]
 pub fn waterfall(out: &Printer, failover: &Reelection) -> String {
     let paint = out.paint;
-    let mut lines = vec![format!(
-        "killed {} (leader, epoch {}) as {} with SIG{} at {}",
-        paint.bold(&failover.victim.to_string()),
-        failover.old_epoch,
-        failover.death,
-        failover.signal,
-        failover.at
-    )];
-    let phases = [
-        ("detect", failover.ms.detect, &failover.notes.detect),
-        ("elect", failover.ms.elect, &failover.notes.elect),
-        ("epoch", failover.ms.epoch, &failover.notes.epoch),
-        ("sync", failover.ms.sync, &failover.notes.sync),
-        ("serve", failover.ms.serve, &failover.notes.serve),
-    ];
-    let mut begin = 0.0;
-    for (name, length, note) in phases {
-        let Some(length) = length else {
-            continue;
-        };
-        let bar = bar(begin, length, failover.ms.no_writes);
-        begin += length;
-        let line = format!(
-            "  {name:<6} ▏{} {:>8}  {note}",
-            paint.cyan(&bar),
-            format!("{length:.1} ms")
-        );
-        lines.push(out.wrap(&line, NOTE_COLUMN));
-    }
-    if failover.ms.detect.is_none() {
-        lines.push(
-            "  (no phase timings: this server has no event feed, and traffic is not decoded)"
-                .to_owned(),
-        );
-    }
-    lines.extend(
-        feed_discrepancy_line(failover).map(|line| out.wrap(&format!("  {}", paint.dim(&line)), 4)),
+    let victim = paint.bold(&failover.victim.to_string());
+    let cut = if failover.death == FailureMode::Host.to_string() {
+        ", after cutting its links"
+    } else {
+        ""
+    };
+    let mut headline = format!(
+        "killed the leader {victim} (SIG{}{cut}) while clients were writing",
+        failover.signal
     );
+    if out.verbose {
+        headline += &format!(", at {} UTC", failover.at);
+    }
+
+    let mut lines = vec![headline];
+    lines.extend(phase_lines(out, failover));
     for attempt in &failover.failed_attempts {
         let line = format!("  {} {attempt}", paint.yellow("extra epoch:"));
         lines.push(out.wrap(&line, 4));
     }
-    lines.extend(
-        failover
-            .election
-            .iter()
-            .flat_map(|record| explanation(out, record)),
-    );
-    let leaderless = failover
-        .ms
-        .no_leader
-        .map(|ms| format!("{ms:.1} ms without a leader, "))
-        .unwrap_or_default();
-    lines.push(format!(
-        "new leader {}  {leaderless}{} without writes",
+    if let Some(record) = &failover.election {
+        lines.extend(explanation(out, record, failover.victim));
+    }
+
+    let mut result = format!(
+        "new leader {}, epoch {} → {}, {} without writes",
         paint.green(&failover.new_leader.to_string()),
+        failover.old_epoch,
+        failover.new_epoch,
         paint.bold(&format!("{:.1} ms", failover.ms.no_writes)),
-    ));
-    lines.push(recovery(std::slice::from_ref(failover)));
-    lines.push(format_writer_stats(&failover.clients));
-    lines.push(client_impact(std::slice::from_ref(failover)));
-    lines.push(stall(failover));
+    );
+    if let Some(ms) = failover.ms.no_leader.filter(|_| out.verbose) {
+        result += &format!(", {ms:.1} ms without a leader");
+    }
+    lines.push(result);
+    lines.extend(describe_stall(out, failover));
     lines.join("\n")
 }
 
-/// Formats why the winner won, and one line for each server.
-fn explanation(out: &Printer, record: &ElectionRecord) -> Vec<String> {
-    let servers = record.describe_servers().into_iter();
-    let servers = servers.map(|line| format!("  {line}"));
-    [out.wrap(&record.explain(), 2)]
-        .into_iter()
-        .chain(servers)
-        .collect()
+/// Formats each phase with its bar, and with its end or, in verbose mode, its messages.
+fn phase_lines(out: &Printer, failover: &Reelection) -> Vec<String> {
+    let Reelection { ms, notes, .. } = failover;
+    if ms.detect.is_none() {
+        return vec!["  (no phase timings: the lab did not observe every phase)".to_owned()];
+    }
+
+    let phases = [
+        (
+            "detect",
+            ms.detect,
+            "until a server started an election",
+            &notes.detect,
+        ),
+        (
+            "elect",
+            ms.elect,
+            "until the vote was decided",
+            &notes.elect,
+        ),
+        (
+            "agree",
+            ms.epoch,
+            "until a quorum accepted the new epoch",
+            &notes.epoch,
+        ),
+        (
+            "sync",
+            ms.sync,
+            "until a quorum had the winner's data",
+            &notes.sync,
+        ),
+        (
+            "serve",
+            ms.serve,
+            "until a client's write succeeded",
+            &notes.serve,
+        ),
+    ];
+    let mut lines = Vec::new();
+    let mut begin = 0.0;
+    for (name, length, end, details) in phases {
+        let Some(length) = length else {
+            continue;
+        };
+        let bar = out.paint.cyan(&bar(begin, length, ms.no_writes));
+        begin += length;
+
+        let note = if out.verbose { details } else { end };
+        lines.push(out.wrap(
+            &format!("  {name:<6} ▏{bar} {length:>6.1} ms  {note}"),
+            NOTE_COLUMN,
+        ));
+    }
+
+    if let Some(line) = feed_discrepancy_line(failover).filter(|_| out.verbose) {
+        lines.push(out.wrap(&format!("  {}", out.paint.dim(&line)), 4));
+    }
+    lines
+}
+
+/// Formats why the winner won, and how the surviving servers caught up.
+fn explanation(out: &Printer, record: &ElectionRecord, victim: NodeId) -> Vec<String> {
+    let mut record = record.clone();
+    record.absent.retain(|(id, _)| *id != victim);
+
+    let mut lines = vec![out.wrap(&record.explain(), 2)];
+    lines.extend(
+        record
+            .describe_servers()
+            .iter()
+            .map(|line| format!("  {line}")),
+    );
+    lines
 }
 
 /// Lists the phases whose duration in the servers' event feed differs by more than 1 ms from that
@@ -103,7 +144,7 @@ fn feed_discrepancy_line(failover: &Reelection) -> Option<String> {
     let phases = [
         ("detect", failover.ms.detect, feed.detect),
         ("elect", failover.ms.elect, feed.elect),
-        ("epoch", failover.ms.epoch, feed.epoch),
+        ("agree", failover.ms.epoch, feed.epoch),
         ("sync", failover.ms.sync, feed.sync),
         ("serve", failover.ms.serve, feed.serve),
     ];
@@ -115,20 +156,14 @@ fn feed_discrepancy_line(failover: &Reelection) -> Option<String> {
     (!differing.is_empty()).then(|| format!("server-reported: {}", differing.join(", ")))
 }
 
-/// Formats the elections and epochs of at least one kill, and how fast the servers converged.
-fn recovery(kills: &[Reelection]) -> String {
-    let text = format!(
-        "{}, epoch {} → {}",
-        count_with_noun(kills.len() as u64, "election"),
-        kills[0].old_epoch,
-        kills[kills.len() - 1].new_epoch
-    );
+/// Describes whether and how fast the servers converged after the kills.
+fn describe_convergence(kills: &[Reelection]) -> Option<String> {
     let behind: BTreeSet<_> = kills.iter().flat_map(|kill| &kill.not_converged).collect();
     if !behind.is_empty() {
-        return format!(
-            "{text}; {} did not converge",
+        return Some(format!(
+            "{} did not converge",
             join_names(&Vec::from_iter(behind))
-        );
+        ));
     }
     let absent: BTreeSet<_> = kills.iter().flat_map(|kill| &kill.absent).collect();
     let servers = match absent.is_empty() {
@@ -139,56 +174,53 @@ fn recovery(kills: &[Reelection]) -> String {
         ),
     };
     // A lab that an earlier release started does not report the time.
-    match kills
+    let longest_ms = kills
         .iter()
         .filter_map(|kill| kill.converged_ms)
-        .reduce(f64::max)
-    {
-        Some(ms) => format!("{text}; {servers} converged within {}", format_ms(ms)),
-        None => text,
-    }
+        .reduce(f64::max)?;
+    Some(format!(
+        "{servers} converged within {} of the kill",
+        format_ms(longest_ms)
+    ))
 }
 
 fn count_with_noun(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn format_writer_stats(tally: &WriterStats) -> String {
-    format!(
-        "clients: {}, {}, {} lost",
-        count_with_noun(tally.reconnects, "reconnect"),
-        count_with_noun(tally.errors, "error"),
-        count_with_noun(tally.sessions_lost, "session")
-    )
-}
-
-/// Formats the impact on clients: how many were disconnected, and how long the others waited.
-fn client_impact(kills: &[Reelection]) -> String {
+/// Describes the impact on clients. Unless verbose, returns `None` if only those of the killed
+/// server had to reconnect.
+fn describe_clients(out: &Printer, kills: &[Reelection], tally: &WriterStats) -> Option<String> {
     let impacts = || kills.iter().map(|kill| kill.felt);
     let own: u64 = impacts().map(|felt| felt.its_own).sum();
     let others: u64 = impacts().map(|felt| felt.others).sum();
+    if others + tally.errors + tally.sessions_lost == 0 && !out.verbose {
+        return None;
+    }
+
     let wait = impacts()
         .filter_map(|felt| felt.longest_wait_ms)
         .reduce(f64::max);
     let wait = wait.map(|ms| format!("; others waited up to {}", format_ms(ms)));
-    format!(
-        "{} disconnected ({own} on the killed server){}",
+    Some(format!(
+        "{} disconnected ({own} on the killed server), {}, {} lost{}",
         count_with_noun(own + others, "client"),
+        count_with_noun(tally.errors, "error"),
+        count_with_noun(tally.sessions_lost, "session"),
         wait.unwrap_or_default()
-    )
+    ))
 }
 
-fn stall(failover: &Reelection) -> String {
-    // If a host stall covers half of the write pause, the timings do not reflect the server.
-    let verdict = if failover.host_stall_max_ms * 2.0 < failover.ms.no_writes {
-        "ok"
-    } else {
-        "too long for reliable timings"
-    };
-    format!(
-        "longest host stall: {:.1} ms ({verdict})",
-        failover.host_stall_max_ms
-    )
+/// Describes the longest host stall, if it covers half of the write pause or in verbose mode.
+fn describe_stall(out: &Printer, failover: &Reelection) -> Option<String> {
+    let stall_ms = failover.host_stall_max_ms;
+    if stall_ms * 2.0 >= failover.ms.no_writes {
+        return Some(format!(
+            "the host stalled for {stall_ms:.1} ms, so these times are unreliable"
+        ));
+    }
+    out.verbose
+        .then(|| format!("longest host stall: {stall_ms:.1} ms"))
 }
 
 /// Draws a bar that starts at `begin`, scaled so that `total` fills the width. It is never empty.
@@ -222,12 +254,12 @@ pub fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String 
     let mut lines = Vec::new();
     if number == 1 {
         lines.push(
-            "      LEADER      EPOCH      NO WRITES   DETECT  ELECT  EPOCH   SYNC  SERVE"
+            "      LEADER      EPOCH      NO WRITES = DETECT + ELECT + AGREE +  SYNC + SERVE"
                 .to_owned(),
         );
     }
     lines.push(format!(
-        "{number:>4}  {:<10}  {:<9}  {} {:>8} {:>6} {:>6} {:>6} {:>6}",
+        "{number:>4}  {:<10}  {:<9}  {} {:>8} {:>7} {:>7} {:>7} {:>7}",
         format!("{} → {}", failover.victim, failover.new_leader),
         format!("{} → {}", failover.old_epoch, failover.new_epoch),
         out.paint.bold(&format!(
@@ -244,8 +276,7 @@ pub fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String 
     if !failover.failed_attempts.is_empty() {
         remark(&out.paint.yellow(&failover.failed_attempts.join("; ")));
     }
-    if failover.host_stall_max_ms * 2.0 >= failover.ms.no_writes {
-        let stall = format!("the host stalled for {:.1} ms", failover.host_stall_max_ms);
+    if let Some(stall) = describe_stall(out, failover) {
         remark(&out.paint.dim(&stall));
     }
     lines.join("\n")
@@ -260,24 +291,29 @@ pub fn print_result(out: &Printer, report: &KillReport) {
     if report.kills.len() > 1 {
         summary(out, report);
     }
+    if let Some(line) = describe_clients(out, &report.kills, &report.clients) {
+        out.line(&out.wrap(&line, 2));
+    }
+
+    let mut parts = Vec::from_iter(describe_convergence(&report.kills));
+    if let Some(trees) = report.trees.as_ref().filter(|trees| trees.equal) {
+        parts.push(format!("{} data trees equal", trees.nodes.len()));
+    }
+    if !parts.is_empty() {
+        out.line(&out.wrap(&parts.join("; "), 2));
+    }
+
     if report.findings.is_empty() && !report.read_on.is_empty() {
+        let WriterStats { acked, unknown, .. } = report.clients;
         let text = format!(
-            "every acknowledged write is there: {} acked, {} unknown, read on {}",
-            report.clients.acked,
-            report.clients.unknown,
+            "every acknowledged write is there: {}, read on {}",
+            count_with_noun(acked, "write"),
             join_names(&report.read_on)
         );
         out.line(&out.wrap(&text, 2));
-    }
-    if let Some(trees) = report
-        .trees
-        .as_ref()
-        .filter(|trees| trees.equal && report.kills.len() == 1)
-    {
-        out.line(&format!(
-            "{} data trees are equal at {}",
-            trees.nodes.len(),
-            trees.zxid
+        out.detail(&format!(
+            "{} got no response, and may or may not have been applied",
+            count_with_noun(unknown, "other write")
         ));
     }
     for finding in &report.findings {
@@ -301,20 +337,17 @@ fn summary(out: &Printer, report: &KillReport) {
         .filter(|kill| !kill.failed_attempts.is_empty())
         .count();
     let epochs = if extra == 0 {
-        "exactly one epoch each".to_owned()
+        "one new epoch each".to_owned()
     } else {
         format!("{extra} took more than one epoch")
     };
     out.line(&format!(
-        "{} leaders killed, {epochs}\nwithout writes: p50 {}, p99 {}, max {}",
+        "{} leaders killed and restarted, {epochs}\ntime without writes: median {}, longest {}",
         report.kills.len(),
         format_ms(at(50)),
-        format_ms(at(99)),
         format_ms(at(100)),
     ));
-    out.line(&recovery(&report.kills));
-    out.line(&format_writer_stats(&report.clients));
-    out.line(&client_impact(&report.kills));
+    out.detail(&format!("99th percentile: {}", format_ms(at(99))));
 }
 
 /// Prints a single kill as a flat object that includes the final checks, and several as a list.

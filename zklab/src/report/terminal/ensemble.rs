@@ -9,7 +9,6 @@ use crate::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
 use crate::error::Exit;
 use crate::event::{FaultDetails, FaultKind, Role};
 use crate::id::NodeId;
-use crate::net::NetKind;
 use crate::node::VotingRole;
 use crate::observe::waterfall::join_names;
 use crate::report::{Printer, format_bytes, format_ms, format_uptime};
@@ -46,19 +45,27 @@ pub fn up(out: &Printer, report: &UpReport) {
     out.json(report);
     let paint = out.paint;
     let count = report.nodes.len();
-    let mut net = format!("net {}", report.net);
-    if report.rootless {
-        net.push_str(" (rootless)");
-    }
-    if report.net != NetKind::Loopback {
-        net.push_str(&format!("  seed {}", report.seed));
-    }
+    let network = if report.net.has_namespaces() {
+        "each in its own network namespace".to_owned()
+    } else {
+        format!("net {}", report.net)
+    };
+    let data = match report.data.as_str() {
+        "tmpfs" => "in memory".to_owned(),
+        "disk" => "on disk".to_owned(),
+        dir => format!("in {dir}"),
+    };
     out.line(&format!(
-        "lab {}  {count} × {}  {net}  data {}",
+        "lab {}: {count} × {}, {network}, data {data}",
         paint.bold(&report.lab),
-        report.server,
-        report.data
+        report.server
     ));
+    let rootless = if report.rootless { " (rootless)" } else { "" };
+    out.detail(&format!(
+        "  net {}{rootless}, seed {}",
+        report.net, report.seed
+    ));
+
     if let Some(why) = &report.no_links {
         out.line(&format!(
             "  network faults are unavailable: {why}; `zklab doctor` suggests a fix"
@@ -72,42 +79,52 @@ pub fn up(out: &Printer, report: &UpReport) {
     if let Some(from) = &report.from {
         out.line(&format!("  {}", describe_import(from)));
     }
-    let width = report.nodes.iter().map(|n| n.addr.len()).max().unwrap_or(0);
-    for row in report.nodes.chunks((out.width / (width + 25)).clamp(1, 3)) {
-        let mut line = String::new();
-        for node in row {
-            let mut label = node.role.map_or("?".to_owned(), |role| role.to_string());
-            if node.id == report.leader && label == "leader" {
-                label = format!("leader  epoch {}", report.epoch);
-            }
-            let pad = " ".repeat(16_usize.saturating_sub(label.len()));
-            let label = if node.id == report.leader {
-                paint.green(&label)
-            } else {
-                label
-            };
-            line.push_str(&format!(
-                "  {:<3} {:<width$}  {label}{pad}",
-                node.id, node.addr
-            ));
-        }
-        out.line(line.trim_end());
+
+    out.line(&out.wrap(&format!("  {}", describe_roles(out, report)), 4));
+    for node in &report.nodes {
+        out.detail(&format!("  {:<3} {}", node.id, node.addr));
     }
-    print_other_ports(out, report);
+    print_ports(out, report);
     apps::up(out, report);
-    let serving = paint.bold(&format_ms(report.serving_ms));
-    if report.steps.is_empty() {
-        let phases: Vec<String> = report
+
+    let mut text = format!(
+        "serving clients after {}",
+        paint.bold(&format_ms(report.serving_ms))
+    );
+    if out.verbose && report.steps.is_empty() {
+        let phases = report
             .phases
             .iter()
-            .map(|(name, ms)| format!("{} {}", name.trim_start_matches("first "), short_ms(*ms)))
-            .collect();
-        let text = format!("serving in {serving} ({})", phases.join(", "));
-        out.line(&out.wrap(&text, 2));
-    } else {
-        out.line(&format!("serving in {serving}, one by one"));
+            .map(|(name, ms)| format!("{name} {}", short_ms(*ms)));
+        text += &format!(" ({})", Vec::from_iter(phases).join(", "));
     }
+    out.line(&out.wrap(&text, 2));
     print_ambiguous_name(out, &report.lab, count);
+}
+
+/// Describes the roles in a new lab, such as `leader n3 (epoch 1), followers n1 n2`.
+fn describe_roles(out: &Printer, report: &UpReport) -> String {
+    let mut parts = Vec::new();
+    for role in [
+        Role::Standalone,
+        Role::Leader,
+        Role::Follower,
+        Role::Observer,
+        Role::Looking,
+    ] {
+        let nodes = report.nodes.iter().filter(|node| node.role == Some(role));
+        let names = Vec::from_iter(nodes.map(|node| node.id.to_string()));
+        let list = names.join(" ");
+        parts.push(match (role, names.len()) {
+            (_, 0) => continue,
+            (Role::Leader, _) => {
+                format!("leader {} (epoch {})", out.paint.green(&list), report.epoch)
+            }
+            (Role::Follower | Role::Observer, 2..) => format!("{role}s {list}"),
+            _ => format!("{role} {list}"),
+        });
+    }
+    parts.join(", ")
 }
 
 /// Explains how `up 3` or `up n3` was read.
@@ -126,13 +143,20 @@ fn print_ambiguous_name(out: &Printer, name: &str, count: usize) {
     ));
 }
 
-/// Prints the lab's addresses, except those that the list of nodes shows.
-fn print_other_ports(out: &Printer, report: &UpReport) {
+/// Prints the lab's addresses. The nodes' own client addresses appear only if there are no others.
+fn print_ports(out: &Printer, report: &UpReport) {
+    let own = Vec::from_iter(report.nodes.iter().map(|node| node.addr.clone()));
+    let is_other = |addresses: &[String]| !addresses.is_empty() && addresses != own;
+    if !report
+        .ports
+        .iter()
+        .any(|(purpose, addresses)| purpose == "client" && is_other(addresses))
+    {
+        out.line(&out.wrap(&format!("  client ports: {}", own.join(" ")), 4));
+    }
+
     for (purpose, addresses) in &report.ports {
-        if !addresses
-            .iter()
-            .eq(report.nodes.iter().map(|node| &node.addr))
-        {
+        if is_other(addresses) {
             let line = format!("  {purpose} ports: {}", addresses.join(" "));
             out.line(&out.wrap(&line, 4));
         }
@@ -461,7 +485,17 @@ pub(crate) fn print_actions_and_faults(
         for one in &report.nodes {
             let fault = faults().find(|fault| fault.nodes == [one.id]);
             let fault = fault.map_or_else(String::new, |fault| format!("; {}", name(fault)));
-            out.line(&(format_action(out, one) + &fault));
+
+            // How long an injection took says nothing about the servers.
+            let mut action = one.clone();
+            action.ms = action.ms.filter(|_| fault.is_empty() || out.verbose);
+            // A disk or clock fault starts its result with its id, which the line also has at its end.
+            if let Some((first, rest)) = one.text.split_once(' ')
+                && faults().any(|fault| fault.id == first)
+            {
+                rest.clone_into(&mut action.text);
+            }
+            out.line(&(format_action(out, &action) + &fault));
         }
     }
     apps::print_actions(out, &report.apps);

@@ -77,28 +77,40 @@ fn print_load(
         "end_zxid": summary.end.map(|zxid| zxid.to_string()),
         "left": znodes_remain,
     }));
-    out.line(&format!(
-        "{} ops: {} ok, {} conflicts, {} failed, {} unknown",
+
+    let mut totals = format!(
+        "{} requests from {} clients: {} completed, {} failed",
         format_count(ops),
-        format_count(summary.ok),
-        format_count(summary.refused),
+        summary.clients,
+        format_count(summary.ok + summary.refused),
         format_count(summary.failed - summary.refused),
-        format_count(summary.unknown),
+    );
+    if summary.unknown > 0 {
+        totals += &format!(", {} got no response", format_count(summary.unknown));
+    }
+    out.line(&totals);
+    out.detail(&format!(
+        "{} of the completed requests got an error that the workload provokes, such as NodeExists",
+        format_count(summary.refused)
     ));
     out.line(&format!(
-        "p50 {}  p99 {}  longest write pause {}  → {name}",
+        "latency: median {}, p99 {}; longest write pause {}",
         format_ms(summary.p50_ms),
         format_ms(summary.p99_ms),
         format_ms(summary.longest_gap_ms),
     ));
+    out.line(&format!(
+        "recorded in {name}, which `zklab check` checks for consistency"
+    ));
+
     if summary.foreign > 0 {
-        out.line(&format!(
+        out.detail(&format!(
             "{} of {} clients used the zookeeper-client crate",
             summary.foreign, summary.clients
         ));
     }
     if summary.end.is_none() {
-        out.line("note: the final state was not read because no server was serving");
+        out.line("note: failed to read the final state of the znodes");
     }
     if znodes_remain {
         let root = &summary.root;

@@ -14,9 +14,6 @@ use std::path::Path;
 #[doc(hidden)]
 pub use crate::compat::in_report_terminal_network::*;
 
-/// Maximum number of links to list. Longer lists are abbreviated.
-const LISTED_MAX: usize = 6;
-
 /// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Printer, report: &FaultReport) {
     out.json(report);
@@ -26,28 +23,29 @@ pub fn fault(out: &Printer, report: &FaultReport) {
             "{what} blocks no link in this lab; no fault was injected"
         ));
     }
+
     let id = report
         .id
         .as_deref()
-        .map_or(String::new(), |id| format!("{id} "));
-    let mut listed = report.links.clone();
-    if listed.len() > LISTED_MAX {
-        listed.truncate(LISTED_MAX - 1);
-        listed.push("…".to_owned());
-    }
-    let done = if report.cmd == "link reset" {
-        "clean"
-    } else {
-        &report.done
+        .map_or(String::new(), |id| format!("fault {id}: "));
+    let done = match report.done.as_str() {
+        _ if report.cmd == "link reset" => "reset",
+        "set" => "affected",
+        done => done,
     };
     out.line(&format!(
-        "{id}{}: {} ({} of {} links {done}, took effect in {})",
+        "{id}{}; {} of {} one-way links {done}",
         report.what,
-        listed.join(" "),
         report.links.len(),
-        report.of,
-        format_us(report.effective_us)
+        report.of
     ));
+    let details = format!(
+        "  {}; took effect in {}",
+        report.links.join(" "),
+        format_us(report.effective_us)
+    );
+    out.detail(&out.wrap(&details, 2));
+
     for note in &report.notes {
         out.line(&format!("note: {note}"));
     }
@@ -135,19 +133,19 @@ pub fn heal(out: &Printer, report: &HealReport) {
 }
 
 fn heal_line(out: &Printer, report: &HealReport) {
-    if report.healed.is_empty() {
-        return out.line("nothing to heal: no fault is active");
+    let mut line = match report.healed[..] {
+        [] => "nothing to heal: no matching fault is active".to_owned(),
+        _ => format!("healed {}", report.healed.join(" ")),
+    };
+    if let Some(first) = report.first_delivery_ms.filter(|_| out.verbose) {
+        line += &format!("; first packet delivered after {}", format_ms(first));
     }
-    let mut line = format!("healed {}", report.healed.join(" "));
-    if let Some(first) = report.first_delivery_ms {
-        line.push_str(&format!("; first delivery +{}", format_ms(first)));
-    }
-    line.push_str(&format!(
-        ", {}/{} voters serving",
-        report.serving, report.voters
-    ));
+
+    line += &format!("; {}/{} voters serving", report.serving, report.voters);
     if let Some(after) = report.serving_ms {
-        line.push_str(&format!(" +{}", format_ms(after)));
+        line += &format!(" after {}", format_ms(after));
+    } else if report.exit == Exit::Missed {
+        line += " when the wait timed out; see `zklab status`";
     }
     out.line(&line);
 }
