@@ -91,8 +91,8 @@ pub struct StorageOptions {
     /// `snapSizeLimitInKb`, in bytes: a snapshot is also due after a random 50 to 100 % of this
     /// much log data; 0 means no limit.
     pub snap_size_limit_bytes: u64,
-    /// Whether the interval between snapshots follows the size of the tree. `snap_count` is then
-    /// only its minimum, and `snap_size_limit_bytes` does not apply.
+    /// Whether the interval between snapshots follows the size of the tree. A snapshot then
+    /// precedes the two limits above only if it is much smaller than the log.
     pub scales_snapshots: bool,
     /// `txnLogSizeLimitInKb`, in bytes: the size above which the next transaction starts a new log
     /// file.

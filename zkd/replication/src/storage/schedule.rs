@@ -5,8 +5,8 @@
 //! [`StorageOptions::scales_snapshots`], a snapshot is due once the log is half as large as the
 //! snapshot would be. Apache's rule is then only the minimum interval.
 //!
-//! Where Apache would not take a snapshot yet, the bytes by which the tree has grown do not count.
-//! A snapshot would store them a second time, and would load no faster than the log.
+//! Where Apache would not take a snapshot yet, the log must be about 4 times as large as the
+//! snapshot. Such snapshots add at most 25 % to the space that the log takes.
 
 use super::StorageOptions;
 use crate::prng::Prng;
@@ -18,6 +18,8 @@ const SCALED_SIZE_LIMIT_BYTES: u64 = 128 << 20;
 /// Range of the log's size at which a snapshot is due, in percent of the snapshot's size. The value
 /// is random, so that the servers of an ensemble do not take their snapshots at the same time.
 const LOG_PERCENT: (u64, u64) = (50, 60);
+/// Multiplier of [`LOG_PERCENT`] while Apache would not take a snapshot yet.
+const EARLY_LOG_FACTOR: u64 = 8;
 /// Bytes of log after which the log is compared with the tree again, which takes the tree's lock.
 const COMPARISON_INTERVAL_BYTES: u64 = 1 << 20;
 /// Bytes of a znode in a snapshot besides its path and data: 2 lengths, the ACL key and the Stat.
@@ -52,10 +54,10 @@ pub(super) struct SnapshotSchedule {
     limit: LogAmount,
     /// Value of `logged.txns` at the last [`DueAction::TouchSnapshot`].
     touched_at_txns: u64,
-    /// Size in bytes of the last snapshot, from the first poll after it started.
-    base_bytes: Option<u64>,
-    /// The earliest point at which Apache's default rule takes a snapshot.
-    apache_limit: LogAmount,
+    /// The fewest transactions after which Apache takes a snapshot.
+    touch_interval_txns: u64,
+    /// Bytes of log above which Apache would take the next snapshot.
+    apache_limit_bytes: u64,
     log_percent: u64,
     /// Value of `logged.bytes` at which the log is next compared with the tree.
     next_comparison_bytes: u64,
@@ -68,11 +70,8 @@ impl SnapshotSchedule {
             logged: LogAmount::default(),
             limit: LogAmount::default(),
             touched_at_txns: 0,
-            base_bytes: None,
-            apache_limit: LogAmount {
-                txns: u64::from(options.snap_count / 2),
-                bytes: options.snap_size_limit_bytes / 2,
-            },
+            touch_interval_txns: u64::from(options.snap_count / 2),
+            apache_limit_bytes: 0,
             log_percent: LOG_PERCENT.0,
             next_comparison_bytes: 0,
         };
@@ -84,16 +83,16 @@ impl SnapshotSchedule {
     pub(super) fn restart(&mut self, options: &StorageOptions) {
         let mut randomize = |limit: u64| limit / 2 + self.prng.below((limit / 2).max(1));
         self.limit.txns = randomize(u64::from(options.snap_count.max(2)));
-        self.limit.bytes = match options.snap_size_limit_bytes {
-            _ if options.scales_snapshots => randomize(SCALED_SIZE_LIMIT_BYTES),
+        self.apache_limit_bytes = match options.snap_size_limit_bytes {
             0 => u64::MAX,
             limit => randomize(limit),
         };
+        self.limit.bytes = self.apache_limit_bytes;
         if options.scales_snapshots {
+            self.limit.bytes = randomize(SCALED_SIZE_LIMIT_BYTES);
             self.log_percent = self.prng.between(LOG_PERCENT.0, LOG_PERCENT.1);
         }
         self.touched_at_txns = 0;
-        self.base_bytes = None;
         self.logged = LogAmount::default();
         self.next_comparison_bytes = 0;
     }
@@ -110,22 +109,16 @@ impl SnapshotSchedule {
 
     /// Applies the rule that scales with the tree. `snapshot_bytes` is called only now and then.
     pub(super) fn poll_scaled(&mut self, snapshot_bytes: impl Fn() -> u64) -> Option<DueAction> {
-        let base_bytes = *self.base_bytes.get_or_insert_with(&snapshot_bytes);
         if self.is_limit_exceeded() && self.logged.bytes >= self.next_comparison_bytes {
-            let bytes = snapshot_bytes();
             let is_early =
-                self.logged.txns <= self.limit.txns && self.logged.bytes <= self.apache_limit.bytes;
-            let growth = if is_early {
-                bytes.saturating_sub(base_bytes)
-            } else {
-                0
-            };
-            if self.logged.bytes >= growth + bytes / 100 * self.log_percent {
+                self.logged.txns <= self.limit.txns && self.logged.bytes <= self.apache_limit_bytes;
+            let factor = if is_early { EARLY_LOG_FACTOR } else { 1 };
+            if self.logged.bytes >= snapshot_bytes() / 100 * self.log_percent * factor {
                 return Some(DueAction::TakeSnapshot);
             }
             self.next_comparison_bytes = self.logged.bytes + COMPARISON_INTERVAL_BYTES;
         }
-        if self.logged.txns <= self.touched_at_txns + self.apache_limit.txns {
+        if self.logged.txns <= self.touched_at_txns + self.touch_interval_txns {
             return None;
         }
         self.touched_at_txns = self.logged.txns;
@@ -173,9 +166,28 @@ mod tests {
             let (txns, touches) = log_until_due(seed, 100, |_| 1000 * MIB);
             assert!((499 * MIB..602 * MIB).contains(&(txns * 100)), "{txns}");
             assert_eq!(touches, txns / 50_010);
-            let (txns, _) = log_until_due(seed, MIB / 10, |_| 1000 * MIB);
+            let (txns, _) = log_until_due(seed, MIB, |_| 10_000 * MIB);
             assert!((4990..=6020).contains(&txns), "{txns}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_precedes_apaches_only_if_the_log_is_four_times_as_large() {
+        let mut prng = Prng::new(0);
+        let mut early_count = 0;
+        for seed in 0..300 {
+            let txn_bytes = prng.between(1_000, 200_000);
+            let tree_bytes = prng.between(30, 1_000) * MIB;
+            let (txns, _) = log_until_due(seed, txn_bytes, |_| tree_bytes);
+            let log_bytes = txns * txn_bytes;
+
+            assert!(log_bytes < (5 * tree_bytes).min(4100 * MIB), "seed {seed}");
+            if txns < 50_000 && log_bytes < 2048 * MIB {
+                assert!(log_bytes >= tree_bytes / 100 * 400, "seed {seed}");
+                early_count += 1;
+            }
+        }
+        assert!((50..250).contains(&early_count), "{early_count}");
     }
 
     #[test]
@@ -189,7 +201,7 @@ mod tests {
         for size in [100, 2_000, 50_000, MIB] {
             let (txns, _) = log_until_due(size, size, |txns| txns * size);
             assert!(txns >= 50_000 || txns * size >= 2048 * MIB, "{size} {txns}");
-            assert!(txns <= 100_010 && txns * size < 2100 * MIB, "{size} {txns}");
+            assert!(txns <= 100_010 && txns * size < 4110 * MIB, "{size} {txns}");
         }
     }
 
