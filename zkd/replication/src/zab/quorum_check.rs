@@ -3,6 +3,11 @@
 //! The proof is a quorum of responses to a PING that was sent after that moment. One PING is in
 //! flight at a time, and all checks that begin meanwhile share the next one.
 //!
+//! A follower's request is itself a proof if that follower and the leader are a quorum. The follower
+//! sent it after the client's call, and a server leaves its role before it accepts a later epoch.
+//! No successor can therefore have committed anything before the call. An observer has no vote, so
+//! its request proves nothing.
+//!
 //! A `sync` request completes only with such a proof. Otherwise a partitioned leader would keep
 //! confirming stale state. Apache's `Leader.processSync` waits only for the outstanding proposals.
 
@@ -30,7 +35,8 @@ pub(super) enum SyncWaiter {
 /// A `sync` request that has not completed yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingSync {
-    check: QuorumCheck,
+    /// `None` if the request itself has confirmed this leader.
+    check: Option<QuorumCheck>,
     /// The last zxid proposed before the request arrived, which must commit first.
     after: Zxid,
     from: SyncWaiter,
@@ -59,13 +65,23 @@ impl Leader {
 
     /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum
     /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
-    /// reads, and takes one round trip without a disk write.
+    /// reads, and takes at most one round trip without a disk write.
     pub fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
         self.queue_sync_waiter(SyncWaiter::Request(from));
     }
 
     pub(super) fn queue_sync_waiter(&mut self, from: SyncWaiter) {
-        let (check, after) = (QuorumCheck(self.newest_ping), self.last_proposed());
+        let check = match from {
+            SyncWaiter::Request(SyncRequestOrigin::Learner(link)) => {
+                self.begin_quorum_check(Some(link))
+            }
+            // A late voter does not follow this leader, so its connection proves nothing.
+            SyncWaiter::Request(SyncRequestOrigin::Local(_)) | SyncWaiter::LateVoter(_) => {
+                Some(QuorumCheck(self.newest_ping))
+            }
+        };
+
+        let after = self.last_proposed();
         self.syncs.push_back(PendingSync { check, after, from });
         self.complete_sync_requests(Zxid::ZERO, self.last_committed());
     }
@@ -77,7 +93,8 @@ impl Leader {
     pub(super) fn complete_sync_requests(&mut self, acked: Zxid, delivered: Zxid) {
         while let Some(&PendingSync { check, after, from }) = self.syncs.front()
             && (after < acked
-                || (planted::is(Planted::SyncWithoutQuorum) || self.poll_quorum_check(check))
+                || (planted::is(Planted::SyncWithoutQuorum)
+                    || check.map_or(!self.is_over(), |check| self.poll_quorum_check(check)))
                     && after <= delivered)
         {
             self.syncs.pop_front();

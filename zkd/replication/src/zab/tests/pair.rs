@@ -396,6 +396,26 @@ fn sync_waits_for_a_quorum_of_replies_to_a_later_ping() {
 }
 
 #[test]
+fn a_followers_sync_needs_no_ping_only_if_it_completes_the_quorum() {
+    for voters in 2..=7 {
+        let mut leader = serving(voters);
+        leader.queue_sync_request(SyncRequestOrigin::Learner(LinkId(2)));
+
+        let ready = leader.ready();
+        assert_eq!(synced(&ready).is_empty(), voters > 3, "{voters} voters");
+        assert_eq!(last_ping(&ready, 2).is_some(), voters > 3);
+    }
+}
+
+#[test]
+fn a_followers_sync_waits_for_earlier_proposals() {
+    let mut leader = serving(3);
+    leader.propose(txn(z(1, 1)));
+    leader.queue_sync_request(SyncRequestOrigin::Learner(LinkId(2)));
+    assert!(synced(&leader.ready()).is_empty());
+}
+
+#[test]
 fn only_voters_confirm_a_sync_and_a_single_voter_needs_no_reply() {
     let mut ensemble = Ensemble::new(history(0, 0, &[]));
     ensemble.join(2, LearnerKind::Participant, history(0, 0, &[]));

@@ -2,6 +2,7 @@
 
 use super::scripted_peer::*;
 use super::*;
+use crate::ids::ConnId;
 use crate::ids::{LinkId, SessionId};
 use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput, SyncRequestOrigin};
@@ -96,7 +97,7 @@ fn status_lists_identified_learners_and_their_sync_state() {
 #[test]
 fn reply_to_an_unsent_ping_confirms_no_sync() {
     let mut leader = serving_leader();
-    leader.queue_sync_request(SyncRequestOrigin::Learner(LinkId(2)));
+    leader.queue_sync_request(SyncRequestOrigin::Local(ConnId(1)));
     let _ = send_to_leader(&mut leader, 2, wire::ping_reply(Zxid(i64::MAX), &[]));
     assert_eq!(leader.pending_syncs(), 1);
 }
@@ -314,6 +315,8 @@ fn acks_keep_the_quorum_alive_only_until_the_first_ping_reply() {
 fn disconnected_learner_gets_no_sync_or_lease_response() {
     for (is_closed, responses) in [(false, 2), (true, 0)] {
         let mut leader = serving_leader();
+        // The learner's request waits behind this one, which needs a PING.
+        leader.queue_sync_request(SyncRequestOrigin::Local(ConnId(1)));
         leader.queue_sync_request(SyncRequestOrigin::Learner(LinkId(3)));
         let reply = wire::ping_reply(sent(&leader.ready().send, 2)[0].1, &[]);
         if is_closed {
