@@ -6,13 +6,15 @@
 //! committed transactions are applied to the tree. Apache counterparts: `Leader`,
 //! `LeaderZooKeeperServer`, `LeaderSessionTracker`, `ContainerManager`.
 
+mod early_reads;
 mod requests;
 mod sessions;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use zkd_proto::log;
 
+use self::early_reads::BlockedReads;
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
 use super::looking::{EarlyLearners, NextRole};
@@ -21,7 +23,7 @@ use super::txn_source::TxnSource;
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
 use crate::auth::Ids;
 use crate::event::ServerState;
-use crate::ids::{LinkId, Zxid};
+use crate::ids::{LinkId, SessionId, Zxid};
 use crate::metrics::Problem;
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
@@ -42,6 +44,8 @@ pub(super) struct Leading {
     /// Requests that arrived while nothing could be proposed, in arrival order.
     backlog: VecDeque<LeaderRequest>,
     responses: PendingResponses,
+    /// The sessions whose latest reconnect is an uncommitted move from an open connection.
+    blocked_reads: BTreeMap<SessionId, BlockedReads>,
     /// The identities of the last forwarded write. The next ones usually have the same.
     forwarded_ids: Ids,
     /// The latest transaction that changed a session's timeout.
@@ -94,6 +98,7 @@ impl Leading {
             uncommitted_txns: VecDeque::new(),
             backlog: VecDeque::new(),
             responses: PendingResponses::default(),
+            blocked_reads: BTreeMap::new(),
             last_session_timeout_txn: Zxid::ZERO,
             serving: false,
             has_timed_out: false,
@@ -264,6 +269,7 @@ impl Leading {
             "txns commit in the order they were proposed"
         );
         core.report_if_first_commit(proposal.zxid);
+        self.forget_committed_move(&record.header);
         self.source.deliver(core, record);
     }
 

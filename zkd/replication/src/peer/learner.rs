@@ -80,6 +80,8 @@ struct LeaderFeatures {
     grants_leases: Option<bool>,
     /// True if the leader also records session moves, so connections may be held when it fails.
     records_session_moves: bool,
+    /// True if the leader accepts DETACHED packets.
+    accepts_detached: bool,
     /// True if clients may send ClickHouse Keeper's writes, but the leader has not confirmed that it
     /// supports them.
     may_lack_keeper_writes: bool,
@@ -395,6 +397,9 @@ impl LearnerRole {
         }
         for (session, valid) in ready.revalidated {
             self.on_revalidated(core, session, valid);
+        }
+        for (session, after) in ready.readable {
+            self.on_readable(core, session, after);
         }
         for rejected in &ready.lease_responses {
             // Otherwise the request was repeated on the heartbeat link, whose response counts.

@@ -31,8 +31,8 @@ pub(super) const END_SESSION: i32 = i32::MIN;
 /// lease always has more than 40 % of the timeout left.
 const RENEWALS_PER_TIMEOUT: u64 = 10;
 
-/// Sessions per LEASE packet: 12 KiB, far below any usable `jute.maxbuffer`.
-const SESSIONS_PER_PACKET: usize = 1024;
+/// Sessions per LEASE or DETACHED packet: at most 12 KiB, far below any usable `jute.maxbuffer`.
+pub(super) const SESSIONS_PER_PACKET: usize = 1024;
 
 /// Returns the timeout field of a lease probe, which encodes the sender's id. The leader compares
 /// it with the id of the connection, and so rejects an observer's probe that was forwarded by a

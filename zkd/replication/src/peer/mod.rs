@@ -13,6 +13,7 @@
 mod configuration;
 pub(crate) mod conflict;
 pub mod dispatch;
+mod early_reads;
 mod end_session;
 mod expiry;
 mod failover;
@@ -44,7 +45,9 @@ use crate::config::ThrottleConfig;
 use crate::election::{self, Election, ElectionConfig, Notification};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
-use crate::pipeline::{Delivery, DriverSubmission, PrepOptions, Request, ZkServer};
+use crate::pipeline::{
+    Delivery, DetachedSessions, DriverSubmission, PrepOptions, Request, ZkServer,
+};
 use crate::planted::{self, Planted};
 use crate::quorum::{CommittedAndNextViews, View};
 use crate::record::quorum::QuorumPacket;
@@ -180,6 +183,8 @@ pub enum Input {
     HandOver,
     /// The deadline of [`QuorumPeer::poll_timeout`] has passed.
     Timeout,
+    /// Client connections of this server have closed.
+    Detached(DetachedSessions),
 }
 
 impl From<DriverSubmission> for Input {
@@ -602,6 +607,7 @@ impl QuorumPeer {
         match input {
             Input::Election(input) => self.on_election(input),
             Input::Timeout => self.on_timeout(),
+            Input::Detached(detached) => self.on_detached(detached),
             Input::Oracle(is_granted) => self.on_oracle(is_granted),
             Input::Reloaded(mark, recovered) => self.on_reloaded(mark, *recovered),
             input => match &mut self.role {

@@ -56,6 +56,10 @@ impl Standalone {
                 core.out
                     .deliver
                     .push(Delivery::Revalidated { session, valid });
+                if valid {
+                    let after = sessions.last_txn(session);
+                    core.out.deliver.push(Delivery::Readable { session, after });
+                }
             }
             Input::Wrote(mark) => self.on_batch_durable(core, mark),
             _ => {}
@@ -85,6 +89,9 @@ impl Standalone {
         let next_epoch = Zxid::new(self.last_zxid.epoch().next(), 1);
         self.last_zxid = self.last_zxid.next().unwrap_or(next_epoch);
         let record = self.source.prepare(core, &request, self.last_zxid);
+        self.source
+            .sessions
+            .record_txn(request.session, self.last_zxid);
         self.requests_awaiting_disk
             .push_back((None, PendingRequest::Txn(record)));
     }

@@ -37,7 +37,7 @@ use super::{
     Write, wire,
 };
 use crate::event::PeerEvent;
-use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
+use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
 use crate::quorum::{AckSet, QuorumVerifier, View};
 use crate::record::quorum::QuorumPacket;
 use crate::time::{Instant, TimerTable};
@@ -433,6 +433,21 @@ impl Leader {
     pub fn send_revalidation(&mut self, request: &Revalidation, valid: bool) {
         if !self.is_over && self.links.contains_key(&request.link) {
             self.send(request.link, wire::revalidated(request.session, valid));
+        }
+    }
+
+    /// Records that a learner has requested READABLE packets.
+    pub(crate) fn enable_readable(&mut self, link: LinkId) {
+        if let Some(link) = self.links.get_mut(&link) {
+            link.accepts_readable = true;
+        }
+    }
+
+    /// Sends READABLE, if the learner is still connected and has requested such packets.
+    pub(crate) fn send_readable(&mut self, link: LinkId, session: SessionId, after: Zxid) {
+        let learner = self.links.get(&link);
+        if !self.is_over && learner.is_some_and(|learner| learner.accepts_readable) {
+            self.send(link, wire::readable(session, after));
         }
     }
 

@@ -360,6 +360,14 @@ impl Learner {
         }
     }
 
+    /// Sends DETACHED for sessions whose connections have closed. Does nothing unless this server
+    /// is serving.
+    pub(crate) fn send_detached(&mut self, sessions: &[SessionId]) {
+        if self.state == LearnerState::Broadcast {
+            self.out.send.push(wire::detached(sessions));
+        }
+    }
+
     /// Sends LEASE to renew the leases of sessions. Does nothing unless this server is serving.
     pub(crate) fn renew_leases(&mut self, entries: &[(SessionId, i32)]) {
         if self.state == LearnerState::Broadcast {

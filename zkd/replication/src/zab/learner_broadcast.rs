@@ -25,8 +25,20 @@ impl Learner {
                 self.out.synced += 1;
                 self.out.synced_after.push(self.out.committed.len());
             }
+            (_, packet::REVALIDATE) if wire::is_session_notice(&packet) => {
+                match wire::read_readable(&packet) {
+                    Ok(notice) => self.out.readable.push(notice),
+                    Err(error) => {
+                        self.end_role(format!("invalid READABLE packet from the leader: {error}"))
+                    }
+                }
+            }
             (_, packet::REVALIDATE) => match wire::read_revalidated(&packet) {
-                Ok(response) => self.out.revalidated.push(response),
+                Ok((session, is_valid)) => {
+                    // An earlier READABLE must not apply to the session's next connection.
+                    self.out.readable.retain(|(other, _)| *other != session);
+                    self.out.revalidated.push((session, is_valid));
+                }
                 Err(error) => self.end_role(format!(
                     "invalid REVALIDATE packet from the leader: {error}"
                 )),

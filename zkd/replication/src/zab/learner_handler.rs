@@ -86,6 +86,8 @@ pub(super) struct LearnerLink {
     pub(super) has_obsolete_read: bool,
     /// The learner is a voter that has accepted a later epoch, and so can never follow this leader.
     pub(super) has_later_epoch: bool,
+    /// True if the learner has requested READABLE packets.
+    pub(super) accepts_readable: bool,
     /// The learner's position in the history, from its DIFF, TRUNC or SNAP on.
     pub(super) feed: Option<Feed>,
     /// The learner's heartbeat link, and the last heartbeat on it.
@@ -150,7 +152,7 @@ impl LearnerLink {
 }
 
 impl LearnerMessage {
-    /// Decodes a REVALIDATE, LEASE or REQUEST packet.
+    /// Decodes a REVALIDATE, LEASE, DETACHED or REQUEST packet.
     pub(super) fn decode(
         link: LinkId,
         sid: ServerId,
@@ -158,6 +160,9 @@ impl LearnerMessage {
     ) -> Result<Self, crate::jute::DecodeError> {
         if packet.kind == packet::LEASE {
             return Ok(Self::Lease(link, wire::read_ping_reply(&packet)?));
+        }
+        if wire::is_session_notice(&packet) {
+            return Ok(Self::Detached(sid, wire::read_detached(&packet)?));
         }
         if packet.kind == packet::REVALIDATE {
             let (session, timeout_ms) = wire::read_revalidate(&packet)?;
@@ -204,6 +209,7 @@ impl Leader {
             uses_snap: false,
             has_obsolete_read: false,
             has_later_epoch: false,
+            accepts_readable: false,
             feed: None,
             heartbeat: None,
             acked_at: self.now,

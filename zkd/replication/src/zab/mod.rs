@@ -178,6 +178,8 @@ pub enum LearnerMessage {
     Revalidation(Revalidation),
     /// The learner on this link wants to renew the leases of these sessions, with timeouts in ms.
     Lease(LinkId, Vec<(SessionId, i32)>),
+    /// The connections of these sessions have closed on this learner.
+    Detached(ServerId, Vec<SessionId>),
 }
 
 /// A server's epochs and transaction history, passed from each role to the next.
@@ -271,6 +273,8 @@ pub struct LearnerReady {
     pub synced_after: Vec<usize>,
     /// The leader's REVALIDATE responses: each session, and whether it is valid.
     pub revalidated: Vec<(SessionId, bool)>,
+    /// The leader's READABLE packets that no later entry of `revalidated` has made obsolete.
+    pub readable: Vec<(SessionId, Zxid)>,
     /// The leader's responses to the oldest LEASE packets: the entries that it rejected.
     pub lease_responses: Vec<Vec<(SessionId, i32)>>,
     /// True if a PING has arrived. Respond with [`learner::Learner::send_ping_reply`].

@@ -374,6 +374,49 @@ pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), Deco
     Ok((session, reader.bool("session validity")?))
 }
 
+/// Zxid field of a REVALIDATE that is neither request nor response: DETACHED from a learner, and
+/// READABLE from the leader. With types of their own, decoders of Apache's protocol would fail.
+const SESSION_NOTICE: Zxid = Zxid(-2);
+
+/// Returns true if `packet` is DETACHED or READABLE.
+pub(crate) fn is_session_notice(packet: &QuorumPacket) -> bool {
+    packet.kind == packet::REVALIDATE && packet.zxid == SESSION_NOTICE
+}
+
+/// Builds a learner's DETACHED packet.
+pub(crate) fn detached(sessions: &[SessionId]) -> QuorumPacket {
+    build_packet(packet::REVALIDATE, SESSION_NOTICE, |out| {
+        for session in sessions {
+            out.long(session.0);
+        }
+    })
+}
+
+/// Returns the sessions in a DETACHED packet. Fails if the payload ends within one.
+pub(super) fn read_detached(packet: &QuorumPacket) -> Result<Vec<SessionId>, DecodeError> {
+    let mut reader = payload(packet);
+    let mut sessions = Vec::new();
+    while !reader.is_empty() {
+        sessions.push(SessionId(reader.long("detached session")?));
+    }
+    Ok(sessions)
+}
+
+/// Builds the leader's READABLE packet.
+pub(crate) fn readable(session: SessionId, after: Zxid) -> QuorumPacket {
+    build_packet(packet::REVALIDATE, SESSION_NOTICE, |out| {
+        out.long(session.0);
+        out.long(after.0);
+    })
+}
+
+/// Returns the session and the zxid in a READABLE packet. Fails if the payload is too short.
+pub(super) fn read_readable(packet: &QuorumPacket) -> Result<(SessionId, Zxid), DecodeError> {
+    let mut reader = payload(packet);
+    let session = SessionId(reader.long("readable session")?);
+    Ok((session, Zxid(reader.long("readable zxid")?)))
+}
+
 /// Builds a COMMITANDACTIVATE or INFORMANDACTIVATE packet, according to `kind`. `txn` is empty for
 /// the former.
 #[must_use]

@@ -25,6 +25,7 @@ use tokio::time::MissedTickBehavior;
 use zkd_proto::log;
 
 use crate::ids::ConnId;
+use crate::peer::Input;
 use crate::pipeline::{ServerCnxn, Waker, ZkServer};
 
 use self::connection::TaskEnd;
@@ -165,7 +166,9 @@ impl Client {
                 log::warn!(%peer, "client connection closed: {fault}");
             }
         }
-        port.server.unregister_connection(cnxn.id());
+        if let Some(detached) = port.server.detach_connection(cnxn.id()) {
+            port.driver.send_input(Input::Detached(detached));
+        }
         // Closing the socket is the expensive part, so it is rate-limited. The connection is
         // already unregistered, so its client can reconnect meanwhile.
         port.wakeup_limiter.wait_until_may_resume().await;

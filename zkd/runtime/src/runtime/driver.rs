@@ -188,14 +188,21 @@ impl RuntimeDriver {
         shutdown
     }
 
-    async fn shut_down(self, shutdown: &ShutdownCause) {
+    async fn shut_down(mut self, shutdown: &ShutdownCause) {
+        // With this report, the clients can read on their next servers without waiting for a disk.
+        if let Some(detached) = self.server.detach_all_connections()
+            && shutdown.status == ExitStatus::Success
+        {
+            self.step(Input::Detached(detached));
+            self.execute_ready();
+        }
+
         let Self {
             server,
             storage,
             mut event_log,
             ..
         } = self;
-        server.stop_serving(ServerState::Looking);
         // Flush the ready responses before the process exits, unless a client does not read them.
         let flush = async {
             // Also flush the last commits and the vote of a leader that has transferred leadership.

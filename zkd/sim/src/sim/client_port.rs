@@ -11,6 +11,7 @@ use super::profile::NoQuorumFeature;
 use super::server::{ConnWaker, ServedConnection};
 use super::world::{Event, World};
 use crate::ids::{ConnId, ServerId};
+use crate::peer::Input;
 use crate::pipeline::{Delivery, DriverSubmission, Request};
 use crate::record::opcode::OpCode;
 use crate::record::proto::xid;
@@ -179,8 +180,10 @@ impl World {
             ClientInput::Bytes(bytes) => self.on_bytes_at_server(at, &bytes),
             ClientInput::Close => {
                 if let Some(process) = &mut server.process {
-                    process.zk.unregister_connection(at.conn);
                     process.connections.remove(&at.conn);
+                    if let Some(detached) = process.zk.detach_connection(at.conn) {
+                        self.step(at.server, Input::Detached(detached));
+                    }
                 }
             }
         }

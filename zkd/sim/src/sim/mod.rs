@@ -28,6 +28,8 @@ mod profile;
 mod quorum_port;
 mod read_only;
 mod reconfig;
+#[cfg(test)]
+mod round_trips;
 mod scripted;
 mod server;
 mod sessions;

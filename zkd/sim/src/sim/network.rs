@@ -36,7 +36,7 @@ pub(super) struct Network {
     opposite_ends: BTreeMap<LinkEnd, LinkEnd>,
     pipes: BTreeMap<LinkEnd, BytesInFlight>,
     /// Minimum and maximum delay in µs, drawn once per run.
-    delay_us: (u64, u64),
+    pub(super) delay_us: (u64, u64),
     /// One in this many election messages is lost with its connection; 0 means none.
     loss_one_in: u64,
     /// The newest election message for each partitioned direction. It is delivered on healing, as a

@@ -223,7 +223,7 @@ fn draw_view(prng: &mut Prng) -> View {
 }
 
 /// Builds a member list with these numbers of voters and observers, and the extra lines in `more`.
-fn ensemble(voters: u64, observers: u64, more: &str) -> View {
+pub(super) fn ensemble(voters: u64, observers: u64, more: &str) -> View {
     let mut text = String::new();
     for id in 1..=voters + observers {
         text.extend([

@@ -48,7 +48,7 @@ use bytes::Bytes;
 
 use crate::auth::{AuthConfig, Ids};
 use crate::config::{FeatureConfig, ThrottleConfig};
-use crate::ids::{ConnId, ServerId, SessionId, Xid};
+use crate::ids::{ConnId, ServerId, SessionId, Xid, Zxid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::TxnRecord;
 use crate::session::Owner;
@@ -58,7 +58,7 @@ pub use connection::{OutputStatus, ReadInterest, ServerCnxn};
 pub use keeper::KeeperSupport;
 pub use output::{OUTPUT_PAUSE_BYTES, Output};
 pub use prep::{Prep, PrepOptions};
-pub use server::{ConnectError, ZkServer};
+pub use server::{ConnectError, DetachedSessions, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
 
 #[doc(hidden)]
@@ -185,6 +185,15 @@ pub enum Delivery {
         /// Whether lost writes are resent to the new leader. If false, their connections are
         /// closed.
         hands_on: bool,
+    },
+    /// The connection that got the session's last [`Delivery::Revalidated`] may read before its
+    /// internal `sync` request completes.
+    Readable {
+        /// The resumed session.
+        session: SessionId,
+        /// The transaction that must be applied first. No write of an earlier connection can take
+        /// effect after it.
+        after: Zxid,
     },
 }
 

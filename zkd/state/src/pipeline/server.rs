@@ -10,6 +10,7 @@
 
 mod activity;
 mod commit;
+mod detach;
 mod events;
 mod failover;
 mod handshake;
@@ -29,6 +30,7 @@ use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 
 use self::commit::CommitBatch;
+pub use self::detach::DetachedSessions;
 
 use super::admission::outstanding::OutstandingTracker;
 use super::admission::throttle::ConnectionThrottle;
@@ -632,6 +634,7 @@ impl ZkServer {
                 Delivery::GapEnds { hands_on } => self.end_failover(&mut batch.registry, *hands_on),
                 Delivery::SyncDone(conn) => batch.on_sync_done(&tree, *conn),
                 Delivery::Revalidated { session, valid } => batch.on_revalidated(*session, *valid),
+                Delivery::Readable { session, after } => batch.on_readable(&tree, *session, *after),
             }
         }
         let (to_wake, stats) = batch.finish();

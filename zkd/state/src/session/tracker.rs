@@ -15,7 +15,7 @@ use hashbrown::HashMap;
 use zkd_proto::log;
 
 use crate::error::ErrorCode;
-use crate::ids::{ServerId, SessionId};
+use crate::ids::{ServerId, SessionId, Zxid};
 use crate::planted::{self, Planted};
 use crate::time::Instant;
 
@@ -54,6 +54,10 @@ struct TrackedSession {
     has_reconnected_to_leader: bool,
     /// `None` until the first request after a change of leader.
     owner: Option<Owner>,
+    /// Whether the session's server has reported that its connection is closed.
+    is_detached: bool,
+    /// The session's newest transaction under this leader, committed or not.
+    last_txn: Zxid,
 }
 
 /// Tracker of session deadlines and owners on a leader or a standalone server.
@@ -121,6 +125,8 @@ impl SessionTracker {
                 is_ended: false,
                 has_reconnected_to_leader: false,
                 owner: None,
+                is_detached: false,
+                last_txn: Zxid::ZERO,
             },
         );
         self.buckets.entry(deadline).or_default().push(session);
@@ -209,7 +215,36 @@ impl SessionTracker {
     pub fn set_owner(&mut self, session: SessionId, owner: Owner) {
         if let Some(tracked) = self.sessions.get_mut(&session) {
             tracked.owner = Some(owner);
+            tracked.is_detached = false;
         }
+    }
+
+    /// Records that the session's connection on `server` has closed, unless the session has moved
+    /// to another server.
+    pub fn detach(&mut self, session: SessionId, server: Owner) {
+        if let Some(tracked) = self.sessions.get_mut(&session) {
+            tracked.is_detached |= tracked.owner.is_none_or(|owner| owner == server);
+        }
+    }
+
+    /// Returns true if the session's newest connection is known to be closed.
+    pub fn is_detached(&self, session: SessionId) -> bool {
+        let tracked = self.sessions.get(&session);
+        tracked.is_some_and(|tracked| tracked.is_detached)
+    }
+
+    /// Records that `zxid` was assigned to a transaction of the session.
+    #[inline]
+    pub fn record_txn(&mut self, session: SessionId, zxid: Zxid) {
+        if let Some(tracked) = self.sessions.get_mut(&session) {
+            tracked.last_txn = zxid;
+        }
+    }
+
+    /// Returns the session's newest recorded transaction, or [`Zxid::ZERO`] if it has none.
+    pub fn last_txn(&self, session: SessionId) -> Zxid {
+        let tracked = self.sessions.get(&session);
+        tracked.map_or(Zxid::ZERO, |tracked| tracked.last_txn)
     }
 
     /// Checks that a write of `session` that arrived through `owner` may proceed. After a leader

@@ -19,6 +19,7 @@ use crate::quorum::{ReconfigError, ReconfigRules};
 use crate::record::opcode::OpCode;
 use crate::record::proto::ReconfigRequest;
 use crate::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
+use crate::session::Owner;
 use crate::zab::leader::SyncRequestOrigin;
 use crate::zab::{LearnerMessage, LearnerRequest, Proposal, Revalidation};
 
@@ -86,6 +87,9 @@ impl Leading {
                     self.process_or_queue(core, LeaderRequest::Revalidate(request))
                 }
                 LearnerMessage::Lease(link, entries) => self.on_lease_packet(core, link, entries),
+                LearnerMessage::Detached(sid, sessions) => {
+                    self.on_detached(Owner::Learner(sid), &sessions)
+                }
             }
         }
     }
@@ -249,6 +253,9 @@ impl Leading {
     /// Encodes `record` as a proposal, and keeps the decoded form until it is committed.
     pub(super) fn track_proposal(&mut self, record: TxnRecord) -> Proposal {
         let proposal = self.source.encoder.encode(&record);
+        self.source
+            .sessions
+            .record_txn(record.header.client_id, proposal.zxid);
         self.uncommitted_txns.push_back(record);
         proposal
     }

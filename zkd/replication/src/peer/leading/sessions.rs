@@ -10,9 +10,11 @@
 use std::collections::VecDeque;
 
 use super::Leading;
+use super::early_reads::PreviousConnection;
 use crate::error::ErrorCode;
 use crate::ids::{LinkId, SessionId, Xid, Zxid};
 use crate::peer::PeerCore;
+use crate::peer::early_reads::EARLY_READS_PROBE_ARGUMENT;
 use crate::peer::end_session::end_tracked_session;
 use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::{
@@ -65,6 +67,8 @@ enum Response {
     Attached(SessionId, bool),
     /// To a learner's REVALIDATE: whether the session exists.
     Revalidated(Revalidation, bool),
+    /// To a learner or, without a link, to this server: the session may read after this zxid.
+    Readable(Option<LinkId>, SessionId, Zxid),
     /// To a learner's LEASE packet: the entries that were rejected.
     Renewed(LinkId, Vec<(SessionId, i32)>),
     /// Renews the leases of this server's own clients from this time.
@@ -76,6 +80,7 @@ impl Response {
     fn link(&self) -> Option<LinkId> {
         match self {
             Self::Revalidated(Revalidation { link, .. }, _) | Self::Renewed(link, _) => Some(*link),
+            Self::Readable(link, ..) => *link,
             Self::Attached(..) | Self::RenewOwnLeases(_) => None,
         }
     }
@@ -90,9 +95,13 @@ impl Leading {
         timeout_ms: i32,
         zxid: Zxid,
     ) {
+        let previous = PreviousConnection::of(session, &self.source.sessions);
         let (exists, after) =
             self.reassign_session_owner(core, session, timeout_ms, Owner::Local, zxid);
         self.respond_later(after, Response::Attached(session, exists));
+        if exists {
+            self.release_or_block_reads(session, None, previous);
+        }
     }
 
     /// Handles a learner's REVALIDATE. `zxid` is available for a transaction.
@@ -106,9 +115,14 @@ impl Leading {
             }
             LEASE_PROBE_SESSION_ID => timeout_ms == lease_probe_timeout_field(sid),
             _ => {
+                let previous = PreviousConnection::of(session, &self.source.sessions);
                 let (exists, after) =
                     self.reassign_session_owner(core, session, timeout_ms, owner, zxid);
-                return self.respond_later(after, Response::Revalidated(request, exists));
+                self.respond_later(after, Response::Revalidated(request, exists));
+                if exists {
+                    self.release_or_block_reads(session, Some(request.link), previous);
+                }
+                return;
             }
         };
         self.responses.reconnects.push_back(PendingResponse {
@@ -116,6 +130,27 @@ impl Leading {
             after: Zxid::ZERO,
             response: Response::Revalidated(request, is_supported),
         });
+
+        if session == SESSION_MOVES_PROBE_ID && timeout_ms == EARLY_READS_PROBE_ARGUMENT {
+            self.zab.enable_readable(request.link);
+            self.release_reads(session, Some(request.link), Zxid::ZERO);
+        }
+    }
+
+    /// Lets `session` read once its server has applied `after`. This follows the queued responses to
+    /// that server's reconnects, and so needs no quorum check of its own.
+    pub(super) fn release_reads(&mut self, session: SessionId, link: Option<LinkId>, after: Zxid) {
+        let pending = PendingResponse {
+            check: None,
+            after: Zxid::ZERO,
+            response: Response::Readable(link, session, after),
+        };
+
+        let queue = &mut self.responses.reconnects;
+        let last = queue
+            .iter()
+            .rposition(|earlier| earlier.response.link() == link);
+        queue.insert(last.map_or(0, |index| index + 1), pending);
     }
 
     /// Handles a learner's LEASE packet.
@@ -163,6 +198,12 @@ impl Leading {
                 Response::Revalidated(request, exists) => {
                     self.zab.send_revalidation(&request, exists);
                 }
+                Response::Readable(Some(link), session, after) => {
+                    self.zab.send_readable(link, session, after);
+                }
+                Response::Readable(None, session, after) => {
+                    core.out.deliver.push(Delivery::Readable { session, after });
+                }
                 Response::Renewed(link, rejected) => self.zab.send_lease_response(link, &rejected),
                 Response::RenewOwnLeases(at) => core.server.leases().renew_all(at),
             }
@@ -173,7 +214,9 @@ impl Leading {
     /// leader.
     fn respond_later(&mut self, after: Zxid, response: Response) {
         let queue = match response {
-            Response::Attached(..) | Response::Revalidated(..) => &mut self.responses.reconnects,
+            Response::Attached(..) | Response::Revalidated(..) | Response::Readable(..) => {
+                &mut self.responses.reconnects
+            }
             Response::Renewed(..) | Response::RenewOwnLeases(_) => &mut self.responses.renewals,
         };
         let link = response.link();

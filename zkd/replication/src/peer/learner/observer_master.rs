@@ -89,7 +89,7 @@ impl LearnerRole {
                         self.send_renewal(core, Some(link), entries)
                     }
                     Some(LearnerMessage::Revalidation(it)) => self.forward_revalidation(core, it),
-                    None => {}
+                    Some(LearnerMessage::Detached(..)) | None => {}
                 }
             }
             _ => {}

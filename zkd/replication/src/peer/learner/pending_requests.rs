@@ -3,8 +3,9 @@
 
 use super::LearnerRole;
 use crate::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
+use crate::peer::early_reads::EARLY_READS_PROBE_ARGUMENT;
 use crate::peer::failover::SESSION_MOVES_PROBE_ID;
-use crate::peer::lease::{LEASE_PROBE_SESSION_ID, lease_probe_timeout_field};
+use crate::peer::lease::{LEASE_PROBE_SESSION_ID, SESSIONS_PER_PACKET, lease_probe_timeout_field};
 use crate::peer::{Envelope, PeerCore, UnsupportedByLeader};
 use crate::pipeline::{Delivery, Origin, Request, SYNC_ROOT};
 use crate::planted::{self, Planted};
@@ -147,7 +148,17 @@ impl LearnerRole {
         {
             core.abort_failover("this observer has a new route to the same leader");
         }
-        self.revalidate(core, Some(Requester::Server), SESSION_MOVES_PROBE_ID, 0);
+        let argument = if core.uses_observer_masters() {
+            0
+        } else {
+            EARLY_READS_PROBE_ARGUMENT
+        };
+        self.revalidate(
+            core,
+            Some(Requester::Server),
+            SESSION_MOVES_PROBE_ID,
+            argument,
+        );
         if core
             .failover
             .is_some_and(|gap| gap.epoch == self.zab.epoch())
@@ -164,6 +175,24 @@ impl LearnerRole {
                 SYNC_ROOT.into(),
                 &[],
             );
+        }
+    }
+
+    /// Reports sessions whose connections have closed, if the leader supports that.
+    pub(in crate::peer) fn report_detached(&mut self, sessions: &[SessionId]) {
+        if self.features.accepts_detached {
+            for part in sessions.chunks(SESSIONS_PER_PACKET) {
+                self.zab.send_detached(part);
+            }
+        }
+    }
+
+    /// Passes the leader's READABLE to the session's connection, or records the result of the probe.
+    pub(super) fn on_readable(&mut self, core: &mut PeerCore, session: SessionId, after: Zxid) {
+        if session == SESSION_MOVES_PROBE_ID {
+            self.features.accepts_detached = true;
+        } else {
+            core.out.deliver.push(Delivery::Readable { session, after });
         }
     }
 

@@ -1,6 +1,7 @@
 //! An ensemble of real peers in virtual time. Messages and fsyncs take no time, and faults occur
 //! only where a test injects them. The transaction log is never truncated.
 
+mod early_reads;
 mod health;
 mod replaced_leader;
 mod roles;
@@ -74,6 +75,7 @@ struct Ensemble {
     inputs: VecDeque<(i64, Input)>,
     /// The server whose actions are being executed.
     current: i64,
+    connection_count: u64,
     now: Now,
 }
 
@@ -225,17 +227,23 @@ impl Ensemble {
 
     /// Requests a new session, which is a write.
     fn connect(&mut self, sid: i64, timeout_ms: i32) -> TestClient {
+        self.connect_as(SessionId::NONE, sid, timeout_ms)
+    }
+
+    /// Sends a connect request for `session`.
+    fn connect_as(&mut self, session: SessionId, sid: i64, timeout_ms: i32) -> TestClient {
         self.run(0);
+        self.connection_count += 1;
         let (server, address) = (self.server(sid), [127, 0, 0, 1].into());
-        let id = ConnId(server.stats().connections);
+        let id = ConnId(self.connection_count);
         let cnxn = server.register_connection(id, address, Arc::new(NoopWaker), self.now.instant);
         let client = TestClient(sid, cnxn.unwrap());
         let request = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: Zxid::ZERO,
             timeout_ms,
-            session_id: SessionId::NONE,
-            passwd: Some(vec![0; 16].into()),
+            session_id: session,
+            passwd: Some(crate::auth::session_password(session).to_vec().into()),
             read_only: None,
         };
         self.send_frame(&client, &request.to_vec());

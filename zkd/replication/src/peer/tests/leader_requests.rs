@@ -22,6 +22,26 @@ fn a_probe_succeeds_only_with_the_id_of_its_sender() {
     }
 }
 
+/// Apache ZooKeeper sends no probe, and zkd up to 0.6.0 sends the argument 0.
+#[test]
+fn only_a_learner_that_requests_readable_packets_gets_them() {
+    for (argument, expected_count) in [(None, 0), (Some(0), 0), (Some(1), 2)] {
+        let mut leader = TestLeader::new();
+        if let Some(argument) = argument {
+            leader.receive(wire::revalidate(SessionId::NONE, argument));
+        }
+        leader.move_to_follower();
+        leader.move_to_follower();
+        leader.run_until_idle();
+
+        let readable = leader
+            .sent
+            .iter()
+            .filter(|sent| wire::is_session_notice(sent));
+        assert_eq!(readable.count(), expected_count, "{argument:?}");
+    }
+}
+
 #[test]
 fn a_forwarded_read_becomes_no_transaction() {
     let mut leader = TestLeader::new();
@@ -39,7 +59,14 @@ fn a_waiting_reconnect_delays_later_ones_of_its_server_but_no_earlier_one() {
     leader.move_to_follower();
     assert!(!leader.respond_to_pings().contains(&packet::REVALIDATE));
     let (session, valid) = (SESSION, true);
-    assert_eq!(leader.delivered, [Delivery::Revalidated { session, valid }]);
+    let after = leader.proposed[0].header.zxid;
+    assert_eq!(
+        leader.delivered,
+        [
+            Delivery::Revalidated { session, valid },
+            Delivery::Readable { session, after }
+        ]
+    );
 }
 
 #[test]
@@ -48,7 +75,10 @@ fn a_reconnect_to_the_leader_passes_congestion() {
     leader.leading.as_mut().unwrap().zab.limits.unsettled_max = 1;
     leader.move_to_leader();
     leader.respond_to_pings();
-    assert_eq!(leader.delivered.len(), 1);
+    assert!(matches!(
+        leader.delivered[..],
+        [Delivery::Revalidated { .. }, Delivery::Readable { .. }]
+    ));
 }
 
 #[test]

@@ -387,7 +387,9 @@ impl<'a> Replay<'a> {
                     self.leader
                         .queue_sync_request(SyncRequestOrigin::Learner(request.link));
                 }
-                LearnerMessage::Request(_) | LearnerMessage::Lease(..) => continue,
+                LearnerMessage::Request(_)
+                | LearnerMessage::Lease(..)
+                | LearnerMessage::Detached(..) => continue,
             }
             self.drain();
         }

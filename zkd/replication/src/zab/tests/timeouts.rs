@@ -2,8 +2,7 @@
 
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::ConnId;
-use crate::ids::{LinkId, SessionId};
+use crate::ids::{ConnId, LinkId, SessionId};
 use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput, SyncRequestOrigin};
 use crate::zab::learner::{Learner, LearnerInput};

@@ -142,6 +142,7 @@ impl TranscriptRunner {
                 leader.send_revalidation(&request, self.is_session_valid)
             }
             LearnerMessage::Lease(link, _) => leader.send_lease_response(link, &[]),
+            LearnerMessage::Detached(..) => {}
         }
     }
 

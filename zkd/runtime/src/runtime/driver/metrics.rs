@@ -219,7 +219,10 @@ impl DriverMetrics {
                 packet::ACK => self
                     .acks
                     .record_ack(*link, packet.zxid, clock::monotonic_us),
-                packet::REVALIDATE => self.metrics.revalidate_count.increment(),
+                // With another zxid, the packet reports closed connections.
+                packet::REVALIDATE if packet.zxid == Zxid::NONE => {
+                    self.metrics.revalidate_count.increment();
+                }
                 packet::FOLLOWERINFO => {
                     let data = packet.data.as_deref().unwrap_or_default();
                     if let Ok(info) = LearnerInfo::decode(&mut Reader::new(data)) {

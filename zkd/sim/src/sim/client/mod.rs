@@ -236,6 +236,12 @@ impl Client {
         self.attached
     }
 
+    /// Returns true if the client has a session and waits for no response.
+    #[cfg(test)]
+    pub(super) fn is_idle(&self) -> bool {
+        self.attached && self.pending.is_empty()
+    }
+
     /// Returns the average number of turns after which the client switches to a new connection.
     pub(super) fn turns_per_connection(&self) -> u64 {
         match (self.only_pings_and_locks, self.reconnects_often) {

@@ -195,7 +195,7 @@ impl Client {
         bytes
     }
 
-    pub(super) fn read(&mut self, op: OpCode, path: &str, watch: bool) -> Vec<u8> {
+    pub(in crate::sim) fn read(&mut self, op: OpCode, path: &str, watch: bool) -> Vec<u8> {
         let record = PathWatchRequest {
             path: path.to_owned(),
             watch,
@@ -203,7 +203,7 @@ impl Client {
         self.encode_and_track_request(op, path, watch, |out| record.encode(out))
     }
 
-    fn sync(&mut self, path: &str) -> Vec<u8> {
+    pub(in crate::sim) fn sync(&mut self, path: &str) -> Vec<u8> {
         self.encode_and_track_request(OpCode::Sync, path, false, |out| out.string(path))
     }
 

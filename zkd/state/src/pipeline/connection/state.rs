@@ -20,10 +20,9 @@
 //! for a new write.
 //!
 //! A connection that takes over a session therefore starts with an internal `sync` request
-//! ([`PendingRequest::Attaching`]). When it completes, all earlier requests of the session have
-//! been validated and committed. Until then, no transaction is matched to a request, and reads wait
-//! so that the session sees its earlier writes. Afterwards only this connection's requests can
-//! succeed: the leader rejects those of other connections with `SessionMoved`.
+//! ([`takeover`]). When it completes, all earlier requests of the session have been validated and
+//! committed. Until then, no transaction is matched to a request. Afterwards only this connection's
+//! requests can succeed: the leader rejects those of other connections with `SessionMoved`.
 
 mod activity;
 mod counters;
@@ -33,6 +32,7 @@ mod large_read;
 mod long_list;
 mod queue;
 mod session;
+mod takeover;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -50,6 +50,7 @@ use self::queue::{PendingQueue, is_completed_by};
 pub(crate) use self::queue::{PendingRequest, PreparedResponse};
 use self::session::ClientSession;
 pub(crate) use self::session::SessionScope;
+use self::takeover::Takeover;
 use crate::auth::{self, Ids};
 use crate::error::ErrorCode;
 use crate::ids::{ConnId, SessionId, Xid, Zxid};
@@ -111,6 +112,8 @@ pub(crate) struct ConnectionState {
     long_list: Option<Box<LongList>>,
     pub(crate) flow: FlowControl,
     failover: FailoverState,
+    /// Set until the `sync` request that follows a reconnect has completed.
+    takeover: Option<Takeover>,
     pub(crate) keeper: KeeperUsage,
     pub(crate) counters: ConnectionCounters,
     pub(crate) activity: ConnectionActivity,
@@ -128,6 +131,7 @@ impl ConnectionState {
             long_list: None,
             flow: FlowControl::default(),
             failover: FailoverState::default(),
+            takeover: None,
             keeper: KeeperUsage::default(),
             counters: ConnectionCounters::default(),
             activity: ConnectionActivity::default(),
@@ -293,7 +297,7 @@ impl ConnectionState {
         stats: &mut BatchStats<'_>,
     ) -> bool {
         let header = &record.header;
-        if !is_completed_by(self.pending.front(), header) {
+        if self.takeover.is_some() || !is_completed_by(self.pending.front(), header) {
             return false;
         }
         // After a move, the leader rejects this connection's writes. A transaction with any other
@@ -370,6 +374,9 @@ impl ConnectionState {
         let Some(synced) = self.pending.syncs.pop_front() else {
             return false;
         };
+        // The `sync` request of a takeover is the connection's first.
+        self.takeover = None;
+
         let front = self
             .pending
             .front()
@@ -572,16 +579,6 @@ impl ConnectionState {
             ids: Arc::clone(&self.session.ids),
             received,
         });
-    }
-
-    /// Starts taking over a session from another connection. Returns the internal `sync` request
-    /// for which all further requests wait.
-    pub(crate) fn begin_session_takeover(&mut self, conn: ConnId) -> Request {
-        let serial = self.pending.next_serial;
-        if !planted::is(Planted::AnswerByNumber) && !planted::is(Planted::SyncByNumber) {
-            self.push(PendingRequest::Attaching { serial });
-        }
-        self.internal_sync(conn)
     }
 
     /// Returns the request that creates the session in the ensemble.

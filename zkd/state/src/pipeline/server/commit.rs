@@ -285,6 +285,10 @@ impl<'a> CommitBatch<'a> {
             )
         };
         let read_ctx = self.server.read_context(tree, cnxn.id());
+        if state.release_reads_if_due(&read_ctx, self.now, &mut self.stats) {
+            schedule_wake(&mut state, &cnxn, &mut self.to_wake);
+        }
+
         let mut should_wake = true;
         match SessionEffect::of(record, self.server.options.server_id) {
             SessionEffect::Write => {
@@ -342,6 +346,20 @@ impl<'a> CommitBatch<'a> {
         let progressed = state.on_sync_done(&read_ctx, self.now, &mut self.stats);
         if progressed {
             schedule_wake(&mut state, &cnxn, &mut self.to_wake);
+        }
+    }
+
+    /// Lets a resumed session read once the transaction `after` is applied.
+    pub(super) fn on_readable(&mut self, tree: &DataTree, session: SessionId, after: Zxid) {
+        let Some(cnxn) = self.registry.by_session.get(&session) else {
+            return;
+        };
+
+        let read_ctx = self.server.read_context(tree, cnxn.id());
+        let mut state = cnxn.state_mut();
+        state.allow_reads_after(after);
+        if state.release_reads_if_due(&read_ctx, self.now, &mut self.stats) {
+            schedule_wake(&mut state, cnxn, &mut self.to_wake);
         }
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::queue::{PendingRequest, is_completed_by};
 use super::session::SessionScope;
 use super::{ConnectionPhase, ConnectionState};
-use crate::ids::ConnId;
+use crate::ids::{ConnId, SessionId};
 use crate::pipeline::output::Output;
 use crate::pipeline::{CloseReason, DriverSubmission, Origin, Request};
 use crate::planted::{self, Planted};
@@ -86,8 +86,7 @@ impl ConnectionState {
         max_ms: u64,
         is_audited: bool,
     ) {
-        let is_attaching = self.session.scope == SessionScope::Upgrading
-            || matches!(self.pending.front(), Some(PendingRequest::Attaching { .. }));
+        let is_attaching = self.session.scope == SessionScope::Upgrading || self.takeover.is_some();
         if self.phase != ConnectionPhase::Serving
             || is_attaching
             || is_audited && self.pending.iter().any(PendingRequest::is_write)
@@ -235,12 +234,23 @@ impl ConnectionState {
         self.failover.has_moved_away = !is_here && !planted::is(Planted::LateWrite);
         // The move that attached this connection precedes its first `sync`. On an observer, that
         // move may name the observer master instead of this server.
-        let is_attaching = matches!(self.phase, ConnectionPhase::Handshaking { .. })
-            || matches!(self.pending.front(), Some(PendingRequest::Attaching { .. }));
+        let is_attaching =
+            matches!(self.phase, ConnectionPhase::Handshaking { .. }) || self.takeover.is_some();
         self.failover.is_superseded = self.failover.has_moved_away && !is_attaching;
         if self.failover.has_moved_away && self.failover.hold.is_some() {
             self.close_with(SESSION_MOVED);
         }
+    }
+
+    /// Returns the global session if this is its newest connection, according to the transactions
+    /// that the current leader has delivered.
+    pub(in crate::pipeline) fn attached_session(&self) -> Option<SessionId> {
+        let is_newest = self.phase == ConnectionPhase::Serving
+            && self.takeover.is_none()
+            && self.failover.hold.is_none()
+            && !self.failover.has_moved_away;
+        let is_global = self.session.scope == SessionScope::Global && !self.session.read_only;
+        (is_newest && is_global).then_some(self.session.id)
     }
 
     /// Follows the writes of a superseded connection with a `sync` request, whose completion closes

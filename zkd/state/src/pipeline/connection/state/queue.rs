@@ -146,8 +146,8 @@ impl PendingQueue {
 
 /// Request whose response has not been encoded yet.
 pub(crate) enum PendingRequest {
-    /// The internal `sync` request after a reconnect. Until it completes, requests of the session's
-    /// earlier connections may still be in flight.
+    /// The internal `sync` request after a reconnect. It leaves the queue once no write of the
+    /// session's earlier connections can take effect any more.
     Attaching { serial: u64 },
     /// A write or `sync` request that waits for the leader.
     AwaitingLeader {
