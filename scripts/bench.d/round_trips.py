@@ -55,6 +55,10 @@ def main() -> None:
     subprocess.run([*ZKLAB, "-q", "link", "set", "n1", "n2", "n3", *delay], check=True)
     addresses = {role: [node["addr"] for node in nodes if node["role"] == role] for role in ROLES}
 
+    # The servers' TCP connections must first adapt to the new delay.
+    for role in ROLES * SAMPLES:
+        measure("write", addresses[role][0], addresses[role][0])
+
     print(" " * 14 + "".join(f"{role:>10}" for role in ROLES))
     for operation in ("write", "sync", "move, closed", "move, open"):
         row = f"{operation:<14}"
