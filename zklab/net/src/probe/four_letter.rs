@@ -42,7 +42,8 @@ pub fn parse_status(mntr: &str, srvr: &str) -> ProbeResult {
         .map(|(key, value)| (key, value.trim()))
         .collect();
     let number = |key: &str| values.get(key).and_then(|text| text.parse::<f64>().ok());
-    let count = |key: &str| values.get(key).and_then(|text| text.parse::<u64>().ok());
+    // With the Prometheus provider, a count is a float such as `5.0` or `1.0E7`.
+    let count = |key: &str| number(key).and_then(|value| value.to_string().parse::<u64>().ok());
     let field = |name: &str| {
         srvr.lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
