@@ -45,6 +45,7 @@ import test_quorum_auth  # noqa: E402,F401
 import test_kerberos  # noqa: E402
 import test_monitors  # noqa: E402,F401
 import test_admin  # noqa: E402
+import test_value_types  # noqa: E402,F401
 import test_members  # noqa: E402,F401
 import test_modes  # noqa: E402,F401
 import test_leadership  # noqa: E402,F401
@@ -128,6 +129,7 @@ def main():
             makers["quorum-auth"] = lambda run: None
             makers["kerberos-faults"] = lambda run: None
             makers["monitors"] = lambda run: None
+            makers["value-types"] = lambda run: None
             makers |= MIXED
             if unselected := {group for group, _ in registered()} - makers.keys():
                 sys.exit(f"no ensemble runs the tests of the group {min(unselected)}; add it to {__file__}")
@@ -135,6 +137,10 @@ def main():
                 del makers["newest"]
                 if not args.group:
                     print("skipped: the group newest needs Apache ZooKeeper 3.10 or newer", file=sys.stderr)
+            if os.environ.get("APACHE"):
+                del makers["value-types"]
+                if not args.group:
+                    print("skipped: the group value-types needs the pinned Apache ZooKeeper", file=sys.stderr)
         if args.server == "all" or os.environ.get("APACHE"):
             if not servers.is_apache_38():
                 test_tls_matrix.KINDS.append("apache")

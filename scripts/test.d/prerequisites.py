@@ -126,7 +126,7 @@ PREREQUISITES = {
 
 # The prerequisites of scripts that also run on their own.
 GROUPS = {
-    "interop": "python-packages jdk apache apache-3.10 clients kerberos kdc python-kerberos strace openssl",
+    "interop": "python-packages jdk apache apache-admin apache-3.10 clients kerberos kdc python-kerberos strace openssl",
     "examples": "python-packages jdk clients",
     "configs": "python-3.11 jdk apache-admin ip openssl",
 }
