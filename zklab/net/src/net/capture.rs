@@ -159,6 +159,7 @@ impl CaptureSender {
         if !is_captured || frame.len() <= VIRTIO_HEADER {
             return;
         }
+
         let packet = CapturedPacket {
             at_us: now_us(),
             from,
@@ -166,10 +167,13 @@ impl CaptureSender {
             passed: disposition,
             length: frame.len(),
         };
+
         let mut queue = self.shared.queue();
         let was_empty = queue.is_empty();
         queue.push(packet, frame);
         drop(queue);
+
+        // The receiver waits only while the queue is empty.
         if was_empty {
             self.shared.packets_available.notify_one();
         }

@@ -18,25 +18,30 @@ pub(super) fn complete_checksum(frame: &mut [u8]) -> bool {
     if frame.len() < VIRTIO_HEADER {
         return false;
     }
+
     let (header, packet) = frame.split_at_mut(VIRTIO_HEADER);
     let is_gso = header[1] != 0;
     if is_gso {
         return false;
     }
+
     if header[0] & NEEDS_CHECKSUM != 0 {
+        // The header has `csum_start` at offset 6, and `csum_offset` at offset 8.
         let start = usize::from(u16::from_ne_bytes([header[6], header[7]]));
-        let field = start + usize::from(u16::from_ne_bytes([header[8], header[9]]));
-        if field + 2 > packet.len() {
+        let checksum_at = start + usize::from(u16::from_ne_bytes([header[8], header[9]]));
+        if checksum_at + 2 > packet.len() {
             return false;
         }
+
         // The sender has already stored the pseudo-header sum in the checksum field.
-        let sum = match !fold(sum(&packet[start..])) {
+        let checksum = match !fold(sum(&packet[start..])) {
             // In UDP, a zero checksum would mean "no checksum".
             0 => 0xffff,
-            sum => sum,
+            checksum => checksum,
         };
-        packet[field..field + 2].copy_from_slice(&sum.to_be_bytes());
+        packet[checksum_at..checksum_at + 2].copy_from_slice(&checksum.to_be_bytes());
     }
+
     header.fill(0);
     true
 }

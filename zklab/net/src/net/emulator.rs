@@ -170,25 +170,28 @@ impl Emulator {
         seed: u64,
     ) -> Result<Self, LabError> {
         let context = || "cannot start the emulator".to_owned();
-        let count = devices.len();
+        let endpoint_count = devices.len();
         let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
         let shared = Arc::new(SharedState {
             commands: Mutex::default(),
             has_commands: AtomicBool::new(false),
             wake: EventFd::from_value_and_flags(0, flags).doing(context)?,
-            counters: Mutex::new(new_counters(count * count)),
+            counters: Mutex::new(new_counters(endpoint_count * endpoint_count)),
         });
-        let matrix = Arc::new(LinkMatrix::fault_free(count));
+
+        let matrix = Arc::new(LinkMatrix::fault_free(endpoint_count));
         let mut forwarder = Forwarder::new(seed, Arc::clone(&matrix), Arc::clone(&shared));
         forwarder.carrier = carrier;
         let counters = shared.counters().clone();
         for (endpoint, (device, address)) in devices.into_iter().zip(nodes).enumerate() {
             forwarder.join(endpoint, Some(device), *address, counters.clone());
         }
+
         let thread = std::thread::Builder::new()
             .name("emulator".to_owned())
             .spawn(move || forwarder.run())
             .doing(context)?;
+
         Ok(Self {
             shared,
             matrix: Mutex::new(matrix),
@@ -273,16 +276,19 @@ impl Emulator {
     ) -> oneshot::Receiver<u64> {
         self.change_links_and_endpoint(|matrix| {
             matrix.join(endpoint);
+
             let mut counters = self.shared.counters();
-            let count = matrix.link_count();
-            let more = new_counters(count.saturating_sub(counters.len()));
-            counters.extend(more);
-            for (number, counter) in counters.iter().enumerate().take(count) {
+            let link_count = matrix.link_count();
+            let added = new_counters(link_count.saturating_sub(counters.len()));
+            counters.extend(added);
+
+            for (number, counter) in counters.iter().enumerate().take(link_count) {
                 let (from, to) = matrix.ends(number);
                 if from == endpoint || to == endpoint {
                     counter.reset();
                 }
             }
+
             Some(EndpointCommand::Join {
                 endpoint,
                 device,

@@ -150,15 +150,18 @@ impl Forwarder {
         if let Some(host) = self.host_entry(address.octets()) {
             *host = Some(endpoint);
         }
-        let count = counters.len();
+
+        let link_count = counters.len();
         self.counters = counters;
-        self.link_is_fault_free.resize(count, true);
-        self.link_awaits_first_delivery.resize(count, false);
-        self.connections.resize(count, TcpConnections::default());
-        self.jams.resize_with(count, JamQueue::default);
-        for number in self.links.len()..count {
+        self.link_is_fault_free.resize(link_count, true);
+        self.link_awaits_first_delivery.resize(link_count, false);
+        self.connections
+            .resize(link_count, TcpConnections::default());
+        self.jams.resize_with(link_count, JamQueue::default);
+        for number in self.links.len()..link_count {
             self.links.push(Link::new(self.seed, number as u64));
         }
+
         if self.devices.len() <= endpoint {
             self.devices.resize_with(endpoint + 1, || None);
             self.addresses.resize(endpoint + 1, Ipv4Addr::UNSPECIFIED);
@@ -196,9 +199,11 @@ impl Forwarder {
     pub(super) fn run(mut self) {
         // By default, the kernel may delay a wake-up by up to 50 µs to save power.
         let _ = nix::sys::prctl::set_timerslack(1);
+
         let shared = Arc::clone(&self.shared);
         let mut buffer = vec![0; FRAME_MAX];
         let sockets = self.carrier.as_ref().map(StreamCarrier::event_source);
+
         while std::mem::take(&mut self.devices_changed) {
             // Clone the devices, so that they stay open while polled even if one is removed.
             let devices: Vec<(usize, Arc<Device>)> = self
@@ -207,11 +212,14 @@ impl Forwarder {
                 .enumerate()
                 .filter_map(|(endpoint, device)| Some((endpoint, Arc::clone(device.as_ref()?))))
                 .collect();
+            // The wake-up eventfd comes first. A lab has either devices or the proxy's sockets, so
+            // both start at index 1.
             let mut polled: Vec<PollFd<'_>> = std::iter::once(shared.wake.as_fd())
                 .chain(devices.iter().map(|(_, device)| device.as_fd()))
                 .chain(sockets.iter().map(AsFd::as_fd))
                 .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
                 .collect();
+
             loop {
                 if shared.has_commands.swap(false, Ordering::AcqRel) && self.apply_commands() {
                     return;
@@ -221,14 +229,17 @@ impl Forwarder {
                 if self.devices_changed {
                     break;
                 }
+
                 let now_ns = self.now_ns();
                 self.deliver_due(now_ns);
                 self.forward_streams(now_ns);
+
                 let timeout = self.poll_timeout(now_ns);
                 if ppoll(&mut polled, timeout, None).is_err() {
                     // Interrupted by a signal; retry.
                     continue;
                 }
+
                 if polled[0].any() == Some(true) {
                     // The result does not matter, because `has_commands` shows whether there is
                     // work.
@@ -276,14 +287,15 @@ impl Forwarder {
         if commands.stop {
             return true;
         }
-        for node in commands.endpoint_commands {
-            match node {
+
+        for command in commands.endpoint_commands {
+            match command {
                 EndpointCommand::Join {
-                    endpoint: place,
+                    endpoint,
                     device,
                     address,
                     counters,
-                } => self.join(place, device, address, counters),
+                } => self.join(endpoint, device, address, counters),
                 EndpointCommand::FailHost(endpoint) => {
                     if let Some(carrier) = &mut self.carrier {
                         carrier.on_host_failure(endpoint);
@@ -300,6 +312,7 @@ impl Forwarder {
         if let Some(matrix) = commands.matrix {
             self.apply_matrix(matrix);
         }
+
         self.captures.extend(commands.captures);
         self.captures.retain(|capture| !capture.is_closed());
         if commands.tap.is_some() {
@@ -308,10 +321,11 @@ impl Forwarder {
         for rule in commands.rules {
             self.apply_rule_command(rule);
         }
+
         let at_us = now_us();
-        for waiting in commands.applied_at_senders {
+        for sender in commands.applied_at_senders {
             // The caller may have dropped its receiver.
-            let _ = waiting.send(at_us);
+            let _ = sender.send(at_us);
         }
         false
     }
@@ -324,56 +338,68 @@ impl Forwarder {
             RuleCommand::Add(rule) => return tap.add_rule(rule),
             RuleCommand::Remove(id) => id,
         };
+
         for released in tap.remove_rule(id) {
             let ReleasedFrame {
                 from,
                 to,
                 frame,
-                is_generated_rst: made,
+                is_generated_rst,
             } = released;
             let number = self.matrix.link_number(from, to);
-            if made && self.is_cut(number, &frame) {
-                self.record_drop(number, &frame);
-            } else if made {
-                self.write(number, to, &frame, Disposition::Made);
-            } else {
+
+            if !is_generated_rst {
                 self.deliver(number, to, &frame);
+            } else if self.is_cut(number, &frame) {
+                self.record_drop(number, &frame);
+            } else {
+                self.write(number, to, &frame, Disposition::Made);
             }
         }
     }
 
     fn apply_matrix(&mut self, matrix: Arc<LinkMatrix>) {
+        // Packets that are already due arrive under the old faults.
         let now_ns = self.now_ns();
         self.deliver_due(now_ns);
+
         let old = std::mem::replace(&mut self.matrix, Arc::clone(&matrix));
         if let Some(carrier) = &mut self.carrier {
             carrier.set_matrix(&matrix);
         }
+
+        // A fault that acts on individual packets needs the sender's kernel to segment them.
         for (from, device) in self.devices.iter().enumerate() {
             let Some(device) = device else {
                 continue;
             };
-            let segmented = matrix.must_disable_offload(from);
+            let is_segmented = matrix.must_disable_offload(from);
             let was_segmented = old.has(from) && old.must_disable_offload(from);
-            if segmented != was_segmented
-                && let Err(error) = device.set_segmentation_offload(!segmented)
+            if is_segmented != was_segmented
+                && let Err(error) = device.set_segmentation_offload(!is_segmented)
             {
                 log::error!(%error, "cannot change a device's offload settings");
             }
         }
+
         let mut changed = BTreeMap::new();
         for (from, to) in matrix.pairs() {
             let is_new = !old.has(from) || !old.has(to);
-            let clean = LinkFaults::default();
-            let before = if is_new { &clean } else { old.link(from, to) };
-            let now = matrix.link(from, to);
-            if before == now {
+            let fault_free = LinkFaults::default();
+            let before = if is_new {
+                &fault_free
+            } else {
+                old.link(from, to)
+            };
+            let after = matrix.link(from, to);
+            if before == after {
                 continue;
             }
+
             let number = matrix.link_number(from, to);
-            self.link_is_fault_free[number] = now.is_fault_free();
+            self.link_is_fault_free[number] = after.is_fault_free();
             self.links[number].reset();
-            if before.is_blocked() && !now.is_blocked() {
+            if before.is_blocked() && !after.is_blocked() {
                 self.link_awaits_first_delivery[number] = true;
                 self.counters[number]
                     .first_delivery_after_heal_us
@@ -381,16 +407,18 @@ impl Forwarder {
             }
             changed.insert(number, *before);
         }
+
         self.revise_delayed_packets(&changed, now_ns);
         for (number, before) in changed {
-            let now = *self.faults(number);
-            let blocking = |it: &LinkFaults| [it.jam, it.jam_servers, it.cut, it.cut_servers];
-            if blocking(&before) != blocking(&now) {
+            let after = *self.faults(number);
+            let blocking =
+                |link: &LinkFaults| [link.jam, link.jam_servers, link.cut, link.cut_servers];
+            if blocking(&before) != blocking(&after) {
                 self.release_jam(number);
             }
-            if now.reset && !before.reset {
+            if after.reset && !before.reset {
                 let (from, to) = matrix.ends(number);
-                self.reset_connections(from, to, !now.cut);
+                self.reset_connections(from, to, !after.cut);
             }
         }
     }
@@ -579,27 +607,27 @@ impl Forwarder {
         if !self.link_is_fault_free[number] && self.is_cut(number, frame) {
             return self.record_drop(number, frame);
         }
+
         let (from, _) = self.matrix.ends(number);
         // Only traffic between two nodes is dissected, whatever port other endpoints connect to.
-        if let Some(tap) = self
-            .tap
-            .as_mut()
-            .filter(|_| from.max(to) < FIRST_NON_NODE_ENDPOINT)
-            && let TapAction::Replace(frames) = tap.inspect(from, to, frame)
+        if from.max(to) < FIRST_NON_NODE_ENDPOINT
+            && let Some(tap) = &mut self.tap
+            && let TapAction::Replace(replacements) = tap.inspect(from, to, frame)
         {
-            if !frames.iter().any(|out| out == frame) {
+            if !replacements.iter().any(|replacement| replacement == frame) {
                 self.capture(from, to, Disposition::Withheld, frame);
             }
-            for out in frames {
-                let disposition = if out == frame {
+            for replacement in replacements {
+                let disposition = if replacement == frame {
                     Disposition::Delivered
                 } else {
                     Disposition::Made
                 };
-                self.write(number, to, &out, disposition);
+                self.write(number, to, &replacement, disposition);
             }
             return;
         }
+
         self.write(number, to, frame, Disposition::Delivered);
     }
 

@@ -257,13 +257,17 @@ impl Link {
         if self.draw_loss(faults) {
             return PacketAction::Drop;
         }
+
         let flip = self.draw_bool(faults.corrupt).then(|| self.prng.next_u64());
         let duplicate = self.draw_bool(faults.duplicate);
         let is_reordered = self.draw_bool(faults.reorder);
-        let Some(sent_ns) = self.schedule_transmission(faults, now_ns, nanobits(bytes as u64))
-        else {
+
+        let size = nanobits(bytes as u64);
+        let Some(sent_ns) = self.schedule_transmission(faults, now_ns, size) else {
+            // The link's queue is full.
             return PacketAction::Drop;
         };
+
         PacketAction::Deliver(Delivery {
             at_ns: self.schedule_arrival(faults, now_ns, sent_ns, is_reordered),
             sent_ns,
@@ -289,10 +293,12 @@ impl Link {
         if new.jam {
             return PacketAction::Hold;
         }
+
         // The packet has already survived the old probability.
         if new.loss > old.loss && self.draw_bool((new.loss - old.loss) / (1.0 - old.loss)) {
             return PacketAction::Drop;
         }
+
         let differs = |old: f64, new: f64| old.total_cmp(&new).is_ne();
         if differs(old.corrupt, new.corrupt) {
             delivery.flip = self.draw_bool(new.corrupt).then(|| self.prng.next_u64());
@@ -303,6 +309,8 @@ impl Link {
         if differs(old.reorder, new.reorder) {
             delivery.is_reordered = self.draw_bool(new.reorder);
         }
+
+        // The part of the packet that has not left the queue is transmitted at the new rate.
         if delivery.sent_ns > now_ns {
             let unsent = u128::from(delivery.sent_ns - now_ns) * u128::from(old.rate_bps);
             let unsent = unsent.min(nanobits(bytes as u64));
@@ -311,6 +319,7 @@ impl Link {
             };
             delivery.sent_ns = sent_ns;
         }
+
         delivery.at_ns =
             self.schedule_arrival(new, now_ns, delivery.sent_ns, delivery.is_reordered);
         PacketAction::Deliver(delivery)

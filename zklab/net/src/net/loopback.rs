@@ -36,30 +36,32 @@ impl Loopback {
     /// # Errors
     /// Fails if no number is available, and names the first address that is in use.
     pub fn claim(nodes: &[NodeId]) -> Result<Self, LabError> {
-        let mut conflict = None;
+        let mut first_conflict = None;
         for number in 1..=254 {
             let Some(claim) = claim_name(&format!("zklab-net-127.0.{number}"))? else {
                 continue;
             };
+
             let ports = [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT].map(|port| {
                 // No node has the address that ends in 0, so only a listener on 0.0.0.0 conflicts.
                 let is_free =
                     |port: &u16| TcpListener::bind((address(number, NodeId(0)), *port)).is_ok();
                 port_candidates(port).find(is_free).unwrap_or(port)
             });
-            match find_address_in_use(number, ports, nodes) {
-                None => {
-                    return Ok(Self {
-                        lab_number: number,
-                        ports,
-                        programs: Arc::default(),
-                        _claim: claim,
-                    });
-                }
-                Some(found) => conflict = conflict.or(Some(found)),
+
+            if let Some(in_use) = find_address_in_use(number, ports, nodes) {
+                first_conflict.get_or_insert(in_use);
+                continue;
             }
+            return Ok(Self {
+                lab_number: number,
+                ports,
+                programs: Arc::default(),
+                _claim: claim,
+            });
         }
-        Err(match conflict {
+
+        Err(match first_conflict {
             Some((address, error)) => {
                 LabError::environment(format!("no loopback network is free: {address}: {error}"))
                     .hint("`zklab doctor` checks the loopback interface")

@@ -59,8 +59,12 @@ pub fn enter_user_namespace() -> Result<(), LabError> {
     if !needs_user_namespace() {
         return Ok(());
     }
-    let (uid, gid) = (getuid(), getgid());
-    let (uid_map, gid_map) = (format!("{uid} {uid} 1"), format!("{gid} {gid} 1"));
+
+    let uid = getuid();
+    let gid = getgid();
+    let uid_map = format!("{uid} {uid} 1");
+    let gid_map = format!("{gid} {gid} 1");
+
     let write = |file: &CStr, text: &str| {
         let file = nix::fcntl::open(file, OFlag::O_WRONLY | OFlag::O_CLOEXEC, Mode::empty())?;
         nix::unistd::write(file, text.as_bytes()).map(drop)
@@ -72,6 +76,7 @@ pub fn enter_user_namespace() -> Result<(), LabError> {
         write(c"/proc/self/uid_map", &uid_map)?;
         write(c"/proc/self/gid_map", &gid_map)
     };
+
     // Ubuntu 24.04 lets a process enter a user namespace, but then denies it the id maps and all
     // capabilities. The process cannot return, and would have lost its uid, so a child tries first.
     system::try_in_child(|| enter().and_then(|()| unshare(CloneFlags::CLONE_NEWPID)))
@@ -79,6 +84,7 @@ pub fn enter_user_namespace() -> Result<(), LabError> {
         .map_err(io::Error::from)
         .doing(|| "user namespaces are disabled on this host".to_owned())
         .map_err(|failure| failure.hint(user_namespace_hint()))?;
+
     IN_OWN_USER_NAMESPACE.store(true, Ordering::Relaxed);
     Ok(())
 }
@@ -164,25 +170,30 @@ impl NamespaceWorker {
         kind: NetKind,
         addresses: Vec<Ipv4Addr>,
     ) -> Result<(Self, Vec<Device>), LabError> {
-        let (jobs, work) = mpsc::channel::<Job>();
-        let (sender, receiver) = mpsc::channel();
+        let (jobs, job_queue) = mpsc::channel::<Job>();
+        let (setup_sender, setup_receiver) = mpsc::channel();
         std::thread::Builder::new()
             .name("namespaces".to_owned())
             .spawn(move || {
                 let created = create_namespaces(kind, &addresses);
                 let is_ok = created.is_ok();
-                if sender.send(created).is_ok() && is_ok {
-                    work.into_iter().for_each(|job| job());
+                if setup_sender.send(created).is_ok() && is_ok {
+                    for job in job_queue {
+                        job();
+                    }
                 }
             })
             .doing(|| "cannot start a thread".to_owned())?;
-        let created = receiver
+
+        let created = setup_receiver
             .recv()
             .doing(|| "the namespace thread panicked".to_owned())??;
-        let next = FIRST_VETH_INDEX + i32::try_from(created.namespaces.len()).unwrap_or(i32::MAX);
+
+        let next_index =
+            FIRST_VETH_INDEX + i32::try_from(created.namespaces.len()).unwrap_or(i32::MAX);
         let worker = Self {
             jobs,
-            hub_netns_and_next_index: created.hub.map(|hub| (hub, AtomicI32::new(next))),
+            hub_netns_and_next_index: created.hub.map(|hub| (hub, AtomicI32::new(next_index))),
             namespaces: Mutex::new(created.namespaces.into_iter().map(Some).collect()),
             init_pid: created.init_pid,
             can_mount_proc: OnceLock::new(),
@@ -291,13 +302,13 @@ impl Drop for NamespaceWorker {
 fn create_namespaces(kind: NetKind, addresses: &[Ipv4Addr]) -> Result<NamespaceSet, LabError> {
     let context = || "cannot create network namespaces".to_owned();
     unshare(CloneFlags::CLONE_NEWPID).doing(context)?;
+
     let (read_end, init_pipe) = pipe2(OFlag::O_CLOEXEC).doing(context)?;
-    let init_pid = {
-        // The child closes everything but the read end. If it kept the write end, it would never
-        // see end of file.
-        system::fork_init(&read_end).doing(context)?
-    };
+    // The child closes everything but the read end. If it kept the write end, it would never see
+    // end of file.
+    let init_pid = system::fork_init(&read_end).doing(context)?;
     drop(read_end);
+
     match create_net_namespaces(kind, addresses) {
         Ok((namespaces, devices, hub)) => Ok(NamespaceSet {
             namespaces,
@@ -439,11 +450,13 @@ fn set_up_interfaces(
     let control = control_socket().doing(context)?;
     system::bring_up(&control, "lo").doing(context)?;
     system::narrow_loopback_prefix(&control).doing(context)?;
+
     let device = match hub {
         Some(hub) => {
             let socket = hub
                 .create_veth_to(netns)
                 .doing(|| "cannot create a veth pair".to_owned())?;
+
             let mut routing = RouteSocket::open().doing(context)?;
             routing.route_localnet(INTERFACE).doing(context)?;
             system::set_address(&control, INTERFACE, address).doing(context)?;
@@ -458,6 +471,7 @@ fn set_up_interfaces(
                 .doing(|| "cannot create a TUN device".to_owned())
                 .map_err(|failure| failure.hint(tun_hint()))?;
             system::set_tun_offload(&device, true).doing(context)?;
+
             let mut routing = RouteSocket::open().doing(context)?;
             routing.route_localnet(INTERFACE).doing(context)?;
             system::set_address(&control, INTERFACE, address).doing(context)?;
@@ -467,8 +481,9 @@ fn set_up_interfaces(
             Device::Tun(device)
         }
     };
-    let gid = getgid();
+
     // Allow unprivileged `ping`, if the kernel supports that.
+    let gid = getgid();
     let _ = fs::write(
         "/proc/sys/net/ipv4/ping_group_range",
         format!("{gid} {gid}"),

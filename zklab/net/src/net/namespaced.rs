@@ -126,10 +126,14 @@ impl NamespacedNetwork {
             nodes.iter().enumerate().all(is_in_order),
             "nodes must be numbered n1, n2, …"
         );
+
         let subnet = SubnetClaim::claim()?;
-        let addresses = nodes.iter().map(|node| subnet.address(node.index()));
-        let addresses: Vec<Ipv4Addr> = addresses.collect();
+        let addresses: Vec<Ipv4Addr> = nodes
+            .iter()
+            .map(|node| subnet.address(node.index()))
+            .collect();
         let (namespaces, devices) = NamespaceWorker::start(kind, addresses.clone())?;
+
         Ok(Self {
             kind,
             nodes: nodes.to_vec(),

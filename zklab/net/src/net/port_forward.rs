@@ -164,6 +164,7 @@ impl PortForwarder {
             programs,
             nodes: Mutex::default(),
         };
+
         // The configured ports come first, so that the search for the client port avoids them.
         let mut listeners = Vec::new();
         for &(name, inside) in &request.others {
@@ -171,12 +172,17 @@ impl PortForwarder {
             forwarder.node_ports.push(NodePort { name, inside, host });
             listeners.push((inside, bound));
         }
-        let (host, bound) = bind_node_addresses(addresses, CLIENT_PORT)?;
-        let (name, inside) = ("client", host);
-        forwarder
-            .node_ports
-            .insert(0, NodePort { name, inside, host });
-        listeners.extend([(inside, bound), (inside, localhost)]);
+
+        let (client_port, bound) = bind_node_addresses(addresses, CLIENT_PORT)?;
+        let client = NodePort {
+            name: "client",
+            inside: client_port,
+            host: client_port,
+        };
+        forwarder.node_ports.insert(0, client);
+        listeners.push((client_port, bound));
+        listeners.push((client_port, localhost));
+
         for (port, bound) in listeners {
             for (index, listener) in bound.into_iter().enumerate() {
                 forwarder.forward(index, listener, SocketAddrV4::new(addresses[index], port));
@@ -191,6 +197,7 @@ impl PortForwarder {
     /// # Errors
     /// Fails, without changing anything, if a port is in use.
     pub(super) fn join(&self, index: usize, node_ip: Ipv4Addr) -> Result<(), LabError> {
+        // Bind every port before forwarding any, so that a failure changes nothing.
         let mut listeners = Vec::new();
         for port in &self.node_ports {
             let listener = GatedListener::bind((node_ip, port.host).into())
@@ -198,6 +205,7 @@ impl PortForwarder {
                 .map_err(|failure| failure.hint("stop the process that listens there"))?;
             listeners.push((port.inside, listener));
         }
+
         if let Some(base) = self.base_port {
             let port = usize::from(base) + index;
             match bind_localhost_port(port) {
@@ -210,6 +218,7 @@ impl PortForwarder {
                 Err(_) => {}
             }
         }
+
         for (port, listener) in listeners {
             self.forward(index, listener, SocketAddrV4::new(node_ip, port));
         }
@@ -382,11 +391,13 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         None => None,
     };
     let from = from.unwrap_or(HOST_CLIENTS_ENDPOINT);
+
     let mut status = route.status;
     wait_until_open(&mut status).await;
-    let generation = status.borrow().host_failure_count;
+    let host_failures = status.borrow().host_failure_count;
     let redirect_of = |now: &PortStatus| now.redirected_to.filter(|_| route.is_client_port);
     let redirected_to = redirect_of(&status.borrow());
+
     let port = redirected_to.unwrap_or(route.target.port());
     let connected = match (route.dial)(from, SocketAddrV4::new(*route.target.ip(), port)) {
         Ok(dial) => dial.socket.connect(dial.to).await,
@@ -398,6 +409,12 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
     };
     // Setting TCP_NODELAY cannot fail on a connected socket.
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
+
+    // A connection from before a host failure or a redirection is reset once the port is open.
+    let must_reset = |now: &PortStatus| {
+        let is_stale = now.host_failure_count != host_failures || redirect_of(now) != redirected_to;
+        now.state == ForwardState::Broken || (is_stale && now.state == ForwardState::Open)
+    };
     let closed_cleanly = {
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = server.split();
@@ -411,12 +428,10 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         tokio::select! {
             done = both => done.is_ok(),
             // An error means that the network was dropped, which also ends the connection.
-            _ = status.wait_for(|now| {
-                let is_stale = now.host_failure_count != generation || redirect_of(now) != redirected_to;
-                now.state == ForwardState::Broken || is_stale && now.state == ForwardState::Open
-            }) => false,
+            _ = status.wait_for(must_reset) => false,
         }
     };
+
     if !closed_cleanly {
         reset_on_close(&client);
         reset_on_close(&server);

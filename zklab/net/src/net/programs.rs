@@ -145,9 +145,12 @@ impl ProgramTable {
         let mut members = self.running_roots().clone();
         let mut unrelated = HashSet::new();
         let mut children: HashMap<u64, Vec<(u32, u64)>> = HashMap::new();
+
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let entries =
-            entries.filter_map(|one| Some((one.file_name().to_str()?.parse().ok()?, one.ino())));
+        let entries = entries.filter_map(|entry| {
+            let pid = entry.file_name().to_str()?.parse().ok()?;
+            Some((pid, entry.ino()))
+        });
         for entry @ (pid, _) in entries {
             if members.iter().any(|member| member.pid == pid) {
                 continue;
@@ -156,6 +159,7 @@ impl ProgramTable {
                 unrelated.insert(entry);
                 continue;
             }
+
             let environment = fs::read(format!("/proc/{pid}/environ")).ok();
             if let Some(endpoint) = environment.as_deref().and_then(marked_endpoint) {
                 members.extend(ProgramProcess::find(pid, endpoint));
@@ -164,9 +168,14 @@ impl ProgramTable {
                 // The environment is empty during execve(2). A kernel thread has no memory.
                 let may_be_starting = environment.is_some_and(|bytes| bytes.is_empty())
                     && stat_field(pid, StatField::MemorySize) != Some(0);
-                unrelated.extend((!may_be_starting).then_some(entry));
+                if !may_be_starting {
+                    unrelated.insert(entry);
+                }
             }
         }
+
+        // A process without the marker belongs to the endpoint of its nearest ancestor that has an
+        // endpoint. `members` grows during the loop, which thus reaches indirect descendants too.
         let mut next = 0;
         while let Some(&parent) = members.get(next) {
             for child in children.remove(&parent.pid.into()).unwrap_or_default() {
@@ -175,6 +184,7 @@ impl ProgramTable {
             }
             next += 1;
         }
+
         *last = ProcessSearch { members, unrelated };
         last.members.clone()
     }

@@ -109,13 +109,9 @@ pub(super) fn destroy_connections() -> io::Result<()> {
 
 /// Returns the ids of the TCP sockets that match the filter.
 fn list_sockets(diag: &OwnedFd, filter: SocketFilter) -> io::Result<Vec<[u8; ID_BYTES]>> {
-    send_request(
-        diag,
-        SOCK_DIAG_BY_FAMILY,
-        libc::NLM_F_REQUEST | libc::NLM_F_DUMP,
-        filter,
-        &[0; ID_BYTES],
-    )?;
+    let flags = libc::NLM_F_REQUEST | libc::NLM_F_DUMP;
+    send_request(diag, SOCK_DIAG_BY_FAMILY, flags, filter, &[0; ID_BYTES])?;
+
     let mut found = Vec::new();
     let mut reply = vec![0; 32 << 10];
     loop {
@@ -129,11 +125,13 @@ fn list_sockets(diag: &OwnedFd, filter: SocketFilter) -> io::Result<Vec<[u8; ID_
                 }
                 _ => {}
             }
-            let id = message.get(
-                HEADER_BYTES + REPLY_SOCKET_ID_OFFSET
-                    ..HEADER_BYTES + REPLY_SOCKET_ID_OFFSET + ID_BYTES,
-            );
-            found.extend(id.and_then(|name| name.first_chunk().copied()));
+
+            let id_start = HEADER_BYTES + REPLY_SOCKET_ID_OFFSET;
+            if let Some(bytes) = message.get(id_start..)
+                && let Some(id) = bytes.first_chunk::<ID_BYTES>()
+            {
+                found.push(*id);
+            }
             rest = remaining;
         }
     }

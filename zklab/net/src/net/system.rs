@@ -218,6 +218,7 @@ pub(super) fn bind_packet_socket(socket: &OwnedFd, index: i32) -> io::Result<()>
         sll_halen: 0,
         sll_addr: [0; 8],
     };
+
     // SAFETY: `address` is a fully initialized `struct sockaddr_ll` of the given size, and the
     // kernel copies it.
     let result = unsafe {

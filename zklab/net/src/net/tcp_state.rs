@@ -74,7 +74,7 @@ pub(super) fn is_server_connection_attempt(frame: &[u8]) -> bool {
 impl TcpConnections {
     /// Records a delivered frame.
     pub(super) fn record(&mut self, frame: &[u8]) {
-        let Some((begin, tcp)) = tcp_header(frame) else {
+        let Some((tcp_start, tcp)) = tcp_header(frame) else {
             return;
         };
         let ports = (read_u16(tcp, 0), read_u16(tcp, 2));
@@ -83,21 +83,24 @@ impl TcpConnections {
             self.last.remove(&ports);
             return;
         }
-        let headers = VIRTIO_HEADER + begin + usize::from(tcp[12] >> 4) * 4;
+
+        let payload_start = VIRTIO_HEADER + tcp_start + usize::from(tcp[12] >> 4) * 4;
         // The length in the IP header is 0 if the packet is too large for that field.
-        let length = match read_u16(&frame[VIRTIO_HEADER..], 2) {
+        let payload_end = match read_u16(&frame[VIRTIO_HEADER..], 2) {
             0 => frame.len(),
             length => frame.len().min(VIRTIO_HEADER + usize::from(length)),
         };
+        let payload_bytes = u32::try_from(payload_end.saturating_sub(payload_start)).unwrap_or(0);
+
         // SYN and FIN count as a byte each.
         let flag_bytes = u32::from(flags & SYN != 0) + u32::from(flags & FIN != 0);
-        let payload = u32::try_from(length.saturating_sub(headers)).unwrap_or(0);
         let last = LastSegment {
             next_seq: read_u32(tcp, 4)
-                .wrapping_add(payload)
+                .wrapping_add(payload_bytes)
                 .wrapping_add(flag_bytes),
             ack_number: read_u32(tcp, 8),
         };
+
         if self.last.len() < CONNECTIONS_PER_LINK_MAX || self.last.contains_key(&ports) {
             self.last.insert(ports, last);
         }
@@ -113,26 +116,20 @@ impl TcpConnections {
         only_servers: bool,
     ) -> Vec<(Vec<u8>, Vec<u8>)> {
         let is_server = |port| port == QUORUM_PORT || port == ELECTION_PORT;
-        let is_selected = |(a, b): &Ports| !only_servers || is_server(*a) || is_server(*b);
+
         let mut frames = Vec::new();
-        self.last.retain(|ports, last| {
-            if is_selected(ports) {
-                let to_receiver = rst_frame(
-                    (from, ports.0),
-                    (to, ports.1),
-                    last.next_seq,
-                    last.ack_number,
-                );
-                let to_sender = rst_frame(
-                    (to, ports.1),
-                    (from, ports.0),
-                    last.ack_number,
-                    last.next_seq,
-                );
+        self.last.retain(|&(from_port, to_port), last| {
+            let is_selected = !only_servers || is_server(from_port) || is_server(to_port);
+            if is_selected {
+                let sender = (from, from_port);
+                let receiver = (to, to_port);
+                let to_receiver = rst_frame(sender, receiver, last.next_seq, last.ack_number);
+                let to_sender = rst_frame(receiver, sender, last.ack_number, last.next_seq);
                 frames.push((to_receiver, to_sender));
             }
-            !is_selected(ports)
+            !is_selected
         });
+
         frames.sort();
         frames
     }

@@ -35,19 +35,22 @@ impl Relay {
             self.arm_rule(id, text, fault);
             return Ok(());
         }
+
         let mut targets = self.select_sessions(&fault);
         if !fault.needs_relay() {
             targets = Vec::from_iter(fault.session);
         }
+
         // Stop all processes first, so that the fault applies to all of them or to none.
         let mut stopped = Vec::new();
         let is_pause = matches!(fault.action, ClientAction::Pause { .. });
         if is_pause {
-            let all = targets
-                .iter()
-                .map(|session| self.sigstop_session_process(*session));
-            stopped = all.collect::<Result<_, _>>().map_err(LabError::usage)?;
+            for session in &targets {
+                let processes = self.sigstop_session_process(*session);
+                stopped.push(processes.map_err(LabError::usage)?);
+            }
         }
+
         let missed = || {
             LabError::new(Exit::Missed, format!("{text}: no such client"))
                 .hint("`zklab sessions` lists the sessions")
@@ -55,28 +58,36 @@ impl Relay {
         if targets.is_empty() {
             return Err(missed());
         }
+
         on_active();
         let index = self.add_rule(id, text, fault);
-        let effects: Vec<RuleHit> = targets.iter().map(|id| self.fire(index, *id)).collect();
-        let (mut tasks, mut stopped) = (JoinSet::new(), stopped.into_iter());
+        let effects: Vec<RuleHit> = targets
+            .iter()
+            .map(|session| self.fire(index, *session))
+            .collect();
+
+        let mut tasks = JoinSet::new();
+        let mut stopped = stopped.into_iter();
         for (effect, session) in effects.into_iter().zip(targets) {
             match stopped.next() {
-                Some(processes) => drop(tasks.spawn(pause(effect, session, processes))),
-                None => drop(tasks.spawn(apply(effect, session))),
-            }
+                Some(processes) => tasks.spawn(pause(effect, session, processes)),
+                None => tasks.spawn(apply(effect, session)),
+            };
         }
         tasks.join_all().await;
-        match self.rule(id).map(|status| (status.error, status.fired)) {
-            Some((Some(error), _)) => {
-                if is_pause {
-                    // Resume the processes of the other sessions too.
-                    self.heal(id).await;
-                }
-                Err(LabError::new(Exit::Missed, error))
+
+        let status = self.rule(id).ok_or_else(missed)?;
+        if let Some(error) = status.error {
+            if is_pause {
+                // Resume the processes of the other sessions too.
+                self.heal(id).await;
             }
-            Some((None, 1..)) => Ok(()),
-            _ => Err(missed()),
+            return Err(LabError::new(Exit::Missed, error));
         }
+        if status.fired == 0 {
+            return Err(missed());
+        }
+        Ok(())
     }
 
     fn arm_rule(self: &Arc<Self>, id: &str, text: &str, fault: ClientFault) {
@@ -169,13 +180,16 @@ pub(super) fn start_rejecting_reconnects(effect: RuleHit, session: Option<HexSes
 /// Ends a session. The client is frozen meanwhile, so that it cannot take the session back or see
 /// the deletion of its own znodes.
 async fn force_session_expiry(effect: RuleHit, id: HexSessionId) {
-    let (relay, begin) = (Arc::clone(&effect.relay), Instant::now());
+    let relay = Arc::clone(&effect.relay);
+    let started = Instant::now();
     let session = relay.session(id);
+
     relay.set_frozen(id, true);
     let ended = relay.end_session(id).await;
     if ended.is_ok() {
         relay.forget(id);
     }
+    // `Ok(false)` means that the session had already ended.
     if ended != Ok(true) {
         relay.set_frozen(id, false);
         return effect.retract_hit(Some(id), ended.err());
@@ -183,7 +197,9 @@ async fn force_session_expiry(effect: RuleHit, id: HexSessionId) {
     if let Some(session) = session {
         effect.record_session_hit(id, &session);
     }
-    let elapsed_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
+
+    // The time that it took to end the session counts toward the outage.
+    let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let remaining_ms = effect.fault.outage_ms.saturating_sub(elapsed_ms);
     let release = async move {
         if remaining_ms > 0 {

@@ -71,6 +71,7 @@ pub(super) async fn serve(
     let Some(group) = origin::identify(&relay, &mut client, port_group.clone(), node).await else {
         return;
     };
+
     let mut input = BytesMut::new();
     match read_if_connect_request(&mut client, &mut input).await {
         Ok(true) => {}
@@ -81,14 +82,19 @@ pub(super) async fn serve(
         }
         Err(_) => return,
     }
+
     let mut open = TraceRecord::new(TraceKind::Open, 0, &group.app, node);
     // The length of the frame has been checked.
     let _ = decode::connect_request(&input, &mut open);
-    (open.op, open.timeout_ms) = (None, None);
-    let port = |address: io::Result<std::net::SocketAddr>| address.map_or(0, |a| a.port());
+    open.op = None;
+    open.timeout_ms = None;
+
+    let port =
+        |address: io::Result<std::net::SocketAddr>| address.map_or(0, |address| address.port());
     let ports = (port(client.peer_addr()), port(client.local_addr()));
     let handle = relay.register(ports, open.session);
     open.conn = handle.id;
+
     let node = apply_connection_rule(&relay, open, &mut input);
     let mut connection = Connection {
         relay,
@@ -178,11 +184,13 @@ impl Connection {
         if let Some(tag) = self.fault_rejecting_reconnect() {
             return CloseCause::Fault(tag);
         }
+
         let Ok(mut server) = dial(&self.relay, &self.group, self.node).await else {
             return CloseCause::Unreachable;
         };
         let (mut from_client, to_client) = client.split();
         let (mut from_server, to_server) = server.split();
+
         loop {
             self.forward_responses();
             self.responses.write(&to_client);
@@ -191,12 +199,17 @@ impl Connection {
             if let Some(cause) = self.close_cause() {
                 return cause;
             }
-            let (requests, responses) = (&mut self.requests, &mut self.responses);
+
+            // Wait for a socket, the end of a message's delay, or a wake-up through the handle.
+            let requests = &mut self.requests;
+            let responses = &mut self.responses;
             let held = [&requests.held, &responses.held].into_iter().flatten();
             let due = held.map(|held| held.until).min();
-            let (reads_client, reads_server) = (requests.can_read(), responses.can_read());
+            let reads_client = requests.can_read();
+            let reads_server = responses.can_read();
             let writes_client = !responses.output.is_empty();
             let writes_server = !requests.output.is_empty();
+
             tokio::select! {
                 read = from_client.read_buf(requests.read_buffer()), if reads_client => {
                     requests.on_read(&read);
@@ -354,6 +367,11 @@ impl Connection {
         let Some(effect) = self.relay.intercept(&record) else {
             return self.deliver(&frame, record);
         };
+
+        let is_drop = matches!(
+            effect.fault.action,
+            ClientAction::DropRequest | ClientAction::DropResponse
+        );
         if let Some(ms) = effect.fault.action.delay_ms() {
             effect.mark_record_as_hit(&mut record);
             self.relay.rules_changed.send_replace(());
@@ -364,10 +382,7 @@ impl Connection {
                 until: arrival + Duration::from_millis(ms),
                 effect,
             });
-        } else if matches!(
-            effect.fault.action,
-            ClientAction::DropRequest | ClientAction::DropResponse
-        ) {
+        } else if is_drop {
             effect.mark_record_as_hit(&mut record);
             record.dropped = true;
             self.record_in_trace(record);

@@ -167,6 +167,7 @@ fn decode_operation(code: i32, reader: &mut Reader<'_>) -> Result<(TraceOp, bool
     const CREATE_TTL: i32 = 21;
     const REMOVE_RECURSIVE: i32 = 503;
     const LIST_RECURSIVE: i32 = 507;
+
     let mut op = TraceOp {
         op: operation_name(code),
         ..TraceOp::default()
@@ -175,8 +176,10 @@ fn decode_operation(code: i32, reader: &mut Reader<'_>) -> Result<(TraceOp, bool
     if matches!(code, 1..=9 | 12 | 13 | 15 | 17..=19 | 21 | 103 | 104 | 106 | 500..=507) {
         op.path = reader.opt_string("path")?;
     }
+
     let mut watch = false;
     match op.op.as_str() {
+        // These opcodes are named `delete` and `getChildren`, but have other arguments.
         _ if matches!(code, REMOVE_RECURSIVE | LIST_RECURSIVE) => {
             reader.int("limit")?;
         }
@@ -184,7 +187,8 @@ fn decode_operation(code: i32, reader: &mut Reader<'_>) -> Result<(TraceOp, bool
             op.data_hash = Some(hash_data(reader)?);
             skip_acl(reader)?;
             let flags = usize::try_from(reader.int("flags")?).ok();
-            op.mode = (flags.and_then(|flags| CREATE_MODES.get(flags))).map(|m| (*m).to_owned());
+            let mode = flags.and_then(|flags| CREATE_MODES.get(flags));
+            op.mode = mode.map(|mode| (*mode).to_owned());
             if code == CREATE_TTL {
                 reader.long("ttl")?;
             }
@@ -202,6 +206,7 @@ fn decode_operation(code: i32, reader: &mut Reader<'_>) -> Result<(TraceOp, bool
         "addWatch" => watch = true,
         _ => {}
     }
+
     reader.take(keeper_argument_bytes(code), "arguments")?;
     Ok((op, watch))
 }
@@ -250,26 +255,29 @@ pub(super) fn decode_response(frame: &[u8], record: &mut TraceRecord) -> Result<
 }
 
 fn multi_results(reader: &mut Reader<'_>, record: &mut TraceRecord) -> Result<(), DecodeError> {
+    const ERROR_RESULT: i32 = -1;
+
     let mut ops = record.ops.iter_mut();
-    loop {
-        match multi_header(reader)? {
-            None => break,
+    while let Some(code) = multi_header(reader)? {
+        if code == ERROR_RESULT {
             // The first error is the cause. The operations after it were only skipped.
-            Some(-1) => {
-                let error = error_name(reader.int("err")?);
-                record.error = record.error.take().or(error);
+            let error = error_name(reader.int("err")?);
+            if record.error.is_none() {
+                record.error = error;
             }
-            Some(code) => {
-                // Either all results are errors or none is, so no error can follow.
-                let Some(op) = ops.next() else { break };
-                let is_create = op.op == "create";
-                if is_create {
-                    op.created = reader.opt_string("path")?;
-                }
-                if is_create && !CREATES_WITHOUT_STAT.contains(&code) || op.op == "setData" {
-                    reader.take(STAT_BYTES, "stat")?;
-                }
-            }
+            continue;
+        }
+
+        // Either all results are errors or none is, so no error can follow.
+        let Some(op) = ops.next() else { break };
+        let is_create = op.op == "create";
+        if is_create {
+            op.created = reader.opt_string("path")?;
+        }
+
+        let has_stat = (is_create && !CREATES_WITHOUT_STAT.contains(&code)) || op.op == "setData";
+        if has_stat {
+            reader.take(STAT_BYTES, "stat")?;
         }
     }
     Ok(())

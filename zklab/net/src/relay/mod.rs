@@ -195,16 +195,21 @@ impl Relay {
         address: SocketAddr,
     ) -> io::Result<SocketAddr> {
         let is_inside = group.is_in_node_network;
-        let new_socket = || match is_inside {
-            true => SockRef::from(&self.host.dial(node, true)?.socket).try_clone(),
-            false => host_socket(),
+        let new_socket = || {
+            if is_inside {
+                SockRef::from(&self.host.dial(node, true)?.socket).try_clone()
+            } else {
+                host_socket()
+            }
         };
-        let real_address = match is_inside && address.port() != 0 {
-            true => self.host.address_behind_links(address),
-            false => address,
+        let real_address = if is_inside && address.port() != 0 {
+            self.host.address_behind_links(address)
+        } else {
+            address
         };
         let listener = GatedListener::bind_with(new_socket, real_address)?;
         let address = SocketAddr::new(address.ip(), listener.address().port());
+
         let always_open = || watch::channel(PortStatus::default()).1;
         let status = self.host.watch_status(node).unwrap_or_else(always_open);
         let gate = if is_inside {
@@ -212,17 +217,20 @@ impl Relay {
         } else {
             PortStatus::gate_on_host
         };
-        let (relay, clients) = (Arc::clone(self), group.clone());
-        let task = tokio::spawn(listener.serve(status, gate, move |client| {
-            tokio::spawn(connection::serve(
-                Arc::clone(&relay),
-                client,
-                clients.clone(),
-                node,
-            ));
-        }));
+
+        let relay = Arc::clone(self);
+        let port_group = group.clone();
+        let on_accept = move |client| {
+            let serve = connection::serve(Arc::clone(&relay), client, port_group.clone(), node);
+            tokio::spawn(serve);
+        };
+        let task = tokio::spawn(listener.serve(status, gate, on_accept));
+
         let port = RelayPort { address, task };
-        (lock(&self.ports).entry((group, node)).or_default()).push(port);
+        lock(&self.ports)
+            .entry((group, node))
+            .or_default()
+            .push(port);
         Ok(address)
     }
 

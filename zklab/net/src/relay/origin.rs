@@ -19,10 +19,14 @@ pub(super) async fn identify(
     mut group: ClientGroup,
     node: NodeId,
 ) -> Option<ClientGroup> {
+    if group.app != OTHER_CLIENTS_APP_NAME {
+        return Some(group);
+    }
+
+    // Behind the links, the source address identifies the application. On the host, the process
+    // that holds the socket does.
     let host = &relay.host;
-    let app = if group.app != OTHER_CLIENTS_APP_NAME {
-        None
-    } else if group.is_in_node_network {
+    let app = if group.is_in_node_network {
         host.app_at(client.peer_addr().ok()?.ip())
     } else if let Some(programs) = host.programs()
         && let Some(endpoint) = programs.endpoint_of(client).await
@@ -32,14 +36,16 @@ pub(super) async fn identify(
             ..group.clone()
         };
         if let Some(to) = relay.address(&behind_links, node) {
+            let route = host.route(endpoint, to).ok()?;
             // Errors only end this connection.
-            let _ = forward(client, host.route(endpoint, to).ok()?).await;
+            let _ = forward(client, route).await;
             return None;
         }
         host.app_name(endpoint)
     } else {
         None
     };
+
     group.app = app.unwrap_or(group.app);
     Some(group)
 }

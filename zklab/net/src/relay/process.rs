@@ -89,25 +89,33 @@ impl Relay {
         self: &Arc<Self>,
         id: HexSessionId,
     ) -> Result<StoppedProcesses, String> {
-        let session = (self.session(id)).ok_or_else(|| format!("session {id} has ended"))?;
-        let ports = (lock(&self.clients)
+        let session = self
+            .session(id)
+            .ok_or_else(|| format!("session {id} has ended"))?;
+        let ports = lock(&self.clients)
             .connections
-            .get(&session.last_connection_id))
-        .map(|c| c.client_and_relay_ports);
-        let app = self.host.app_pid(&session.app);
-        let mut roots = Vec::from_iter(app);
+            .get(&session.last_connection_id)
+            .map(|connection| connection.client_and_relay_ports);
+
+        let app_pid = self.host.app_pid(&session.app);
+        let mut roots = Vec::from_iter(app_pid);
         if session.app == OTHER_CLIENTS_APP_NAME {
             let mut adopted = lock(&self.pausable_process_roots);
+            // The start time distinguishes a process from a later one with the same id.
             adopted
                 .retain(|(pid, started)| stat_field(*pid, StatField::StartTime) == Some(*started));
             roots.extend(adopted.iter().map(|(pid, _)| *pid));
         }
+
         let candidates = process_trees(roots);
         let mut pids = candidates.clone();
         pids.retain(|pid| ports.is_some_and(|ports| has_socket(*pid, ports)));
-        if pids.is_empty() && app.is_some() {
+        if pids.is_empty() && app_pid.is_some() {
             pids = candidates;
         }
+
+        // The lock keeps the end of another pause from resuming these processes before this pause
+        // is registered.
         let mut holds = lock(&self.active_pauses);
         pids.retain(|pid| kill(Pid::from_raw(pid.cast_signed()), Signal::SIGSTOP).is_ok());
         if pids.is_empty() {
@@ -116,6 +124,7 @@ impl Relay {
                  start the client with --app, or use `expire` with an outage"
             ));
         }
+
         let hold = Arc::new(ProcessPause {
             app: session.app,
             pids,

@@ -71,15 +71,21 @@ impl Relay {
             queries.spawn(async move { (node, send_four_letter_words(dials).await) });
         }
         let replies = queries.join_all().await;
+
         // The server with the highest zxid has the current ephemerals.
-        let newest = (replies.iter())
+        let newest = replies
+            .iter()
             .filter(|(_, [_, dump, _])| dump.contains("Sessions with Ephemerals"))
-            .max_by_key(|(_, [srvr, ..])| four_letter::parse_status("", srvr).zxid.map(|z| z.0));
+            .max_by_key(|(_, [srvr, ..])| {
+                let status = four_letter::parse_status("", srvr);
+                status.zxid.map(|zxid| zxid.0)
+            });
         let Some((_, [_, dump, _])) = newest else {
             let cause = "cannot list the sessions: no server responds to `dump`";
             return Err(LabError::new(Exit::Missed, cause)
                 .hint("wait for a quorum with `zklab wait`, and keep `dump` and `cons` enabled"));
         };
+
         let mut sessions = SessionMap::new();
         for (path, id) in parse_dump(dump).unwrap_or_default() {
             entry(&mut sessions, id).ephemerals.push(path);
@@ -87,9 +93,12 @@ impl Relay {
         for (node, [_, _, cons]) in &replies {
             for connection in parse_clients(cons) {
                 let status = entry(&mut sessions, connection.session);
-                (status.server, status.timeout_ms) = (Some(*node), connection.timeout_ms);
+                status.server = Some(*node);
+                status.timeout_ms = connection.timeout_ms;
             }
         }
+
+        // For a relayed session, the relay's data takes precedence over that of `cons`.
         let now = self.timeline_now_us();
         for (id, relayed) in &lock(&self.clients).sessions {
             if relayed.overdue_us(now) == 0 || sessions.contains_key(id) {

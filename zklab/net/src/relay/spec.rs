@@ -218,25 +218,36 @@ impl ClientFault {
                 return Err(format!("unknown operation {op:?}"));
             }
         }
-        if let Some(mode) = self.mode.as_deref().filter(|m| !CREATE_MODES.contains(m)) {
+        if let Some(mode) = self.mode.as_deref()
+            && !CREATE_MODES.contains(&mode)
+        {
             return Err(unknown_name_message("create mode", mode, &CREATE_MODES));
         }
+
         let mut paths = self.path.iter().chain(&self.owner);
         if let Some(path) = paths.find(|path| !path.starts_with('/')) {
             return Err(format!("invalid path {path:?}: a path starts with /"));
         }
+
         if self.nth == 0 || self.times == Some(0) {
             return Err("\"nth\" and \"times\" start at 1".to_owned());
         }
+
         let pause_ms = match self.action {
             ClientAction::Pause { ms, .. } => ms,
             _ => None,
         };
-        let optional = [self.action.delay_ms(), pause_ms, self.for_ms];
-        let mut durations = (optional.into_iter().flatten()).chain([self.after_ms, self.outage_ms]);
-        if durations.any(|ms| ms > DURATION_MAX_MS) {
+        let durations = [
+            self.action.delay_ms(),
+            pause_ms,
+            self.for_ms,
+            Some(self.after_ms),
+            Some(self.outage_ms),
+        ];
+        if durations.iter().flatten().any(|ms| *ms > DURATION_MAX_MS) {
             return Err("a duration must be at most 24h".to_owned());
         }
+
         match self.invalid_option_reason() {
             Some(reason) => Err(format!("{} {reason}", self.action.command_keyword())),
             None => Ok(()),
@@ -246,7 +257,9 @@ impl ClientFault {
     /// Returns the reason why the options do not fit the action, if they do not.
     fn invalid_option_reason(&self) -> Option<&'static str> {
         use ClientAction as A;
-        let (action, is_immediate) = (&self.action, self.is_immediate());
+
+        let action = &self.action;
+        let is_immediate = self.is_immediate();
         let names_session = self.session.is_some() || self.owner.is_some();
         let names_client = names_session || self.app.is_some();
         let is_counted = self.nth != 1 || self.times != Self::new(action.clone()).times;
@@ -254,6 +267,7 @@ impl ClientFault {
             action,
             A::DropRequest | A::DropResponse | A::Disconnect | A::Expire
         );
+
         let checks = [
             (
                 self.session.is_some() && self.owner.is_some() || self.all && names_client,
@@ -293,6 +307,7 @@ impl ClientFault {
             ),
             (self.outage_ms > 0 && !closes, "does not accept \"outage\""),
         ];
+
         let found = checks.into_iter().find(|(is_misused, _)| *is_misused);
         found.map(|(_, reason)| reason)
     }
@@ -329,18 +344,26 @@ impl fmt::Display for ClientFault {
             (_, 0) => format!("{}s", ms / 1000),
             _ => format!("{ms}ms"),
         };
-        let mut for_ms = self.for_ms;
+
         match (&self.action, self.action.delay_ms()) {
             (action, Some(ms)) => write!(f, "{} {}", action.name().replace('-', " "), time(ms))?,
             (ClientAction::Route { to }, _) => write!(f, "route {to}")?,
             (action, _) => f.write_str(action.name())?,
         }
-        let mut words = Vec::from_iter((!self.ops.is_empty()).then(|| self.ops.join(",")));
-        words.extend(self.path.clone());
-        let mut expires = false;
-        if let ClientAction::Pause { ms, expire } = self.action {
-            (for_ms, expires) = (ms, expire);
+
+        if !self.ops.is_empty() {
+            write!(f, " {}", self.ops.join(","))?;
         }
+        if let Some(path) = &self.path {
+            write!(f, " {path}")?;
+        }
+
+        // For a pause, `for` is the length of the pause instead of the lifetime of the rule.
+        let (for_ms, expires) = match self.action {
+            ClientAction::Pause { ms, expire } => (ms, expire),
+            _ => (self.for_ms, false),
+        };
+
         let flags = [
             ("watch", self.watch == Some(true)),
             ("no-watch", self.watch == Some(false)),
@@ -350,7 +373,12 @@ impl fmt::Display for ClientFault {
             ("all", self.all),
             ("expire", expires),
         ];
-        words.extend((flags.iter().filter(|(_, is_set)| *is_set)).map(|(w, _)| (*w).to_owned()));
+        for (flag, is_set) in flags {
+            if is_set {
+                write!(f, " {flag}")?;
+            }
+        }
+
         let times = self.times.map_or("all".to_owned(), |n| n.to_string());
         let has_times = self.times != Self::new(self.action.clone()).times;
         let options = [
@@ -366,9 +394,11 @@ impl fmt::Display for ClientFault {
             ("for", for_ms.map(time)),
         ];
         for (key, value) in options {
-            words.extend(value.map(|value| format!("{key} {value}")));
+            if let Some(value) = value {
+                write!(f, " {key} {value}")?;
+            }
         }
-        words.iter().try_for_each(|word| write!(f, " {word}"))
+        Ok(())
     }
 }
 

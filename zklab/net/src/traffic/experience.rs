@@ -147,26 +147,36 @@ impl ExperienceCounter {
             if record.kind == TraceKind::Close {
                 session.is_kept_away = record.rule.is_some();
             }
+
             // A session that expires without a connection may belong to a process that has exited,
             // unless a fault has kept its client away.
             session.has_expired |= is_expiry(record) && (record.conn != 0 || session.is_kept_away);
+
             // A client that closes its connection and resumes the session has lost its server.
-            let resumed = session
-                .client_close
-                .take_if(|_| completes_handshake(record));
-            self.closes.extend(resumed);
+            if completes_handshake(record)
+                && let Some(close) = session.client_close.take()
+            {
+                self.closes.push(close);
+            }
         }
+
         let connection = self.connections.entry(record.conn).or_default();
         let xids = &mut connection.pending_xids;
         connection.is_hit |= record.rule.is_some();
-        if record.kind == TraceKind::Open || completes_handshake(record) {
-            connection.lacks_session = !completes_handshake(record);
+
+        if record.kind == TraceKind::Open {
+            connection.lacks_session = true;
+        } else if completes_handshake(record) {
+            connection.lacks_session = false;
         } else if op(record) == "closeSession" && !record.dropped {
             connection.lacks_session = true;
         } else if is_application_request(record) {
             self.counts.requests += 1;
-            self.counts.lost_requests += usize::from(record.dropped);
-            xids.extend((!record.dropped).then_some(record.xid));
+            if record.dropped {
+                self.counts.lost_requests += 1;
+            } else {
+                xids.push(record.xid);
+            }
         } else if record.kind == TraceKind::Response && !record.dropped {
             if let Some(at) = xids.iter().position(|xid| *xid == record.xid) {
                 xids.remove(at);
@@ -185,6 +195,7 @@ impl ExperienceCounter {
                 self.counts.disconnections += 1;
                 self.counts.lost_responses += closed.pending_xids.len();
             } else {
+                // `finish` counts this close only if it falls in the period of a fault.
                 self.closes.push(close);
             }
         }

@@ -18,12 +18,16 @@ pub struct Incident {
 /// Returns the incidents of a trace in time order. The closing of a connection that follows from
 /// another incident is not one.
 pub fn incidents_of(trace: &[TraceRecord]) -> Vec<Incident> {
-    let (mut healthy, mut expired) = (HashSet::new(), HashSet::new());
+    // A session is healthy from a handshake until its next incident or close.
+    let mut healthy = HashSet::new();
+    let mut expired = HashSet::new();
     let mut incidents = Vec::new();
+
     for (index, record) in trace.iter().enumerate() {
         let Some(session) = record.session else {
             continue;
         };
+
         let request = || format!("`{} {}`", op(record), path(record));
         let text = match record.kind {
             TraceKind::Request if record.dropped => format!("the request {} was lost", request()),
@@ -50,6 +54,7 @@ pub fn incidents_of(trace: &[TraceRecord]) -> Vec<Incident> {
                 continue;
             }
         };
+
         healthy.remove(&session);
         incidents.push(Incident { index, text });
     }

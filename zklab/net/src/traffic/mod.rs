@@ -82,6 +82,7 @@ pub fn applied_writes(record: &TraceRecord) -> Vec<AppliedWrite<'_>> {
     if !is_success(record) || !is_write(op(record)) {
         return Vec::new();
     }
+
     if op(record) != "multi" {
         return vec![AppliedWrite {
             op: op(record),
@@ -92,6 +93,7 @@ pub fn applied_writes(record: &TraceRecord) -> Vec<AppliedWrite<'_>> {
             data_hash: record.data_hash,
         }];
     }
+
     let parts = record.ops.iter().map(|part| {
         let path = part.path.as_deref().unwrap_or_default();
         AppliedWrite {

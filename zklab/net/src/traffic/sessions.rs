@@ -23,25 +23,30 @@ pub struct SessionHistory<'t> {
 /// Returns the sessions of a trace in the order of their creation.
 pub fn histories(trace: &[TraceRecord]) -> Vec<SessionHistory<'_>> {
     let mut sessions: Vec<SessionHistory<'_>> = Vec::new();
-    let mut index: HashMap<HexSessionId, usize> = HashMap::new();
+    let mut index_by_id: HashMap<HexSessionId, usize> = HashMap::new();
+    // For each application, the sessions whose reconnect was rejected, until a new session replaces
+    // them.
     let mut rejected: HashMap<&str, Vec<HexSessionId>> = HashMap::new();
+
     for record in trace {
         let Some(id) = record.session.filter(|id| id.0 != 0) else {
             continue;
         };
-        let waiting = rejected.entry(&record.app).or_default();
-        let at = *index.entry(id).or_insert_with(|| {
+
+        let unreplaced = rejected.entry(&record.app).or_default();
+        let index = *index_by_id.entry(id).or_insert_with(|| {
             sessions.push(SessionHistory {
                 id,
                 app: &record.app,
                 records: Vec::new(),
-                replaces: waiting.pop(),
+                replaces: unreplaced.pop(),
             });
             sessions.len() - 1
         });
-        sessions[at].records.push(record);
-        if is_expiry(record) && op(record) == "connect" && !waiting.contains(&id) {
-            waiting.push(id);
+        sessions[index].records.push(record);
+
+        if is_expiry(record) && op(record) == "connect" && !unreplaced.contains(&id) {
+            unreplaced.push(id);
         }
     }
     sessions
@@ -82,13 +87,17 @@ impl Ephemerals {
         let Some(session) = record.session else {
             return;
         };
+
         if is_expiry(record) || op(record) == "closeSession" {
-            for path in self.owned.remove(&session).unwrap_or_default().keys() {
+            let owned = self.owned.remove(&session).unwrap_or_default();
+            for path in owned.keys() {
+                // Another session may have created the same path since.
                 if self.owners.get(path) == Some(&session) {
                     self.owners.remove(path);
                 }
             }
         }
+
         for write in applied_writes(record) {
             if is_ephemeral(write.mode) {
                 self.owners.insert(write.affected_path.to_owned(), session);

@@ -64,9 +64,13 @@ fn lost_response_warnings(
     trace: &[TraceRecord],
     sessions: &[SessionHistory<'_>],
 ) -> Vec<TrafficWarning> {
-    let writes = trace.iter().flat_map(applied_writes);
-    let deletes = writes.filter(|write| write.op == "delete");
-    let deleted: HashSet<&str> = deletes.map(|write| write.path).collect();
+    let deleted: HashSet<&str> = trace
+        .iter()
+        .flat_map(applied_writes)
+        .filter(|write| write.op == "delete")
+        .map(|write| write.path)
+        .collect();
+
     let mut warnings = Vec::new();
     for session in sessions {
         let records = session.records.iter().enumerate();
@@ -75,20 +79,21 @@ fn lost_response_warnings(
             for write in applied_writes(lost) {
                 let mode = write.mode;
                 let (kind, message) = if is_ephemeral(mode) && is_sequential(mode) {
-                    (
-                        WarningKind::OrphanedZnode,
-                        describe_orphaned_znode(&write, later, &deleted),
-                    )
+                    let message = describe_orphaned_znode(&write, later, &deleted);
+                    (WarningKind::OrphanedZnode, message)
                 } else {
                     let message = describe_duplicate_write(trace, lost, &write, later);
                     (WarningKind::DuplicateWrite, message)
                 };
-                warnings.extend(message.map(|message| TrafficWarning {
-                    kind,
-                    path: pattern::of_path(write.path),
-                    message,
-                    t_us: lost.t_us,
-                }));
+
+                if let Some(message) = message {
+                    warnings.push(TrafficWarning {
+                        kind,
+                        path: pattern::of_path(write.path),
+                        message,
+                        t_us: lost.t_us,
+                    });
+                }
             }
         }
     }
@@ -121,6 +126,7 @@ fn describe_orphaned_znode(
 ) -> Option<String> {
     let created = write.affected_path;
     let directory = parent(created);
+
     let mut has_listed = false;
     let mut second = None;
     for record in later {
@@ -131,6 +137,7 @@ fn describe_orphaned_znode(
         if !is_success(record) {
             continue;
         }
+
         has_listed |= targets(record).any(|(op, path)| match op {
             "getChildren" => path == directory,
             "getEphemerals" => created.starts_with(path),
@@ -142,14 +149,17 @@ fn describe_orphaned_znode(
             break;
         }
     }
+
     let has_continued = later.iter().any(|record| is_application_request(record));
-    if deleted.contains(created) || !has_continued || (has_listed && second.is_none()) {
+    let has_recovered = has_listed && second.is_none();
+    if deleted.contains(created) || !has_continued || has_recovered {
         return None;
     }
-    let then = second.map_or_else(
-        || "never looked for it".to_owned(),
-        |second| format!("created {second} instead"),
-    );
+
+    let then = match second {
+        Some(second) => format!("created {second} instead"),
+        None => "never looked for it".to_owned(),
+    };
     Some(format!(
         "orphaned ephemeral znode {created}: the response to its create was lost, and the session \
          {then}. Put a unique id in the name, and search for it after a connection loss"
@@ -169,13 +179,18 @@ fn describe_duplicate_write(
     } else {
         write.path
     };
-    let responses = later.iter().filter(|one| one.kind == TraceKind::Response);
-    let mut related = responses.filter(|one| {
-        let is_check = matches!(op(one), "getChildren" | "getData") && path(one) == target;
-        is_check || path(one) == path(lost)
-    });
-    let retry = related.next()?;
+
+    // If the session checked before it retried, this finds the check, which repeats no write.
+    let retry = later
+        .iter()
+        .filter(|record| record.kind == TraceKind::Response)
+        .find(|record| {
+            let is_read = matches!(op(record), "getChildren" | "getData");
+            let is_check = is_read && path(record) == target;
+            is_check || path(record) == path(lost)
+        })?;
     let second = repeated_write(retry, write)?;
+
     if is_create {
         return Some(format!(
             "write applied twice: the response to the create of {} was lost, and the retry \
@@ -183,19 +198,23 @@ fn describe_duplicate_write(
             write.affected_path, second.affected_path
         ));
     }
+
     // Setting the same data twice is harmless unless it overwrites another session's write.
     let from = trace.partition_point(|record| record.t_us < lost.t_us);
-    let between = trace[from..].iter();
-    let between = between.take_while(|record| record.t_us < retry.t_us);
-    let others = between.filter(|record| record.session != lost.session);
-    let mut overwritten = others.flat_map(applied_writes);
-    let has_overwritten = overwritten.any(|other| other.op == "setData" && other.path == target);
-    (write.op == "setData" && has_overwritten).then(|| {
-        format!(
-            "write applied twice: the response to setData {target} was lost, and the retry \
-             overwrote a newer write of another session. Pass the expected version"
-        )
-    })
+    let has_overwritten = trace[from..]
+        .iter()
+        .take_while(|record| record.t_us < retry.t_us)
+        .filter(|record| record.session != lost.session)
+        .flat_map(applied_writes)
+        .any(|other| other.op == "setData" && other.path == target);
+    if write.op != "setData" || !has_overwritten {
+        return None;
+    }
+
+    Some(format!(
+        "write applied twice: the response to setData {target} was lost, and the retry \
+         overwrote a newer write of another session. Pass the expected version"
+    ))
 }
 
 /// Returns the lock that an ephemeral znode represents: the parent of a sequential znode, or else
@@ -233,6 +252,8 @@ fn stale_lock_holders(
     if sessions.iter().all(|session| session.replaces.is_none()) {
         return Vec::new();
     }
+
+    // First, find how each lock was used, and which locks each expired session lost.
     let key = |record: &TraceRecord| (op(record).to_owned(), pattern::of_path(path(record)));
     let mut locks: HashMap<String, LockUsage> = HashMap::new();
     let mut lost: HashMap<HexSessionId, Vec<String>> = HashMap::new();
@@ -242,22 +263,32 @@ fn stale_lock_holders(
     for record in trace {
         let Some(id) = record.session else { continue };
         let is_unfenced = is_unfenced_write(record, &ephemerals);
-        unfenced.extend(is_unfenced.then_some((record.session, record.conn, record.xid)));
+        if is_unfenced {
+            unfenced.insert((record.session, record.conn, record.xid));
+        }
+
+        // Read an expired session's locks before `observe` removes its znodes.
         if is_expiry(record) {
             let held = ephemerals.owned_by(Some(id)).map(lock_of);
             lost.entry(id).or_default().extend(held);
         }
         ephemerals.observe(record);
+
         for lock in ephemerals.owned_by(Some(id)).map(lock_of) {
             let is_guarded = is_unfenced && parent(path(record)) != lock;
             let usage = locks.entry(lock).or_default();
             usage.contenders.insert(id);
-            usage
-                .writes_under_lock
-                .extend(is_guarded.then(|| key(record)));
+            if is_guarded {
+                usage.writes_under_lock.insert(key(record));
+            }
         }
     }
-    let lifetimes: HashMap<_, _> = sessions.iter().map(|one| (one.id, lifetime(one))).collect();
+
+    // Then examine the writes of each session that replaces an expired one.
+    let lifetimes: HashMap<_, _> = sessions
+        .iter()
+        .map(|session| (session.id, lifetime(session)))
+        .collect();
     let mut warnings = Vec::new();
     for session in sessions {
         let Some(old) = session.replaces else {
@@ -267,12 +298,18 @@ fn stale_lock_holders(
             let Some(usage) = locks.get(lock) else {
                 continue;
             };
+
             // The client's own earlier and later sessions do not contend with it.
-            let (from_us, to_us) = (lifetimes[&old].0, lifetimes[&session.id].1);
+            let (from_us, _) = lifetimes[&old];
+            let (_, to_us) = lifetimes[&session.id];
             let is_contended = usage.contenders.iter().any(|id| {
                 let overlaps = |other: &(u64, u64)| other.0 <= to_us && from_us <= other.1;
                 ![old, session.id].contains(id) && lifetimes.get(id).is_some_and(overlaps)
             });
+            if !is_contended {
+                continue;
+            }
+
             let records = session.records.iter();
             let mut unlocked = records.take_while(|record| !is_acquisition(record, lock));
             let stale = unlocked.find(|record| {
@@ -280,7 +317,9 @@ fn stale_lock_holders(
                     && unfenced.contains(&(record.session, record.conn, record.xid))
                     && usage.writes_under_lock.contains(&key(record))
             });
-            warnings.extend(stale.filter(|_| is_contended).map(|write| TrafficWarning {
+            let Some(write) = stale else { continue };
+
+            warnings.push(TrafficWarning {
                 kind: WarningKind::StaleLockHolder,
                 path: pattern::of_path(path(write)),
                 message: format!(
@@ -291,7 +330,7 @@ fn stale_lock_holders(
                     path(write)
                 ),
                 t_us: write.t_us,
-            }));
+            });
         }
     }
     warnings
@@ -313,8 +352,12 @@ fn is_acquisition(record: &TraceRecord, lock: &str) -> bool {
 
 /// Finds applications that retry failed connections without a pause.
 fn reconnect_loops(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
-    let connected = trace.iter().filter(|record| completes_handshake(record));
-    let connected: HashSet<u64> = connected.map(|record| record.conn).collect();
+    let connected: HashSet<u64> = trace
+        .iter()
+        .filter(|record| completes_handshake(record))
+        .map(|record| record.conn)
+        .collect();
+
     let mut live: HashMap<&str, HashSet<Option<HexSessionId>>> = HashMap::new();
     // For each application, the time of each failed attempt and the number of its sessions then.
     let mut failures: BTreeMap<&str, Vec<(u64, usize)>> = BTreeMap::new();
@@ -332,13 +375,17 @@ fn reconnect_loops(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
             attempts.push((record.t_us, sessions.len().max(1)));
         }
     }
-    let find_loop = |(app, attempts): (&str, Vec<(u64, usize)>)| {
-        attempts
-            .iter()
-            .enumerate()
-            .find_map(|(at, (t_us, sessions))| {
-                let count = attempts[at..].partition_point(|(end, _)| *end < t_us + LOOP_WINDOW_US);
-                (count >= LOOP_ATTEMPTS * sessions).then(|| TrafficWarning {
+
+    let mut warnings = Vec::new();
+    for (app, attempts) in failures {
+        for (index, &(start_us, sessions)) in attempts.iter().enumerate() {
+            let end_us = start_us + LOOP_WINDOW_US;
+            let count = attempts[index..].partition_point(|(t_us, _)| *t_us < end_us);
+            if count < LOOP_ATTEMPTS * sessions {
+                continue;
+            }
+
+            warnings.push(TrafficWarning {
                 kind: WarningKind::ReconnectLoop,
                 path: app.to_owned(),
                 message: format!(
@@ -346,11 +393,13 @@ fn reconnect_loops(trace: &[TraceRecord]) -> Vec<TrafficWarning> {
                      {} ms. Wait between attempts, and longer after each failure",
                     LOOP_WINDOW_US / 1000
                 ),
-                t_us: *t_us,
-            })
-            })
-    };
-    failures.into_iter().filter_map(find_loop).collect()
+                t_us: start_us,
+            });
+            // Report only the first loop of each application.
+            break;
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]

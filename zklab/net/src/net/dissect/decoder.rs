@@ -94,25 +94,28 @@ impl Decoder {
         } = info;
         let Self {
             flows,
-            observations: seen,
+            observations,
         } = self;
-        let mut emit = |what, bytes| seen.push(observation(at_us, key, what, bytes, None));
+        let mut emit = |what, bytes| observations.push(observation(at_us, key, what, bytes, None));
+
         if flags & SYN != 0 {
-            let first = seq.wrapping_add(1);
+            let first_seq = seq.wrapping_add(1);
             let is_retransmit = flows
                 .get(&key)
-                .is_some_and(|flow| flow.next_seq() == Some(first));
+                .is_some_and(|flow| flow.next_seq() == Some(first_seq));
             if !is_retransmit {
                 evict_if_full(flows);
                 flows.insert(
                     key,
-                    Flow::from_start(key.is_election(), key.sender_is_initiator(), first),
+                    Flow::from_start(key.is_election(), key.sender_is_initiator(), first_seq),
                 );
                 if flags & ACK == 0 {
                     emit(ObservationKind::Opened, 0);
                 }
             }
         }
+
+        // A segment without data matters only if it closes a tracked flow.
         if payload.is_empty() {
             if flags & (FIN | RST) == 0 || !flows.contains_key(&key) {
                 return FeedResult::Consumed;
@@ -124,20 +127,23 @@ impl Decoder {
             .entry(key)
             .or_insert_with(|| Flow::mid_stream(key.is_election()));
         flow.last_segment_us = at_us;
+
         if !payload.is_empty() {
-            let seq = seq.wrapping_add(u32::from(flags & SYN != 0));
-            if let stopped @ FeedResult::StoppedByFilter(_) =
-                flow.feed(seq, payload, filter, &mut emit)
-            {
-                return stopped;
+            // A SYN takes one sequence number.
+            let payload_seq = seq.wrapping_add(u32::from(flags & SYN != 0));
+            let result = flow.feed(payload_seq, payload, filter, &mut emit);
+            if matches!(result, FeedResult::StoppedByFilter(_)) {
+                return result;
             }
         }
-        let end = seq.wrapping_add(payload.len() as u32);
+
+        let end_seq = seq.wrapping_add(payload.len() as u32);
         if flags & RST != 0 {
-            flow.close(CloseKind::Rst, end, &mut emit);
+            flow.close(CloseKind::Rst, end_seq, &mut emit);
         } else if flags & FIN != 0 {
-            flow.close(CloseKind::Fin, end, &mut emit);
+            flow.close(CloseKind::Fin, end_seq, &mut emit);
         } else if flow.is_closing() {
+            // The FIN may have overtaken this segment.
             flow.close_if_drained(CloseKind::Fin, &mut emit);
         }
         FeedResult::Consumed

@@ -56,6 +56,15 @@ impl BlockedFlow {
     }
 }
 
+/// Position in a flow from which data is withheld.
+#[derive(Clone, Copy)]
+struct StopPoint {
+    /// Sequence number of the first withheld byte.
+    seq: u32,
+    /// Id of the matching rule, or `None` if the flow only waits for missing bytes.
+    rule_id: Option<u32>,
+}
+
 /// Active drop and hold rules, and the data that they withhold.
 #[derive(Debug, Default)]
 pub(super) struct MessageInterceptor {
@@ -89,6 +98,8 @@ impl MessageInterceptor {
     /// Removes a rule and returns the frames to deliver as a result.
     pub(super) fn remove_rule(&mut self, id: u32) -> Vec<ReleasedFrame> {
         self.rules.retain(|active| active.rule.id != id);
+
+        // A flow that only waits for missing bytes is released when the last rule is removed.
         let no_rules = self.rules.is_empty();
         let mut keys: Vec<FlowKey> = self
             .blocked
@@ -97,12 +108,15 @@ impl MessageInterceptor {
             .map(|(key, _)| *key)
             .collect();
         keys.sort_unstable();
+
         let mut released = Vec::new();
         for key in keys {
             let Some(flow) = self.blocked.remove(&key) else {
                 continue;
             };
-            let (from, to) = (usize::from(key.from), usize::from(key.to));
+            let from = usize::from(key.from);
+            let to = usize::from(key.to);
+
             if flow.holds_instead_of_dropping || flow.rule_id.is_none() {
                 released.extend(flow.frames.into_iter().map(|(_, frame)| ReleasedFrame {
                     from,
@@ -111,22 +125,20 @@ impl MessageInterceptor {
                     is_generated_rst: false,
                 }));
             } else if let Some(segment) = Segment::parse(&flow.rst_template_frame) {
-                let inject = |from, to, frame| ReleasedFrame {
+                // The receiver must never see the dropped message, so reset both ends.
+                let template = &flow.rst_template_frame;
+                released.push(ReleasedFrame {
                     from,
                     to,
-                    frame,
+                    frame: segment.rst_to_receiver(template, flow.first_withheld_seq),
                     is_generated_rst: true,
-                };
-                released.push(inject(
-                    from,
-                    to,
-                    segment.rst_to_receiver(&flow.rst_template_frame, flow.first_withheld_seq),
-                ));
-                released.push(inject(
-                    to,
-                    from,
-                    segment.rst_to_sender(&flow.rst_template_frame),
-                ));
+                });
+                released.push(ReleasedFrame {
+                    from: to,
+                    to: from,
+                    frame: segment.rst_to_sender(template),
+                    is_generated_rst: true,
+                });
             }
         }
         released
@@ -145,6 +157,9 @@ impl MessageInterceptor {
             // A new connection reuses the ports.
             self.blocked.remove(&key);
         }
+
+        // On a flow that a rule already blocks, a truncated copy still carries the acknowledgement,
+        // which the other direction needs.
         if let Some(flow) = self.blocked.get_mut(&key)
             && flow.rule_id.is_some()
         {
@@ -156,12 +171,15 @@ impl MessageInterceptor {
             }
             return vec![segment.copy_truncated_at(frame, flow.first_withheld_seq)];
         }
-        let (from, to) = (usize::from(key.from), usize::from(key.to));
+
+        let from = usize::from(key.from);
+        let to = usize::from(key.to);
         let is_blocked = self.blocked.contains_key(&key);
         if !is_blocked && !self.rules.iter().any(|active| active.applies_to(from, to)) {
             decoder.feed(info, segment.payload(frame));
             return vec![frame.to_vec()];
         }
+
         let mut blocked = self.blocked.remove(&key).unwrap_or_else(|| BlockedFlow {
             first_withheld_seq: segment.seq,
             rule_id: None,
@@ -170,31 +188,36 @@ impl MessageInterceptor {
             bytes: 0,
             rst_template_frame: Vec::new(),
         });
-        let before = is_blocked.then_some(blocked.first_withheld_seq);
+        let delivered_until = is_blocked.then_some(blocked.first_withheld_seq);
         blocked.rst_template_frame = frame.to_vec();
         blocked.buffer(*segment, frame);
-        self.release_buffered_frames(decoder, info, blocked, before)
+        self.release_buffered_frames(decoder, info, blocked, delivered_until)
     }
 
     /// Decodes the buffered frames until a gap or a matching message, and returns the frames to
-    /// deliver. Data before the sequence number `before` has already been delivered.
+    /// deliver. Data before the sequence number `delivered_until` has already been delivered.
     fn release_buffered_frames(
         &mut self,
         decoder: &mut Decoder,
         info: SegmentInfo,
         mut blocked: BlockedFlow,
-        before: Option<u32>,
+        delivered_until: Option<u32>,
     ) -> Vec<Vec<u8>> {
         let key = info.key;
-        let (from, to) = (usize::from(key.from), usize::from(key.to));
+        let from = usize::from(key.from);
+        let to = usize::from(key.to);
         let frames = std::mem::take(&mut blocked.frames);
         blocked.bytes = 0;
+
         let mut stop = None;
         for (segment, frame) in &frames {
             let next = decoder.flow(key).and_then(|flow| flow.next_seq());
             stop = match next {
                 Some(next) if segment.len() > 0 && seq_diff(segment.seq, next) > 0 => {
-                    Some((next, None))
+                    Some(StopPoint {
+                        seq: next,
+                        rule_id: None,
+                    })
                 }
                 _ => self.match_frame(decoder, info, segment, frame, (from, to)),
             };
@@ -202,40 +225,46 @@ impl MessageInterceptor {
                 break;
             }
         }
-        if stop.is_none_or(|(_, rule_id)| rule_id.is_none())
+
+        // No rule can match an incomplete header, so its message waits for the remaining bytes.
+        if stop.is_none_or(|stop| stop.rule_id.is_none())
             && let Some(flow) = decoder.flow(key)
             && let Some(seq) = flow.partial_header_seq()
         {
             flow.rewind(seq);
-            stop = Some((seq, None));
+            stop = Some(StopPoint { seq, rule_id: None });
         }
-        let mut out = Vec::new();
+
+        // Deliver the data before the stop, and buffer the rest again.
+        let mut released = Vec::new();
         for (segment, frame) in frames {
-            let Some((seq, _)) = stop.filter(|(seq, _)| segment.has_data_or_close_from(*seq))
-            else {
-                out.push(frame);
+            let Some(stop) = stop.filter(|stop| segment.has_data_or_close_from(stop.seq)) else {
+                released.push(frame);
                 continue;
             };
-            let part = segment.copy_truncated_at(&frame, seq);
-            let is_new = before.is_none_or(|before| seq_diff(seq, before) > 0);
+            let part = segment.copy_truncated_at(&frame, stop.seq);
+            let is_new = delivered_until.is_none_or(|until| seq_diff(stop.seq, until) > 0);
             if is_new && Segment::parse(&part).is_some_and(|part| part.len() > 0) {
-                out.push(part);
+                released.push(part);
             }
             blocked.buffer(segment, &frame);
         }
-        if let Some((seq, rule_id)) = stop {
+
+        if let Some(StopPoint { seq, rule_id }) = stop {
             blocked.first_withheld_seq = seq;
             blocked.rule_id = rule_id;
             if let Some(id) = rule_id {
-                blocked.holds_instead_of_dropping =
-                    self.rules.iter().any(|a| a.rule.id == id && a.rule.hold);
+                blocked.holds_instead_of_dropping = self
+                    .rules
+                    .iter()
+                    .any(|active| active.rule.id == id && active.rule.hold);
                 if !blocked.holds_instead_of_dropping {
                     blocked.frames.clear();
                 }
             }
             self.blocked.insert(key, blocked);
         }
-        out
+        released
     }
 
     /// Decodes one in-order frame. If a rule matches, returns the first withheld sequence number
@@ -247,7 +276,7 @@ impl MessageInterceptor {
         segment: &Segment,
         frame: &[u8],
         (from, to): (usize, usize),
-    ) -> Option<(u32, Option<u32>)> {
+    ) -> Option<StopPoint> {
         let mut matched = None;
         let rules = &mut self.rules;
         let mut filter = |header: &MessageHeader| {
@@ -259,15 +288,20 @@ impl MessageInterceptor {
             }
             matched.is_some()
         };
+
         let current = SegmentInfo {
             seq: segment.seq,
             flags: segment.flags,
             ..info
         };
         let result = decoder.feed_filtered(current, segment.payload(frame), &mut filter);
-        if let (FeedResult::StoppedByFilter(seq), Some((id, head))) = (result, matched) {
-            decoder.record_withheld(info.at_us, info.key, kind_from_header(head), id);
-            return Some((seq, Some(id)));
+
+        if let (FeedResult::StoppedByFilter(seq), Some((id, header))) = (result, matched) {
+            decoder.record_withheld(info.at_us, info.key, kind_from_header(header), id);
+            return Some(StopPoint {
+                seq,
+                rule_id: Some(id),
+            });
         }
         None
     }

@@ -177,6 +177,7 @@ impl Flow {
         filter: HeaderFilter<'_>,
         emit: ObservationCallback<'_>,
     ) -> Option<i64> {
+        // Servers write whole messages, so resynchronize at a segment that appears to start one.
         if let FlowState::Resyncing(skipped, reason) = &mut self.state {
             if !starts_with_valid_message(self.election, bytes) {
                 *skipped += bytes.len() as u64;
@@ -190,23 +191,25 @@ impl Flow {
             self.state = FlowState::Decoding(Scanner::new(ParserState::at_boundary(self.election)));
             emit(ObservationKind::Missed, 0);
         }
+
         let FlowState::Decoding(scanner) = &mut self.state else {
             return None;
         };
         let has_decoded = &mut self.has_decoded;
         let result = scanner.feed(bytes, |item, length| {
             match item {
-                ScanItem::Header(head) if filter(&head) => return ControlFlow::Break(()),
-                ScanItem::End(what) => {
+                ScanItem::Header(header) if filter(&header) => return ControlFlow::Break(()),
+                ScanItem::End(observation) => {
                     *has_decoded = true;
-                    if let Some(what) = what {
-                        emit(what, length);
+                    if let Some(observation) = observation {
+                        emit(observation, length);
                     }
                 }
                 ScanItem::Header(_) | ScanItem::Nothing => {}
             }
             ControlFlow::Continue(())
         });
+
         match result {
             ScanResult::Consumed => None,
             ScanResult::StoppedByCallback(begin) => Some(begin),

@@ -82,32 +82,37 @@ impl QuorumParserState {
     }
 
     fn on_header(&mut self, bytes: &[u8]) -> Result<ScanStep, ScanError> {
-        let (kind, zxid, length) = (i32_at(bytes, 0), i64_at(bytes, 4), i32_at(bytes, 12));
+        let kind = i32_at(bytes, 0);
+        let zxid = i64_at(bytes, 4);
+        let length = i32_at(bytes, 12);
         if !(packet::REQUEST..=packet::INFORMANDACTIVATE).contains(&kind) {
             return Err("unknown packet type");
         }
         let length = checked_length(length, "invalid payload length")?;
+
         let fields = PacketFields {
             kind,
             zxid,
             first_payload_number: None,
         };
-        let kept = match kind {
+
+        // Of all payloads, only the epoch of an ACKEPOCH and the sid of a learner are decoded.
+        let first_field_bytes = match kind {
             packet::ACKEPOCH if length >= 4 => 4,
             packet::FOLLOWERINFO | packet::OBSERVERINFO if length >= 8 => 8,
             _ => 0,
         };
-        let (skip, want) = if kept > 0 {
+        let (skip, want) = if first_field_bytes > 0 {
             *self = Self::PayloadFirstField(fields, length);
-            (0, kept)
+            (0, first_field_bytes)
         } else {
             *self = Self::IdentityCount(fields);
             (u64::from(length), 4)
         };
-        let name = MessageType::Packet(kind);
+
         Ok(ScanStep {
             item: ScanItem::Header(MessageHeader {
-                message_type: name,
+                message_type: MessageType::Packet(kind),
                 zxid,
             }),
             skip,

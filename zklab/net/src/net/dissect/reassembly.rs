@@ -65,29 +65,35 @@ impl Reassembler {
     /// [`Self::pop_buffered`].
     pub(super) fn offer(&mut self, seq: u32, payload: &[u8]) -> SegmentOrder {
         let next = *self.next.get_or_insert(seq);
-        let before = seq_diff(next, seq);
-        if let Ok(skip) = usize::try_from(before) {
+
+        // The overlap is negative if the segment starts after a gap.
+        let overlap = seq_diff(next, seq);
+        if let Ok(skip) = usize::try_from(overlap) {
             if skip >= payload.len() {
                 return SegmentOrder::Duplicate;
             }
             self.next = Some(seq.wrapping_add(payload.len() as u32));
             return SegmentOrder::InOrder(skip);
         }
-        if self
+
+        let is_buffered = self
             .buffered
             .iter()
-            .any(|(other, bytes)| *other == seq && bytes.len() >= payload.len())
-        {
+            .any(|(other, bytes)| *other == seq && bytes.len() >= payload.len());
+        if is_buffered {
             return SegmentOrder::Buffered;
         }
+
         self.buffered.push((seq, payload.to_vec()));
         self.buffered_bytes += payload.len();
         if self.buffered_bytes <= BUFFERED_BYTES_MAX && self.buffered.len() <= BUFFERED_SEGMENTS_MAX
         {
             return SegmentOrder::Buffered;
         }
-        let first = self.buffered.iter().map(|(seq, _)| *seq);
-        self.next = first.min_by_key(|seq| seq_diff(*seq, next));
+
+        // The buffer has overflowed, so continue with the earliest buffered segment.
+        let starts = self.buffered.iter().map(|(seq, _)| *seq);
+        self.next = starts.min_by_key(|seq| seq_diff(*seq, next));
         SegmentOrder::GapSkipped
     }
 
@@ -98,12 +104,14 @@ impl Reassembler {
             return None;
         }
         let next = self.next?;
+
         let mut found = None;
-        let mut bytes = 0;
+        let mut kept_bytes = 0;
         self.buffered.retain_mut(|(seq, payload)| {
             let skip = seq_diff(next, *seq);
             let Ok(skip) = usize::try_from(skip) else {
-                bytes += payload.len();
+                // This segment still follows a gap.
+                kept_bytes += payload.len();
                 return true;
             };
             if skip < payload.len() && found.is_none() {
@@ -111,12 +119,16 @@ impl Reassembler {
                 found = Some(std::mem::take(payload));
                 return false;
             }
+
             // Discard a consumed segment, but keep one that may extend past the one just found.
             let keep = skip < payload.len();
-            bytes += if keep { payload.len() } else { 0 };
+            if keep {
+                kept_bytes += payload.len();
+            }
             keep
         });
-        self.buffered_bytes = bytes;
+        self.buffered_bytes = kept_bytes;
+
         let found = found?;
         self.next = Some(next.wrapping_add(found.len() as u32));
         Some(found)

@@ -64,22 +64,23 @@ impl ActiveRule {
         if !is_match {
             return false;
         }
+
         let link = (from, to);
-        let index = match self
-            .match_counts_by_link
-            .iter()
-            .position(|(other, _)| *other == link)
-        {
+        let counts = &mut self.match_counts_by_link;
+        let index = match counts.iter().position(|(other, _)| *other == link) {
             Some(index) => index,
             None => {
-                self.match_counts_by_link.push((link, 0));
-                self.match_counts_by_link.len() - 1
+                counts.push((link, 0));
+                counts.len() - 1
             }
         };
-        let count = &mut self.match_counts_by_link[index].1;
+        let (_, count) = &mut counts[index];
         *count += 1;
+
         let withhold = *count >= self.rule.nth;
-        self.withheld += u32::from(withhold);
+        if withhold {
+            self.withheld += 1;
+        }
         withhold
     }
 }

@@ -156,6 +156,8 @@ impl Scanner {
             if self.skip > 0 || (rest.is_empty() && self.buffer.len() < self.want) {
                 return ScanResult::Consumed;
             }
+
+            // Parse in place, and copy only a field that is split across chunks.
             let missing = self.want - self.buffer.len();
             let step = if self.buffer.is_empty() && rest.len() >= self.want {
                 self.parser_state.on_bytes(&rest[..self.want])
@@ -171,19 +173,21 @@ impl Scanner {
             rest = &rest[missing..];
             self.message_bytes_consumed += missing as u64;
             self.buffer.clear();
+
             let step = match step {
                 Ok(step) => step,
                 Err(error) => return ScanResult::Invalid(error),
             };
             self.skip = step.skip;
             self.want = step.want;
-            let flow = match step.item {
+
+            let decision = match step.item {
                 ScanItem::Nothing => ControlFlow::Continue(()),
                 item => emit(item, self.message_bytes_consumed),
             };
             match step.item {
                 ScanItem::End(_) => self.message_bytes_consumed = 0,
-                ScanItem::Header(_) if flow.is_break() => {
+                ScanItem::Header(_) if decision.is_break() => {
                     let read = (bytes.len() - rest.len()) as i64;
                     let begin = read - self.message_bytes_consumed.cast_signed();
                     self.restart();

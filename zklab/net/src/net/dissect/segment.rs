@@ -45,36 +45,43 @@ impl Segment {
     /// frame.
     pub(super) fn parse(frame: &[u8]) -> Option<Self> {
         let packet = frame.get(VIRTIO_HEADER..)?;
-        let first = *packet.first()?;
+        let version_and_length = *packet.first()?;
         // Ignore all IP fragments: only the first has ports, and TCP sends none.
         let is_unfragmented = u16::from_be_bytes([*packet.get(6)?, *packet.get(7)?]) & 0x3fff == 0;
-        if first >> 4 != 4 || *packet.get(9)? != IP_PROTOCOL_TCP || !is_unfragmented {
+        if version_and_length >> 4 != 4 || *packet.get(9)? != IP_PROTOCOL_TCP || !is_unfragmented {
             return None;
         }
-        let tcp = VIRTIO_HEADER + usize::from(first & 15) * 4;
-        let header = frame.get(tcp..tcp + TCP_HEADER)?;
-        let short = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-        let (from_port, to_port) = (short(0), short(2));
+
+        let tcp_start = VIRTIO_HEADER + usize::from(version_and_length & 15) * 4;
+        let header = frame.get(tcp_start..tcp_start + TCP_HEADER)?;
+        let u16_at = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
+        let from_port = u16_at(0);
+        let to_port = u16_at(2);
         let is_server_port = |port| port == QUORUM_PORT || port == ELECTION_PORT;
         if !is_server_port(from_port) && !is_server_port(to_port) {
             return None;
         }
-        let long = |at: usize| u32::from(short(at)) << 16 | u32::from(short(at + 2));
-        let payload = tcp + usize::from(header[12] >> 4) * 4;
+
+        let payload_start = tcp_start + usize::from(header[12] >> 4) * 4;
         // The length in the IP header is 0 if the packet is too large for that field.
         let length = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
         let end = match length {
             0 => frame.len(),
             length => frame.len().min(VIRTIO_HEADER + length),
         };
-        (payload >= tcp + TCP_HEADER && payload <= end).then_some(Self {
+        if payload_start < tcp_start + TCP_HEADER || payload_start > end {
+            return None;
+        }
+
+        let u32_at = |at: usize| u32::from(u16_at(at)) << 16 | u32::from(u16_at(at + 2));
+        Some(Self {
             from_port,
             to_port,
-            seq: long(4),
-            ack: long(8),
+            seq: u32_at(4),
+            ack: u32_at(8),
             flags: header[13],
-            tcp_start: tcp,
-            payload_start: payload,
+            tcp_start,
+            payload_start,
             end,
         })
     }

@@ -216,12 +216,14 @@ impl Tap {
         if !segment.has_valid_checksum(frame) {
             return TapAction::Forward;
         }
+
         let is_idle = self.interceptor.has_no_rules_or_held_data();
         // Pure ACKs matter only while a rule is active: on a blocked flow, their sequence number
         // must be rewritten.
         if is_idle && !segment.affects_stream() {
             return TapAction::Forward;
         }
+
         let info = SegmentInfo {
             at_us: now_us(),
             key: FlowKey::new(from, to, &segment),
@@ -234,13 +236,17 @@ impl Tap {
             self.shared.wake(queue);
             return TapAction::Forward;
         }
+
+        // A rule may withhold this segment, so decode it here instead of in the decoder thread.
         let mut decoder = self.shared.decoder();
         let frames = self
             .interceptor
             .filter_frame(&mut decoder, info, &segment, frame);
         drop(decoder);
+
         let mut queue = self.shared.queue();
-        (queue.has_unreported_observations, queue.urgent) = (true, true);
+        queue.has_unreported_observations = true;
+        queue.urgent = true;
         self.shared.wake(queue);
         TapAction::Replace(frames)
     }
@@ -285,20 +291,27 @@ fn run_decoder(shared: &TapState, mut sink: impl FnMut(&[Observation])) {
         }
         let stop = queue.stop;
         drop(queue);
+
         if !stop {
             shared.wait_for_batch(delay);
         }
+
+        // Swap the queue out, so that the emulator can keep filling it during the decoding.
         let mut decoder = shared.decoder();
         std::mem::swap(&mut *shared.queue(), &mut batch);
         batch.drain(&mut decoder);
-        (batch.has_unreported_observations, batch.urgent) = (false, false);
+        batch.has_unreported_observations = false;
+        batch.urgent = false;
         let observations = decoder.take_observations();
         drop(decoder);
+
+        // Each batch takes a CPU from a server, so batches grow during normal operation.
         delay = if observations.iter().all(is_broadcast_phase_message) {
             (delay * 2).min(BATCH_DELAY_MAX)
         } else {
             BATCH_DELAY_MIN
         };
+
         sink(&observations);
         if stop || std::mem::take(&mut batch.stop) {
             return;

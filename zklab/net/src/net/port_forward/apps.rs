@@ -42,37 +42,48 @@ impl AppPorts {
         is_link_cut: bool,
     ) -> Vec<String> {
         let mut errors = Vec::new();
-        let mut listening = listening_addresses(&self.diag).unwrap_or_else(|error| {
+        let addresses = listening_addresses(&self.diag).unwrap_or_else(|error| {
             errors.push(format!(
                 "failed to list the application's ports, so the host cannot reach them: {error}; \
                  use --net proxy"
             ));
             Vec::new()
         });
-        listening.retain(|one| one.ip().is_unspecified() || one.ip() == self.address);
-        let listening = BTreeSet::from_iter(listening.iter().map(|one| one.port()));
+
+        // As on a real host, a port on the application's 127.0.0.1 stays private.
+        let listening: BTreeSet<u16> = addresses
+            .iter()
+            .filter(|address| address.ip().is_unspecified() || address.ip() == self.address)
+            .map(|address| address.port())
+            .collect();
+
         let forwarded = BTreeSet::from_iter(self.ports.keys().copied());
         for &port in listening.difference(&forwarded) {
             let target = SocketAddrV4::new(self.address, port);
             match GatedListener::bind(target.into()) {
-                Ok(listener) => drop(
-                    self.ports
-                        .insert(port, forward(forwarder, listener, target)),
-                ),
+                Ok(listener) => {
+                    let forwarding = forward(forwarder, listener, target);
+                    self.ports.insert(port, forwarding);
+                }
                 Err(error) => errors.push(format!(
                     "programs outside the lab cannot reach {target}: {error}; use another port, \
                      or run them with `zklab exec`"
                 )),
             }
         }
-        for (port, forwarded) in &self.ports {
+
+        // A port stays bound, and refuses connections while the application does not listen.
+        for (port, forwarding) in &self.ports {
             let status = PortStatus {
                 is_down: !listening.contains(port),
                 is_link_cut,
                 ..PortStatus::default()
             };
-            (forwarded.status).send_if_modified(|old| std::mem::replace(old, status) != status);
+            forwarding
+                .status
+                .send_if_modified(|old| std::mem::replace(old, status) != status);
         }
+
         errors.retain(|error| self.reported.insert(error.clone()));
         errors
     }

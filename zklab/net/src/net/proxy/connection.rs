@@ -230,6 +230,8 @@ impl ProxiedConnection {
         if segment.flags & RST != 0 {
             return receiver.reset();
         }
+
+        // A frame carries only the low 32 bits of its sequence number.
         let ahead = segment.seq.wrapping_sub(receiver.next_received as u32);
         let seq = receiver
             .next_received
@@ -241,6 +243,8 @@ impl ProxiedConnection {
                 *known = frame.to_vec();
             }
         }
+
+        // Pass on the frames that no longer follow a gap, without the bytes already received.
         while let Some(first) = receiver.out_of_order.first_entry()
             && let Some(overlap) = receiver.next_received.checked_sub(*first.key())
         {
@@ -251,6 +255,8 @@ impl ProxiedConnection {
             receiver.next_received += segment.sequence_length().saturating_sub(overlap);
             receiver.has_received_fin |= segment.flags & FIN != 0;
         }
+
+        // A remaining gap lets the sender retransmit before its timeout.
         if !receiver.out_of_order.is_empty() {
             for lost in &mut self.sides[1 - side].lost {
                 lost.gap_seen_ns.get_or_insert(now_ns);
@@ -268,6 +274,7 @@ impl ProxiedConnection {
         outbox: &mut Outbox,
         now_ns: u64,
     ) -> Option<u64> {
+        // Connect to the server only once the SYN has crossed the link.
         let server = &self.sides[1];
         if server.next_received > 0 && server.next_sent == 0 && !server.is_output_closed {
             match self.connect_to_server(epoll) {
@@ -276,27 +283,37 @@ impl ProxiedConnection {
             }
         }
         self.sides.iter_mut().for_each(Side::flush);
+
         let faults = [0, 1].map(|side| self.ends.faults(matrix, side));
         let is_cut = faults.iter().any(|link| link.cut);
         let mut next_ns = u64::MAX;
         for side in [0, 1] {
-            let (sender, endpoint) = (&mut self.sides[side], self.ends.endpoints[side]);
+            let sender = &mut self.sides[side];
+            let endpoint = self.ends.endpoints[side];
             sender.update_stall(is_cut, now_ns);
+
             let delays_ns = [side, 1 - side].map(|side| delay_ns(&faults[side]));
-            let due = (sender.lost).extract_if(.., |lost| lost.due_ns(delays_ns) <= now_ns);
+            let due = sender
+                .lost
+                .extract_if(.., |lost| lost.due_ns(delays_ns) <= now_ns);
             outbox.extend(due.map(|lost| (endpoint, lost.frame)));
-            if self.read(side, &faults[side], buffer, outbox) {
+
+            let has_sent_data = self.read(side, &faults[side], buffer, outbox);
+            if has_sent_data {
                 next_ns = now_ns;
-                let stalls_at_ns = &mut self.sides[side].stalls_at_ns;
-                *stalls_at_ns =
-                    stalls_at_ns.or(is_cut.then_some(now_ns + RETRANSMISSION_TIMEOUT_NS));
+                if is_cut {
+                    let stalls_at_ns = now_ns + RETRANSMISSION_TIMEOUT_NS;
+                    self.sides[side].stalls_at_ns.get_or_insert(stalls_at_ns);
+                }
             }
             self.close_if_finished(side, outbox);
+
             let sender = &self.sides[side];
             let stall = sender.stalls_at_ns.filter(|_| !sender.is_stalled);
-            let timers = sender.lost.iter().map(|lost| lost.due_ns(delays_ns));
-            next_ns = timers.chain(stall).fold(next_ns, u64::min);
+            let retransmissions = sender.lost.iter().map(|lost| lost.due_ns(delays_ns));
+            next_ns = retransmissions.chain(stall).fold(next_ns, u64::min);
         }
+
         (next_ns < u64::MAX).then_some(next_ns)
     }
 
@@ -308,31 +325,35 @@ impl ProxiedConnection {
         buffer: &mut [u8],
         outbox: &mut Outbox,
     ) -> bool {
-        let (sender, receiver) = (&self.sides[side], &self.sides[1 - side]);
+        let sender = &self.sides[side];
+        let receiver = &self.sides[1 - side];
+
+        // Limit the read to the whole segments that fit in the window.
         let in_flight = sender.next_sent.saturating_sub(receiver.next_received);
         let space = window_bytes(link).saturating_sub(in_flight) as usize;
         let space = (space - space % SEGMENT_BYTES).min(buffer.len());
+
         let is_open = sender.next_received > 0 && !sender.has_sent_fin && !sender.is_stalled;
         let can_send = is_open && space > 0 && receiver.output.len() < BUFFER_BYTES;
-        let Some(mut socket) = sender
-            .socket
-            .as_ref()
-            .filter(|_| can_send && sender.is_readable)
-        else {
+        if !can_send || !sender.is_readable {
+            return false;
+        }
+        let Some(mut socket) = sender.socket.as_ref() else {
             return false;
         };
+
         match socket.read(&mut buffer[..space]) {
             Ok(0) if !sender.has_write_failed => {
                 self.sides[side].has_sent_fin = true;
                 self.send(side, FIN | ACK, &[], outbox);
             }
             Ok(count @ 1..) => {
-                let size = if link.has_per_packet_faults() {
+                let payload_bytes = if link.has_per_packet_faults() {
                     SEGMENT_BYTES
                 } else {
                     count
                 };
-                for payload in buffer[..count].chunks(size) {
+                for payload in buffer[..count].chunks(payload_bytes) {
                     self.send(side, ACK, payload, outbox);
                 }
                 return true;

@@ -71,12 +71,14 @@ impl ProxyNetwork {
         let context = || "cannot start the proxy".to_owned();
         let subnet = SubnetClaim::claim()?;
         let routes = Arc::new(Routes::new().doing(context)?);
-        let mut library =
-            File::from(memfd_create("zklab-preload", MFdFlags::MFD_CLOEXEC).doing(context)?);
+
+        let memfd = memfd_create("zklab-preload", MFdFlags::MFD_CLOEXEC).doing(context)?;
+        let mut library = File::from(memfd);
         library.write_all(PRELOAD_LIBRARY).doing(context)?;
+
         let addresses = Vec::from_iter(nodes.iter().map(|node| subnet.address(node.index())));
-        let for_clients = Arc::clone(&routes);
-        let dial = move |from, to| unconnected(for_clients.route(from, to)?);
+        let client_routes = Arc::clone(&routes);
+        let dial = move |from, to| unconnected(client_routes.route(from, to)?);
         let programs = Arc::<ProgramTable>::default();
         let port_forwarder = PortForwarder::start(
             ports,
@@ -84,15 +86,18 @@ impl ProxyNetwork {
             Arc::new(dial),
             Some(Arc::clone(&programs)),
         )?;
+
         for port in port_forwarder.node_ports() {
             routes.move_port(port.inside, port.host);
         }
         for port in [QUORUM_PORT, ELECTION_PORT] {
-            let first = server_ip(subnet.address(0));
+            let first_ip = server_ip(subnet.address(0));
             let is_free =
-                |port: &u16| matches!(has_listener(SocketAddrV4::new(first, *port)), Ok(false));
-            routes.move_port(port, port_candidates(port).find(is_free).unwrap_or(port));
+                |port: &u16| matches!(has_listener(SocketAddrV4::new(first_ip, *port)), Ok(false));
+            let real_port = port_candidates(port).find(is_free).unwrap_or(port);
+            routes.move_port(port, real_port);
         }
+
         let carrier = StreamCarrier::new(Arc::clone(&routes));
         let net = Self {
             port_forwarder,
@@ -102,6 +107,7 @@ impl ProxyNetwork {
             library,
             subnet,
         };
+
         let endpoints = nodes.iter().map(|node| node.index());
         for endpoint in endpoints.chain([HOST_CLIENTS_ENDPOINT]) {
             net.admit(endpoint)?;

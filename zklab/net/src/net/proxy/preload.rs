@@ -131,14 +131,19 @@ fn exchange(message: &mut [u8; 7]) -> bool {
         if port.is_null() {
             return true;
         }
+
+        // A `struct sockaddr_in` for the lookup port on 127.0.0.1.
         let mut lab = [0; SOCKADDR_BYTES[0]];
         lab[..2].copy_from_slice(&AF_INET.to_ne_bytes());
         lab[2..4].copy_from_slice(&(atoi(port) as u16).to_be_bytes());
         lab[4..8].copy_from_slice(&[127, 0, 0, 1]);
+
         let fd = socket(AF_INET.into(), SOCK_DGRAM_CLOEXEC, 0);
         if fd < 0 {
             return false;
         }
+
+        // The raw system call bypasses this library's own `connect`.
         let mut is_ok = syscall(SYS_CONNECT, c_long::from(fd), lab.as_ptr(), lab.len()) == 0;
         while is_ok {
             is_ok = send(fd, message.as_ptr(), message.len(), 0) > 0;
@@ -147,6 +152,7 @@ fn exchange(message: &mut [u8; 7]) -> bool {
                 break;
             }
         }
+
         close(fd);
         is_ok
     }

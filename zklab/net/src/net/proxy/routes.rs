@@ -209,11 +209,17 @@ impl Routes {
     pub(super) fn route(&self, from: usize, destination: SocketAddrV4) -> io::Result<SocketAddrV4> {
         let table = &mut *self.table();
         let server = table.server_address(destination);
-        let is_route = |route: &Route| route.listener.address() == SocketAddr::V4(destination);
-        let to = table.endpoint_at(destination);
-        let Some(to) = to.filter(|to| *to != from && !table.routes.iter().any(is_route)) else {
+        let Some(to) = table.endpoint_at(destination) else {
             return Ok(server);
         };
+
+        // Both zkd and the preloaded library may translate an address, so the destination may
+        // already be a route.
+        let is_route = |route: &Route| route.listener.address() == SocketAddr::V4(destination);
+        if to == from || table.routes.iter().any(is_route) {
+            return Ok(server);
+        }
+
         let ends = RouteEnds {
             endpoints: [from, to],
             source: table.endpoints[&from].0,
@@ -232,10 +238,12 @@ impl Routes {
                 is_listening: true,
             });
         }
+
         let route = &mut table.routes[index];
         // The relay keeps the ports of a stopped node bound.
         route.is_listening = !table.stopped.contains(&to) && has_listener(server)?;
         route.update(&table.matrix);
+
         let port = route.listener.address().port();
         Ok(SocketAddrV4::new(*destination.ip(), port))
     }
@@ -279,6 +287,7 @@ impl Routes {
             else {
                 return;
             };
+
             let [kind, high, low, ip @ ..] = message;
             let asked = SocketAddrV4::new(ip.into(), u16::from_be_bytes([high, low]));
             let address = match kind {
@@ -289,12 +298,16 @@ impl Routes {
                     SocketAddrV4::new(*asked.ip(), 0)
                 }),
             };
+
             let table = self.table();
-            let mut routes = table.routes.iter().filter(|_| address != asked);
-            let route = routes.find(|route| route.listener.address() == SocketAddr::V4(address));
-            if let Some(route) = route.filter(|route| route.is_blocked(&table.matrix)) {
+            let is_chosen = |route: &&Route| route.listener.address() == SocketAddr::V4(address);
+            if address != asked
+                && let Some(route) = table.routes.iter().find(is_chosen)
+                && route.is_blocked(&table.matrix)
+            {
                 on_blocked(route.ends);
             }
+
             message[1..3].copy_from_slice(&address.port().to_be_bytes());
             message[3..].copy_from_slice(&address.ip().octets());
             // The caller repeats a request that gets no response.
