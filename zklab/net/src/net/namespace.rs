@@ -49,8 +49,9 @@ const ADMIN_CAPS: u64 = 1 << 12 | 1 << 21;
 /// Gives this process the capabilities to create namespaces. Must be called while the process has
 /// only one thread.
 ///
-/// Root has them already. An unprivileged user enters a new user namespace and keeps its own uid
-/// and gid, so that file access and signals work as before.
+/// Does nothing if `CapEff` already has `CAP_NET_ADMIN` and `CAP_SYS_ADMIN`, which root in a
+/// container may lack. Otherwise the process enters a new user namespace and keeps its own uid and
+/// gid, so that file access and signals work as before.
 ///
 /// # Errors
 /// Fails if user namespaces are restricted, with a hint on how to allow them. The process is then

@@ -130,7 +130,6 @@ fn describe_orphaned_znode(
     let mut has_listed = false;
     let mut second = None;
     for record in later {
-        // After a second create, a request for the orphan only waits for it as for a predecessor.
         if record.kind == TraceKind::Request && targets(record).any(|(_, path)| path == created) {
             return None;
         }
@@ -146,6 +145,8 @@ fn describe_orphaned_znode(
         let is_sibling = op(record) == "create" && parent(path(record)) == directory;
         if is_sibling && (!has_listed || repeated_write(record, write).is_some()) {
             second = record.created.as_ref();
+            // Stop at the second create. A later request for the orphan does not show that the
+            // client recognized it: the client may be waiting for it as its predecessor.
             break;
         }
     }
@@ -258,7 +259,7 @@ fn stale_lock_holders(
     let mut locks: HashMap<String, LockUsage> = HashMap::new();
     let mut lost: HashMap<HexSessionId, Vec<String>> = HashMap::new();
     let mut ephemerals = Ephemerals::default();
-    // The session, the connection and the number of each unfenced request.
+    // The session, the connection and the xid of each unfenced request.
     let mut unfenced = HashSet::new();
     for record in trace {
         let Some(id) = record.session else { continue };

@@ -115,7 +115,8 @@ impl Decoder {
             }
         }
 
-        // A segment without data matters only if it closes a tracked flow.
+        // A SYN has opened its flow above. Beyond that, a segment without data can only close a
+        // tracked flow.
         if payload.is_empty() {
             if flags & (FIN | RST) == 0 || !flows.contains_key(&key) {
                 return FeedResult::Consumed;

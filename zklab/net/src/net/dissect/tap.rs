@@ -305,7 +305,8 @@ fn run_decoder(shared: &TapState, mut sink: impl FnMut(&[Observation])) {
         let observations = decoder.take_observations();
         drop(decoder);
 
-        // Each batch takes a CPU from a server, so batches grow during normal operation.
+        // Decoding a batch competes with the servers for a CPU. While there is only broadcast
+        // traffic, deliberately wait longer, so that there are fewer batches.
         delay = if observations.iter().all(is_broadcast_phase_message) {
             (delay * 2).min(BATCH_DELAY_MAX)
         } else {
