@@ -83,27 +83,37 @@ pub fn parse_wall_time_ms(text: &str, now_ms: i64) -> Result<i64, WallTimeError>
 
 fn parse_timestamp_ms(text: &str) -> Result<i64, WallTimeError> {
     let pattern = Regex::new(concat!(
+        // Groups 1 to 5: year, month, day, hour and minute.
         r"^([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2})",
+        // Groups 6 and 7: second, and the first 3 digits of its fraction.
         r"(?::([0-9]{2})(?:[.,]([0-9]{1,3})[0-9]*)?)?",
+        // Group 8: UTC. Groups 9 to 11: sign, hours and minutes of an offset.
         r" ?(?:([Zz]|UTC)|([+-])([0-9]{2})(?::?([0-9]{2}))?)?$"
     ))
     .expect("the pattern is valid");
     let parts = pattern.captures(text).ok_or(WallTimeError::Syntax)?;
     let part = |index: usize| parts.get(index).map_or("", |found| found.as_str());
     let two_digits = |index: usize| part(index).parse::<u8>().unwrap_or(0);
+
     if part(8).is_empty() && part(9).is_empty() {
         return Err(WallTimeError::MissingZone);
     }
+
     let year = part(1).parse().map_err(|_| WallTimeError::Syntax)?;
     let local = Month::try_from(two_digits(2))
         .and_then(|month| Date::from_calendar_date(year, month, two_digits(3)))
         .and_then(|date| date.with_hms(two_digits(4), two_digits(5), two_digits(6)))
         .map_err(|_| WallTimeError::OutOfRange)?;
-    if two_digits(10) > 23 || two_digits(11) > 59 {
+
+    let offset_hours = two_digits(10);
+    let offset_minutes = two_digits(11);
+    if offset_hours > 23 || offset_minutes > 59 {
         return Err(WallTimeError::OutOfRange);
     }
     let sign = if part(9) == "-" { -1 } else { 1 };
-    let offset_s = sign * (i64::from(two_digits(10)) * 60 + i64::from(two_digits(11))) * 60;
+    let offset_s = sign * (i64::from(offset_hours) * 60 + i64::from(offset_minutes)) * 60;
+
+    // Pad on the right, because ".5" means 500 ms.
     let fraction_ms: i64 = format!("{:0<3}", part(7)).parse().unwrap_or(0);
     let seconds = local.assume_utc().unix_timestamp() - offset_s;
     Ok(seconds * 1000 + fraction_ms)

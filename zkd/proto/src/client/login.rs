@@ -112,7 +112,8 @@ impl SaslCredentials {
     ) -> Result<LoginStep, String> {
         let user = &self.user;
         if err != 0 {
-            let name = ErrorCode::from_code(err).map_or_else(|| err.to_string(), |c| c.to_string());
+            let name =
+                ErrorCode::from_code(err).map_or_else(|| err.to_string(), |code| code.to_string());
             return Err(format!(
                 "SASL authentication failed for user {user:?} ({name}); the server log shows \
                  whether the user name or the password is wrong"
@@ -124,24 +125,26 @@ impl SaslCredentials {
                  file needs a Server section with this user"
             ));
         };
+
         match stage {
             LoginStage::AwaitingChallenge => {
                 let cnonce = self.nonces.nonce(ConnId(connection_count));
-                let answer = digest_md5::compute_client_response(
+                let computed = digest_md5::compute_client_response(
                     token,
                     CLIENT_REALM,
                     user,
                     &self.password,
                     &cnonce,
                 );
-                let (answer, proof) = answer.map_err(|error| {
+                let (response, proof) = computed.map_err(|error| {
                     format!(
                         "cannot authenticate as {user:?}: the server's challenge is not \
                          DIGEST-MD5: {error}"
                     )
                 })?;
+
                 *stage = LoginStage::AwaitingProof(proof);
-                Ok(LoginStep::Send(answer))
+                Ok(LoginStep::Send(response))
             }
             LoginStage::AwaitingProof(proof) if *proof == token => Ok(LoginStep::Done),
             _ => Err(format!(

@@ -356,9 +356,13 @@ impl Client {
                 .push_back(ClientEvent::Event(header.zxid, event));
             return Ok(());
         }
+
         // The response to an auth packet may overtake earlier requests. All other responses arrive
         // in order.
-        let at = self.pending.iter().position(|one| one.xid == header.xid);
+        let at = self
+            .pending
+            .iter()
+            .position(|request| request.xid == header.xid);
         let pending = at.and_then(|at| self.pending.remove(at));
         let pending = pending.ok_or(DecodeError::Value {
             what: "xid",
@@ -367,23 +371,32 @@ impl Client {
         if pending.op == OpCode::Sasl {
             return self.on_token(&header, &mut reader);
         }
+
         let is_user_request = header.xid.0 > 0;
         if is_user_request && header.zxid > Zxid::ZERO {
             self.session.last_zxid = header.zxid;
         }
+
         if let Some((mode, path)) = pending.watch {
+            // An `exists` request sets its watch even if the znode is missing.
             let is_missing = header.err == ErrorCode::NoNode.code();
             if header.err == 0 || (is_missing && pending.op == OpCode::Exists) {
                 self.watches.add(mode, path, header.err == 0);
             }
         }
+
         if header.xid == xid::AUTH && header.err != 0 {
             // Drop the rejected credentials, or resending them would close the next connection too.
             // Auth responses arrive in order, which identifies the entry.
-            let later = self.pending.iter().filter(|one| one.xid == xid::AUTH);
-            let at = self.identities.len().checked_sub(later.count() + 1);
-            at.map(|at| self.identities.remove(at));
+            let later = self
+                .pending
+                .iter()
+                .filter(|request| request.xid == xid::AUTH);
+            if let Some(rejected) = self.identities.len().checked_sub(later.count() + 1) {
+                self.identities.remove(rejected);
+            }
         }
+
         if is_user_request || header.xid == xid::AUTH {
             self.events.push_back(ClientEvent::Answer(Response {
                 xid: header.xid,

@@ -76,7 +76,6 @@ impl Watches {
             persistent: Vec::new(),
             recursive: Vec::new(),
         };
-        let (mut requests, mut request, mut length) = (Vec::new(), empty(), 0);
         let sets = [
             &self.data,
             &self.exist,
@@ -84,13 +83,19 @@ impl Watches {
             &self.persistent,
             &self.recursive,
         ];
-        for (which, set) in sets.into_iter().enumerate() {
+
+        let mut requests = Vec::new();
+        let mut request = empty();
+        let mut batch_bytes = 0;
+        for (kind, set) in sets.into_iter().enumerate() {
             for path in set {
-                if length + path.len() > BATCH_BYTES_MAX && length > 0 {
+                if batch_bytes + path.len() > BATCH_BYTES_MAX && batch_bytes > 0 {
                     requests.push(mem::replace(&mut request, empty()));
-                    length = 0;
+                    batch_bytes = 0;
                 }
-                length += path.len() + 4;
+
+                // Each path is encoded with a 4-byte length prefix.
+                batch_bytes += path.len() + 4;
                 let lists = [
                     &mut request.data,
                     &mut request.exist,
@@ -98,10 +103,11 @@ impl Watches {
                     &mut request.persistent,
                     &mut request.recursive,
                 ];
-                lists[which].push(path.clone());
+                lists[kind].push(path.clone());
             }
         }
-        if length > 0 {
+
+        if batch_bytes > 0 {
             requests.push(request);
         }
         requests

@@ -241,28 +241,30 @@ impl Txn {
             what: "txn type",
             value: i64::from(kind),
         };
-        Ok(
-            match OpCode::from_code(kind).ok_or_else(|| unknown.clone())? {
-                OpCode::Create | OpCode::Create2 => Self::Create(CreateTxn::decode(from)?),
-                OpCode::CreateTtl => Self::CreateTtl(CreateTtlTxn::decode(from)?),
-                OpCode::CreateContainer => Self::CreateContainer(CreateContainerTxn::decode(from)?),
-                OpCode::Delete | OpCode::DeleteContainer => Self::Delete(DeleteTxn::decode(from)?),
-                OpCode::SetData | OpCode::Reconfig => Self::SetData(SetDataTxn::decode(from)?),
-                OpCode::SetAcl => Self::SetAcl(SetAclTxn::decode(from)?),
-                OpCode::Check => Self::Check(CheckVersionTxn::decode(from)?),
-                OpCode::CreateSession => Self::CreateSession(CreateSessionTxn::decode(from)?),
-                OpCode::CloseSession => Self::CloseSession(CloseSessionTxn {
-                    paths: if Self::is_close_body_absent(from.rest()) {
-                        None
-                    } else {
-                        from.vector("paths2Delete")?
-                    },
-                }),
-                OpCode::Error => Self::Error(ErrorTxn::decode(from)?),
-                OpCode::Multi => Self::Multi(MultiTxn::decode(from)?),
-                _ => return Err(unknown),
-            },
-        )
+        let Some(op) = OpCode::from_code(kind) else {
+            return Err(unknown);
+        };
+
+        Ok(match op {
+            OpCode::Create | OpCode::Create2 => Self::Create(CreateTxn::decode(from)?),
+            OpCode::CreateTtl => Self::CreateTtl(CreateTtlTxn::decode(from)?),
+            OpCode::CreateContainer => Self::CreateContainer(CreateContainerTxn::decode(from)?),
+            OpCode::Delete | OpCode::DeleteContainer => Self::Delete(DeleteTxn::decode(from)?),
+            OpCode::SetData | OpCode::Reconfig => Self::SetData(SetDataTxn::decode(from)?),
+            OpCode::SetAcl => Self::SetAcl(SetAclTxn::decode(from)?),
+            OpCode::Check => Self::Check(CheckVersionTxn::decode(from)?),
+            OpCode::CreateSession => Self::CreateSession(CreateSessionTxn::decode(from)?),
+            OpCode::CloseSession => Self::CloseSession(CloseSessionTxn {
+                paths: if Self::is_close_body_absent(from.rest()) {
+                    None
+                } else {
+                    from.vector("paths2Delete")?
+                },
+            }),
+            OpCode::Error => Self::Error(ErrorTxn::decode(from)?),
+            OpCode::Multi => Self::Multi(MultiTxn::decode(from)?),
+            _ => return Err(unknown),
+        })
     }
 }
 

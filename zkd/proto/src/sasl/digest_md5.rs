@@ -67,17 +67,15 @@ impl Challenge {
     /// Fails if the token is malformed or belongs to a different challenge.
     pub fn parse_response(&self, token: &[u8]) -> Result<DigestResponse, SaslError> {
         let directives = Directives::parse(token)?;
-        let is_utf8 = directives.get("charset").is_some();
-        if directives
-            .get("charset")
-            .is_some_and(|value| value != b"utf-8")
-        {
+        let charset = directives.get("charset");
+        let is_utf8 = charset.is_some();
+        if charset.is_some_and(|value| value != b"utf-8") {
             return Err(Malformed("charset is not utf-8"));
         }
-        let user = decode_text(
-            directives.require("username", "username is missing")?,
-            is_utf8,
-        );
+
+        let user = directives.require("username", "username is missing")?;
+        let user = decode_text(user, is_utf8);
+
         let expect_value = |key, wanted: &str, what| {
             let value = directives.require(key, what)?;
             if value.eq_ignore_ascii_case(wanted.as_bytes()) {
@@ -101,6 +99,7 @@ impl Challenge {
         if directives.get("qop").is_some() {
             expect_value("qop", QOP, "qop is not auth")?;
         }
+
         let acts_as = directives.get("authzid").unwrap_or_default().to_vec();
         Ok(DigestResponse {
             acts_as: decode_text(&acts_as, true),
@@ -160,6 +159,7 @@ pub fn compute_client_response(
     let directives = Directives::parse(challenge)?;
     let nonce = directives.require("nonce", "the challenge has no nonce")?;
     let nonce = decode_text(nonce, false);
+
     let algorithm = directives.require("algorithm", "the challenge has no algorithm")?;
     if !algorithm.eq_ignore_ascii_case(b"md5-sess") {
         return Err(Malformed(
@@ -172,6 +172,7 @@ pub fn compute_client_response(
     {
         return Err(Malformed("the challenge is for a different realm"));
     }
+
     let inputs = DigestInputs {
         user: user.to_owned(),
         realm,
@@ -180,15 +181,18 @@ pub fn compute_client_response(
         authzid: Some(user.as_bytes().to_vec()),
         is_utf8: true,
     };
-    let quoted = user.replace('\\', "\\\\").replace('"', "\\\"");
+
+    let escaped_user = user.replace('\\', "\\\\").replace('"', "\\\"");
     let response = format!(
-        "charset=utf-8,username=\"{quoted}\",realm=\"{}\",nonce=\"{}\",nc={NONCE_COUNT},cnonce=\"{cnonce}\",digest-uri=\"{}\",\
-         maxbuf=65536,response={},qop={QOP},authzid=\"{quoted}\"",
+        "charset=utf-8,username=\"{escaped_user}\",realm=\"{}\",nonce=\"{}\",nc={NONCE_COUNT},\
+         cnonce=\"{cnonce}\",digest-uri=\"{}\",\
+         maxbuf=65536,response={},qop={QOP},authzid=\"{escaped_user}\"",
         realm.name,
         inputs.nonce,
         realm.uri,
         inputs.compute_response_value(password, "AUTHENTICATE:")
     );
+
     let proof = format!("rspauth={}", inputs.compute_response_value(password, ":"));
     Ok((response.into_bytes(), proof.into_bytes()))
 }
@@ -215,26 +219,30 @@ impl DigestInputs {
             .chain_update(b":")
             .chain_update(encode_text(password.0.as_str(), self.is_utf8))
             .finalize();
-        let mut session = Md5::new()
+
+        // A1 and A2 are the names in the RFC.
+        let mut a1 = Md5::new()
             .chain_update(secret)
             .chain_update(b":")
             .chain_update(&self.nonce)
             .chain_update(b":")
             .chain_update(&self.cnonce);
         if let Some(acts_as) = &self.authzid {
-            session.update(b":");
-            session.update(acts_as);
+            a1.update(b":");
+            a1.update(acts_as);
         }
-        let request = Md5::new()
+
+        let a2 = Md5::new()
             .chain_update(a2_prefix)
             .chain_update(self.realm.uri);
+
         let hasher = Md5::new()
-            .chain_update(hex(&session.finalize()))
+            .chain_update(hex(&a1.finalize()))
             .chain_update(b":")
             .chain_update(&self.nonce)
             .chain_update(format!(":{NONCE_COUNT}:"))
             .chain_update(&self.cnonce)
-            .chain_update(format!(":{QOP}:{}", hex(&request.finalize())));
+            .chain_update(format!(":{QOP}:{}", hex(&a2.finalize())));
         hex(&hasher.finalize())
     }
 }
@@ -273,17 +281,16 @@ impl Directives {
         if token.len() > TOKEN_MAX {
             return Err(Malformed("it is longer than 4096 bytes"));
         }
-        let mut found = Self(Vec::new());
+
+        let mut directives = Self(Vec::new());
         let mut rest = token.iter().copied().peekable();
-        let is_blank = |byte: &u8| byte.is_ascii_whitespace();
+        let is_separator = |byte: &u8| byte.is_ascii_whitespace() || *byte == b',';
         loop {
-            while rest
-                .next_if(|byte| is_blank(byte) || *byte == b',')
-                .is_some()
-            {}
+            while rest.next_if(is_separator).is_some() {}
             if rest.peek().is_none() {
-                return Ok(found);
+                return Ok(directives);
             }
+
             let mut key = Vec::new();
             while let Some(byte) = rest.next_if(|byte| *byte != b'=') {
                 key.push(byte.to_ascii_lowercase());
@@ -291,6 +298,7 @@ impl Directives {
             if rest.next().is_none() {
                 return Err(Malformed("a directive has no value"));
             }
+
             let mut value = Vec::new();
             if rest.next_if_eq(&b'"').is_some() {
                 loop {
@@ -302,15 +310,16 @@ impl Directives {
                     }
                 }
             } else {
-                while let Some(byte) = rest.next_if(|byte| *byte != b',' && !is_blank(byte)) {
+                while let Some(byte) = rest.next_if(|byte| !is_separator(byte)) {
                     value.push(byte);
                 }
             }
+
             let key = key.trim_ascii().to_vec();
-            if found.0.iter().any(|(known, _)| *known == key) {
+            if directives.0.iter().any(|(known, _)| *known == key) {
                 return Err(Malformed("duplicate directive"));
             }
-            found.0.push((key, value));
+            directives.0.push((key, value));
         }
     }
 

@@ -235,8 +235,10 @@ impl WatchManager {
         if self.counts.paths == 0 {
             return;
         }
+
         let first = out.len();
         self.trigger_at(path, notified, consumed, out);
+
         if self.recursive_watch_count > 0 && notified & RECURSIVE_WATCH_BIT != 0 {
             let mut at = path;
             while let Some(parent) = path::parent(at) {
@@ -247,6 +249,8 @@ impl WatchManager {
                     out.extend(recursive.map(|(conn, _)| conn));
                 }
             }
+
+            // A connection may watch more than one of these paths.
             out[first..].sort_unstable_by_key(|conn| conn.0);
             dedup_from(out, first);
         }
@@ -359,17 +363,21 @@ impl WatchManager {
     fn update_bits(&mut self, slot: PathSlot, conn: ConnId, change: impl FnOnce(u8) -> u8) -> bool {
         let watchers = self.paths.watchers_mut(slot);
         let before = watchers.registration(conn);
-        let bits_before = before.map_or(0, |mark| mark.bits);
+        let bits_before = before.map_or(0, |entry| entry.bits);
         let bits = change(bits_before);
         if bits == bits_before {
             return false;
         }
-        let (data_before, is_first) = (watchers.data_count(), watchers.is_empty());
+
+        let data_before = watchers.data_count();
+        let is_first = watchers.is_empty();
         let watched = self.by_conn.entry(conn).or_default();
-        let (slots_before, watched_data_before) = (watched.watched_paths.len(), watched.data_count);
+        let slots_before = watched.watched_paths.len();
+        let watched_data_before = watched.data_count;
         let in_data = |bits: u8| usize::from(bits & DATA_TABLE != 0);
         watched.data_count = watched.data_count + in_data(bits) - in_data(bits_before);
-        let index = before.map_or(slots_before, |mark| mark.index_in_conn_paths as usize);
+
+        let index = before.map_or(slots_before, |entry| entry.index_in_conn_paths as usize);
         let mut moved = None;
         if before.is_none() {
             watched.watched_paths.push(slot);
@@ -413,6 +421,7 @@ impl WatchManager {
         ] {
             adjust(count, bits_before & table != 0, bits & table != 0);
         }
+
         let is_last = watchers.is_empty();
         if watched.watched_paths.is_empty() {
             self.by_conn.remove(&conn);
@@ -424,6 +433,8 @@ impl WatchManager {
             self.counts.paths -= 1;
             self.paths.remove(slot);
         }
+
+        // `swap_remove` may have moved another path of this connection to `index`.
         if let Some(moved) = moved {
             self.paths.watchers_mut(moved).set_list_index(conn, index);
         }

@@ -74,16 +74,16 @@ impl Watchers {
     pub(super) fn set(&mut self, conn: ConnId, entry: Registration) {
         match self {
             Self::Empty if entry.bits != 0 => *self = Self::One(conn, entry),
-            Self::One(one, existing) if *one == conn => {
+            Self::One(watcher, existing) if *watcher == conn => {
                 if entry.bits == 0 {
                     *self = Self::Empty;
                 } else {
                     *existing = entry;
                 }
             }
-            Self::One(one, existing) if entry.bits != 0 => {
+            Self::One(watcher, existing) if entry.bits != 0 => {
                 let mut group = Box::<WatcherSet>::default();
-                group.set(*one, *existing);
+                group.set(*watcher, *existing);
                 group.set(conn, entry);
                 *self = Self::Many(group);
             }
