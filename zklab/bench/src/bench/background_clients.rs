@@ -173,29 +173,32 @@ impl<'p> BackgroundWorker<'p> {
     fn start(plan: &'p BenchPlan) -> Result<Self, LabError> {
         let mut engine = ClientEventLoop::new()?;
         open_sessions(&mut engine, plan)?;
+
         let root = plan.root();
-        let maker = |work| RequestGenerator::new(work, &root, plan.keys, plan.size, plan.seed);
-        let mut makers = [maker(Workload::Read), maker(Workload::Write)];
+        let generator = |work| RequestGenerator::new(work, &root, plan.keys, plan.size, plan.seed);
+        let mut generators = [generator(Workload::Read), generator(Workload::Write)];
+
         send_setup_request_and_wait(
             &mut engine,
             "create the background clients' root znode",
             |out| {
-                makers[1].put_root(out);
+                generators[1].put_root(out);
             },
         )?;
         send_setup_requests_and_wait(
             &mut engine,
             "create the background clients' znodes",
             plan.keys,
-            |n, out| makers[1].put_create_key(n, out),
+            |n, out| generators[1].put_create_key(n, out),
         )?;
-        sync_all(&mut engine, &makers[1])?;
+        sync_all(&mut engine, &generators[1])?;
+
         Ok(Self {
             plan,
             ping_interval_ns: engine.timeout_ns(0).max(3) / 3,
             begin_ns: engine.now_ns(),
             engine,
-            generators: makers,
+            generators,
             recorders: [Recorder::new(0, u64::MAX), Recorder::new(0, u64::MAX)],
             stats: BackgroundStats::default(),
             lost_connections: 0,
@@ -209,18 +212,20 @@ impl<'p> BackgroundWorker<'p> {
     fn process_events(&mut self, is_recording: bool) -> Result<(), LabError> {
         let servers = self.plan.servers.len();
         for arrival in std::mem::take(&mut self.engine.events) {
-            let (sent_ns, at_ns) = (arrival.sent_ns, arrival.at_ns);
-            let counts = is_recording
+            let sent_ns = arrival.sent_ns;
+            let at_ns = arrival.at_ns;
+            let is_recorded = is_recording
                 && self
                     .recording_end_ns
                     .is_none_or(|until_ns| sent_ns < until_ns);
+
             match arrival.event {
-                ConnectionEvent::Response(err) if counts => {
+                ConnectionEvent::Response(err) if is_recorded => {
                     if let Some(recorder) = self.recorders.get_mut(arrival.client / servers) {
                         recorder.record(sent_ns, at_ns, err);
                     }
                 }
-                ConnectionEvent::Pong if counts => {
+                ConnectionEvent::Pong if is_recorded => {
                     self.stats.heartbeats += 1;
                     self.stats.late += u64::from(at_ns - sent_ns > self.ping_interval_ns);
                 }
@@ -231,6 +236,7 @@ impl<'p> BackgroundWorker<'p> {
                 _ => {}
             }
         }
+
         if self.lost_connections == self.engine.len() as u64 {
             return Err(all_lost_error(&self.engine));
         }
@@ -241,60 +247,68 @@ impl<'p> BackgroundWorker<'p> {
     fn send_due(&mut self) -> u64 {
         let servers = self.plan.servers.len();
         let now_ns = self.engine.now_ns();
-        let mut due_ns = self.begin_ns + self.request_rounds * REQUEST_INTERVAL_NS;
-        while due_ns <= now_ns {
+
+        // The sessions are in groups of one per server: readers, writers, then those that only
+        // ping.
+        let mut request_due_ns = self.begin_ns + self.request_rounds * REQUEST_INTERVAL_NS;
+        while request_due_ns <= now_ns {
             for client in 0..servers * self.generators.len() {
-                let maker = &mut self.generators[client / servers];
+                let generator = &mut self.generators[client / servers];
                 if self.engine.is_open(client) {
-                    self.engine
-                        .send(client, due_ns, |out| maker.put_next_request(out));
+                    self.engine.send(client, request_due_ns, |out| {
+                        generator.put_next_request(out)
+                    });
                     self.engine.flush(client);
                 }
             }
             self.request_rounds += 1;
-            due_ns += REQUEST_INTERVAL_NS;
+            request_due_ns += REQUEST_INTERVAL_NS;
         }
-        let mut beat_ns = self.begin_ns + self.ping_rounds * self.ping_interval_ns;
-        while beat_ns <= now_ns {
+
+        let mut ping_due_ns = self.begin_ns + self.ping_rounds * self.ping_interval_ns;
+        while ping_due_ns <= now_ns {
             for client in servers * self.generators.len()..self.engine.len() {
                 if self.engine.is_open(client) {
-                    self.engine.ping(client, beat_ns);
+                    self.engine.ping(client, ping_due_ns);
                     self.engine.flush(client);
                 }
             }
             self.ping_rounds += 1;
-            beat_ns += self.ping_interval_ns;
+            ping_due_ns += self.ping_interval_ns;
         }
-        due_ns.min(beat_ns)
+
+        request_due_ns.min(ping_due_ns)
     }
 
     /// Waits for outstanding responses, so that the slowest ones are recorded too. Then deletes the
     /// znodes and closes the sessions.
     fn finish(mut self) -> Result<BackgroundStats, LabError> {
-        let give_up_ns = self.engine.now_ns() + nanos(DRAIN_TIMEOUT);
+        let deadline_ns = self.engine.now_ns() + nanos(DRAIN_TIMEOUT);
         let has_pending = |engine: &ClientEventLoop| {
             (0..engine.len()).any(|client| engine.is_open(client) && engine.outstanding(client) > 0)
         };
-        while has_pending(&self.engine) && self.engine.now_ns() < give_up_ns {
-            self.engine.poll(give_up_ns)?;
+        while has_pending(&self.engine) && self.engine.now_ns() < deadline_ns {
+            self.engine.poll(deadline_ns)?;
             self.process_events(true)?;
         }
+
         let [reads, writes] = &self.recorders;
         self.stats.reads = reads.latency();
         self.stats.writes = writes.latency();
         self.stats.lost += reads.error_count + writes.error_count;
-        let maker = &mut self.generators[1];
+
+        let generator = &mut self.generators[1];
         send_setup_requests_and_wait(
             &mut self.engine,
             "delete the background clients' znodes",
             self.plan.keys,
-            |n, out| maker.put_delete(Some((n, 'k')), out),
+            |n, out| generator.put_delete(Some((n, 'k')), out),
         )?;
         send_setup_request_and_wait(
             &mut self.engine,
             "delete the background clients' root znode",
             |out| {
-                maker.put_delete(None, out);
+                generator.put_delete(None, out);
             },
         )?;
         close_sessions(&mut self.engine)?;

@@ -212,12 +212,15 @@ impl ClientEventLoop {
         let stream = connect_socket(server, from).doing(cannot)?;
         stream.set_nodelay(true).doing(cannot)?;
         stream.set_nonblocking(true).doing(cannot)?;
+
         let interest = EpollEvent::new(EpollFlags::EPOLLIN, number as u64);
         self.epoll.add(&stream, interest).doing(cannot)?;
-        let mut client = Client {
+
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        Ok(Client {
             server,
             stream,
-            out: Vec::new(),
+            out: SessionState::default().connect_frame(timeout_ms),
             written: 0,
             awaits_writable: false,
             partial_frame: Vec::new(),
@@ -227,10 +230,7 @@ impl ClientEventLoop {
             has_internal_ping_in_flight: false,
             next_xid: 1,
             timeout_ms: 0,
-        };
-        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        client.out = SessionState::default().connect_frame(timeout_ms);
-        Ok(client)
+        })
     }
 
     /// Appends a request to the output buffer. `put` writes everything after the xid, starting with
@@ -275,6 +275,7 @@ impl ClientEventLoop {
         if client.is_lost {
             return;
         }
+
         while client.written < client.out.len() {
             match client.stream.write(&client.out[client.written..]) {
                 Ok(count) => client.written += count,
@@ -283,15 +284,18 @@ impl ClientEventLoop {
                 Err(error) => return self.mark_lost(number, &error.to_string()),
             }
         }
-        let is_done = client.written == client.out.len();
-        if is_done {
+
+        let has_unsent = client.written < client.out.len();
+        if !has_unsent {
             client.out.clear();
             client.written = 0;
         }
-        if client.awaits_writable == is_done {
-            client.awaits_writable = !is_done;
+
+        // Request `EPOLLOUT` only while output remains, or every poll would return at once.
+        if client.awaits_writable != has_unsent {
+            client.awaits_writable = has_unsent;
             let mut flags = EpollFlags::EPOLLIN;
-            flags.set(EpollFlags::EPOLLOUT, !is_done);
+            flags.set(EpollFlags::EPOLLOUT, has_unsent);
             let mut interest = EpollEvent::new(flags, number as u64);
             if let Err(error) = self.epoll.modify(&client.stream, &mut interest) {
                 self.mark_lost(number, &error.to_string());
@@ -310,6 +314,7 @@ impl ClientEventLoop {
         if now_ns >= self.next_idle_check_ns {
             self.ping_if_servers_silent(now_ns);
         }
+
         let until_ns = until_ns.min(self.next_idle_check_ns);
         let timeout = if until_ns <= now_ns {
             EpollTimeout::ZERO
@@ -323,12 +328,14 @@ impl ClientEventLoop {
             }
             EpollTimeout::NONE
         };
+
         let mut events = [EpollEvent::empty(); EVENTS_MAX];
         let count = match self.epoll.wait(&mut events, timeout) {
             Ok(count) => count,
             Err(nix::errno::Errno::EINTR) => 0,
             Err(error) => return Err(error).doing(cannot),
         };
+
         for event in &events[..count] {
             if event.data() == TIMER_TOKEN {
                 // Reading the timer clears its readiness until it is set again.
@@ -336,12 +343,14 @@ impl ClientEventLoop {
                 self.timer_at = None;
                 continue;
             }
+
             let Ok(client) = usize::try_from(event.data()) else {
                 continue;
             };
             if event.events().contains(EpollFlags::EPOLLOUT) {
                 self.flush(client);
             }
+            // The read also detects an error or a hangup.
             if event.events() != EpollFlags::EPOLLOUT {
                 self.read(client);
             }
@@ -365,20 +374,25 @@ impl ClientEventLoop {
         if client.is_lost {
             return;
         }
-        let held = client.partial_frame.len();
+
+        // All connections share the buffer, so first restore this connection's partial frame.
+        let partial_len = client.partial_frame.len();
         let mut buffer = std::mem::take(&mut self.read_buffer);
-        if buffer.len() < held + READ_BUFFER_BYTES / 2 {
-            buffer.resize(held + READ_BUFFER_BYTES, 0);
+        if buffer.len() < partial_len + READ_BUFFER_BYTES / 2 {
+            buffer.resize(partial_len + READ_BUFFER_BYTES, 0);
         }
-        buffer[..held].copy_from_slice(&client.partial_frame);
+        buffer[..partial_len].copy_from_slice(&client.partial_frame);
         client.partial_frame.clear();
-        let read = client.stream.read(&mut buffer[held..]);
+
+        let read = client.stream.read(&mut buffer[partial_len..]);
         match read {
             Ok(0) => self.mark_lost(number, "the server closed the connection"),
             Ok(count) => {
                 self.received_since_idle_check = true;
                 let at_ns = self.now_ns();
-                if let Err(reason) = self.split_frames(number, &buffer[..held + count], at_ns) {
+                if let Err(reason) =
+                    self.split_frames(number, &buffer[..partial_len + count], at_ns)
+                {
                     self.mark_lost(number, &reason);
                 }
             }
@@ -387,10 +401,11 @@ impl ClientEventLoop {
             {
                 self.clients[number]
                     .partial_frame
-                    .extend_from_slice(&buffer[..held]);
+                    .extend_from_slice(&buffer[..partial_len]);
             }
             Err(error) => self.mark_lost(number, &error.to_string()),
         }
+
         self.read_buffer = buffer;
     }
 
@@ -405,20 +420,23 @@ impl ClientEventLoop {
                 break;
             };
             bytes = &bytes[4 + length..];
+
             let client = &mut self.clients[number];
             let is_pong = frame.starts_with(&xid::PING.0.to_be_bytes());
             if client.has_internal_ping_in_flight && is_pong && !client.expects_ping_response() {
                 client.has_internal_ping_in_flight = false;
                 continue;
             }
-            let (got, sent_ns) = client.decode_frame(frame)?;
+
+            let (event, sent_ns) = client.decode_frame(frame)?;
             self.events.push(TimedEvent {
                 client: number,
-                event: got,
+                event,
                 sent_ns,
                 at_ns,
             });
         }
+
         self.clients[number].partial_frame.extend_from_slice(bytes);
         Ok(())
     }
@@ -452,6 +470,7 @@ impl Client {
             self.timeout_ms = response.timeout_ms;
             return Ok((ConnectionEvent::SessionOpened, 0));
         }
+
         let header = frame
             .get(..REPLY_HEADER)
             .and_then(|header| ReplyHeader::decode(&mut Reader::new(header)).ok())
@@ -459,6 +478,7 @@ impl Client {
         if header.xid == xid::NOTIFICATION {
             return Ok((ConnectionEvent::WatchEvent, 0));
         }
+
         let expected = self.outstanding.pop_front();
         let Some((number, sent_ns)) = expected.filter(|(number, _)| Xid(*number) == header.xid)
         else {
@@ -468,12 +488,13 @@ impl Client {
                 expected.map_or("none".to_owned(), |(number, _)| number.to_string())
             ));
         };
-        let got = if Xid(number) == xid::PING {
+
+        let event = if Xid(number) == xid::PING {
             ConnectionEvent::Pong
         } else {
             ConnectionEvent::Response(header.err)
         };
-        Ok((got, sent_ns))
+        Ok((event, sent_ns))
     }
 }
 

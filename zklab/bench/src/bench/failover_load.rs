@@ -65,9 +65,11 @@ fn run_writers(
     let mut servers: Vec<usize> = (0..plan.clients).collect();
     let mut disconnected: Vec<usize> = Vec::new();
     let mut retry_ns = 0;
+
     for client in 0..plan.clients {
         write(&mut engine, client, plan.depth, &mut generator);
     }
+
     while !stop.load(Ordering::Acquire) {
         for arrival in std::mem::take(&mut engine.events) {
             match arrival.event {
@@ -82,6 +84,7 @@ fn run_writers(
                 ConnectionEvent::Pong | ConnectionEvent::WatchEvent => {}
             }
         }
+
         let now_ns = engine.now_ns();
         if !disconnected.is_empty() && now_ns >= retry_ns {
             disconnected.retain(|client| {
@@ -92,9 +95,11 @@ fn run_writers(
             });
             retry_ns = now_ns + RETRY_NS;
         }
-        let next_ns = match disconnected.is_empty() {
-            true => now_ns + STOP_CHECK_INTERVAL_NS,
-            false => retry_ns,
+
+        let next_ns = if disconnected.is_empty() {
+            now_ns + STOP_CHECK_INTERVAL_NS
+        } else {
+            retry_ns
         };
         engine.poll(next_ns)?;
     }

@@ -139,6 +139,7 @@ pub fn run_with(
     }
     sync_all(&mut engine, &generator)?;
     on_milestone(Milestone::Ready);
+
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut driver = LoadDriver {
         engine: &mut engine,
@@ -152,17 +153,20 @@ pub fn run_with(
         Some(rate) => driver.run_open_loop(plan, rate)?,
     }
     let lost = driver.lost;
+
     drain(&mut engine)?;
-    let (kind, count) = match generator.needs_existing_znodes() {
-        true => ('k', plan.keys),
-        false => ('c', generator.created()),
+    let (prefix, count) = if generator.needs_existing_znodes() {
+        ('k', plan.keys)
+    } else {
+        ('c', generator.created())
     };
     send_setup_requests_and_wait(&mut engine, "delete the znodes", count, |number, out| {
-        generator.put_delete(Some((number, kind)), out);
+        generator.put_delete(Some((number, prefix)), out);
     })?;
     send_setup_request_and_wait(&mut engine, "delete the root znode", |out| {
         generator.put_delete(None, out);
     })?;
+
     Ok(summarize(plan, &mut recorder, lost))
 }
 
@@ -226,32 +230,35 @@ impl LoadDriver<'_, '_> {
             }
             self.engine.flush(client);
         }
-        self.run_until_end(|drive| {
-            let mut arrivals = std::mem::take(&mut drive.engine.events);
+
+        self.run_until_end(|driver| {
+            let mut arrivals = std::mem::take(&mut driver.engine.events);
             for (index, arrival) in arrivals.iter().enumerate() {
                 let client = arrival.client;
                 match arrival.event {
                     ConnectionEvent::Response(err) => {
-                        drive.recorder.record(arrival.sent_ns, arrival.at_ns, err);
+                        driver.recorder.record(arrival.sent_ns, arrival.at_ns, err);
                         let stamp_ns = arrival.at_ns;
-                        drive.engine.send(client, stamp_ns, |out| {
-                            drive.generator.put_next_request(out)
+                        driver.engine.send(client, stamp_ns, |out| {
+                            driver.generator.put_next_request(out)
                         });
                     }
-                    ConnectionEvent::Lost => drive.lost += 1,
+                    ConnectionEvent::Lost => driver.lost += 1,
                     ConnectionEvent::SessionOpened
                     | ConnectionEvent::Pong
                     | ConnectionEvent::WatchEvent => {}
                 }
-                if arrivals
-                    .get(index + 1)
-                    .is_none_or(|next| next.client != client)
-                {
-                    drive.engine.flush(client);
+
+                // Flush after a client's last consecutive event, so that its requests share one
+                // write.
+                let next = arrivals.get(index + 1);
+                if next.is_none_or(|next| next.client != client) {
+                    driver.engine.flush(client);
                 }
             }
+
             arrivals.clear();
-            drive.engine.events.append(&mut arrivals);
+            driver.engine.events.append(&mut arrivals);
             Ok(u64::MAX)
         })
     }
@@ -260,30 +267,33 @@ impl LoadDriver<'_, '_> {
     /// measured from the scheduled time.
     fn run_open_loop(&mut self, plan: &BenchPlan, rate: f64) -> Result<(), LabError> {
         let begin_ns = self.engine.now_ns();
-        let gap_ns = 1e9 / rate;
+        let interval_ns = 1e9 / rate;
         let mut number = 0_u64;
-        self.run_until_end(|drive| {
-            let mut waiting = 0;
-            for arrival in std::mem::take(&mut drive.engine.events) {
+
+        self.run_until_end(|driver| {
+            for arrival in std::mem::take(&mut driver.engine.events) {
                 match arrival.event {
                     ConnectionEvent::Response(err) => {
-                        drive.recorder.record(arrival.sent_ns, arrival.at_ns, err);
+                        driver.recorder.record(arrival.sent_ns, arrival.at_ns, err);
                     }
-                    ConnectionEvent::Lost => drive.lost += 1,
+                    ConnectionEvent::Lost => driver.lost += 1,
                     ConnectionEvent::SessionOpened
                     | ConnectionEvent::Pong
                     | ConnectionEvent::WatchEvent => {}
                 }
             }
-            let now_ns = drive.engine.now_ns();
+
+            let now_ns = driver.engine.now_ns();
+            let mut waiting = 0;
             loop {
-                let due_ns = begin_ns + (number as f64 * gap_ns) as u64;
+                let due_ns = begin_ns + (number as f64 * interval_ns) as u64;
                 if due_ns > now_ns {
                     return Ok(due_ns);
                 }
-                let client = (number % drive.engine.len() as u64) as usize;
+
+                let client = (number % driver.engine.len() as u64) as usize;
                 number += 1;
-                waiting += drive.engine.outstanding(client);
+                waiting += driver.engine.outstanding(client);
                 if waiting > OPEN_LOOP_BACKLOG_MAX {
                     return Err(LabError::new(
                         Exit::Missed,
@@ -291,10 +301,11 @@ impl LoadDriver<'_, '_> {
                     )
                     .hint(format!("use a lower --rate with {} clients", plan.clients)));
                 }
-                drive
+
+                driver
                     .engine
-                    .send(client, due_ns, |out| drive.generator.put_next_request(out));
-                drive.engine.flush(client);
+                    .send(client, due_ns, |out| driver.generator.put_next_request(out));
+                driver.engine.flush(client);
             }
         })
     }
@@ -307,11 +318,10 @@ impl LoadDriver<'_, '_> {
         let mut has_begun = false;
         loop {
             let next_ns = step(self)?;
+
             let now_ns = self.engine.now_ns();
-            let (from_ns, to_ns) = (
-                self.recorder.start_if_warmed_up(now_ns),
-                self.recorder.to_ns,
-            );
+            let from_ns = self.recorder.start_if_warmed_up(now_ns);
+            let to_ns = self.recorder.to_ns;
             if !has_begun && now_ns >= from_ns {
                 has_begun = true;
                 (self.on_milestone)(Milestone::Begin);
@@ -320,8 +330,9 @@ impl LoadDriver<'_, '_> {
                 (self.on_milestone)(Milestone::End);
                 return Ok(());
             }
-            let edge_ns = if has_begun { to_ns } else { from_ns };
-            self.engine.poll(next_ns.min(edge_ns))?;
+
+            let milestone_ns = if has_begun { to_ns } else { from_ns };
+            self.engine.poll(next_ns.min(milestone_ns))?;
             self.ensure_connected()?;
         }
     }
@@ -354,7 +365,8 @@ pub(super) fn all_lost_error(engine: &ClientEventLoop) -> LabError {
 pub fn create_large_tree(plan: &BenchPlan) -> Result<Duration, LabError> {
     let mut engine = ClientEventLoop::new()?;
     open_sessions(&mut engine, plan)?;
-    let mut maker = create_root(&mut engine, plan)?;
+    let mut generator = create_root(&mut engine, plan)?;
+
     let begin_ns = engine.now_ns();
     let parents = plan.keys.div_ceil(CHILDREN_PER_PARENT);
     send_setup_requests_and_wait(
@@ -362,7 +374,7 @@ pub fn create_large_tree(plan: &BenchPlan) -> Result<Duration, LabError> {
         "create the parent znodes",
         parents,
         |number, out| {
-            maker.put_parent(number, out);
+            generator.put_parent(number, out);
         },
     )?;
     send_setup_requests_and_wait(
@@ -370,11 +382,12 @@ pub fn create_large_tree(plan: &BenchPlan) -> Result<Duration, LabError> {
         "create the znodes",
         plan.keys,
         |number, out| {
-            maker.put_leaf(number / CHILDREN_PER_PARENT, number, out);
+            generator.put_leaf(number / CHILDREN_PER_PARENT, number, out);
         },
     )?;
-    sync_all(&mut engine, &maker)?;
+    sync_all(&mut engine, &generator)?;
     let took_ns = engine.now_ns() - begin_ns;
+
     close_sessions(&mut engine)?;
     Ok(Duration::from_nanos(took_ns))
 }
@@ -401,10 +414,14 @@ pub fn overwrite_tree_znodes(plan: &BenchPlan, count: u64) -> Result<(), LabErro
 /// Fails if no read succeeds within `timeout`.
 pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, LabError> {
     let begin = Instant::now();
-    let mut maker = RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
+    let mut generator =
+        RequestGenerator::new(plan.work, &plan.root(), plan.keys, plan.size, plan.seed);
     let last = plan.keys.saturating_sub(1);
-    let (mut engine, server) = (ClientEventLoop::new()?, plan.servers[0]);
-    let (mut next_attempt_ns, mut lost) = (0, None);
+    let mut engine = ClientEventLoop::new()?;
+    let server = plan.servers[0];
+    let mut next_attempt_ns = 0;
+    let mut lost = None;
+
     while begin.elapsed() <= timeout {
         if engine.now_ns() >= next_attempt_ns {
             let attempt = match lost {
@@ -416,10 +433,12 @@ pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, 
             if attempt.is_ok() {
                 // Apache can leave a connection unanswered if it arrives during startup, so others
                 // follow. It stays open, because the server may only be slow.
-                (lost, delay) = (None, EXTRA_CONNECTION_DELAY_MIN.max(begin.elapsed() / 20));
+                lost = None;
+                delay = EXTRA_CONNECTION_DELAY_MIN.max(begin.elapsed() / 20);
             }
             next_attempt_ns = engine.now_ns() + nanos(delay);
         }
+
         if engine.events.is_empty() {
             engine.poll(next_attempt_ns)?;
         }
@@ -427,7 +446,7 @@ pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, 
             match event {
                 ConnectionEvent::SessionOpened => {
                     engine.send(client, SETUP_MARKER_TIMESTAMP, |out| {
-                        maker.put_read_leaf(last / CHILDREN_PER_PARENT, last, out);
+                        generator.put_read_leaf(last / CHILDREN_PER_PARENT, last, out);
                     });
                     engine.flush(client);
                 }
@@ -450,6 +469,7 @@ pub fn time_first_read(plan: &BenchPlan, timeout: Duration) -> Result<Duration, 
             }
         }
     }
+
     let cause = format!(
         "{server} did not serve a read within {} s",
         timeout.as_secs()
@@ -464,12 +484,14 @@ pub(super) fn open_sessions(
     plan: &BenchPlan,
 ) -> Result<(), LabError> {
     let deadline_ns = engine.now_ns() + nanos(open_timeout(plan.clients));
-    let (mut requested, mut open) = (0, 0);
+    let mut requested = 0;
+    let mut open = 0;
     while open < plan.clients {
         while requested < plan.clients && requested - open < HANDSHAKES_MAX {
             open_one(engine, plan, requested)?;
             requested += 1;
         }
+
         engine.poll(deadline_ns)?;
         for arrival in std::mem::take(&mut engine.events) {
             match arrival.event {
@@ -478,6 +500,7 @@ pub(super) fn open_sessions(
                 _ => {}
             }
         }
+
         if engine.now_ns() >= deadline_ns {
             return Err(too_few_sessions_error(open, plan.clients));
         }
@@ -556,23 +579,25 @@ pub(super) fn send_setup_requests_and_wait(
     count: u64,
     mut put: impl FnMut(u64, &mut Vec<u8>),
 ) -> Result<(), LabError> {
-    let (mut sent, mut bytes) = (0, 0);
+    let mut sent = 0;
+    let mut last_request_bytes = 0;
     await_responses(engine, action, count, &mut |engine| {
         for client in 0..engine.len() {
-            let before = sent;
+            let sent_before = sent;
             while sent < count
                 && engine.is_open(client)
                 && engine.outstanding(client) < SETUP_WINDOW
-                && engine.outstanding(client) * bytes <= SETUP_WINDOW_BYTES
+                && engine.outstanding(client) * last_request_bytes <= SETUP_WINDOW_BYTES
             {
                 engine.send(client, SETUP_MARKER_TIMESTAMP, |out| {
-                    let before = out.len();
+                    let start = out.len();
                     put(sent, out);
-                    bytes = out.len() - before;
+                    last_request_bytes = out.len() - start;
                 });
                 sent += 1;
             }
-            if sent > before {
+
+            if sent > sent_before {
                 engine.flush(client);
             }
         }
@@ -586,17 +611,18 @@ fn await_responses(
     count: u64,
     send_more: &mut dyn FnMut(&mut ClientEventLoop),
 ) -> Result<(), LabError> {
-    let mut give_up_ns = engine.now_ns() + nanos(SETUP_SILENCE_TIMEOUT);
+    let mut deadline_ns = engine.now_ns() + nanos(SETUP_SILENCE_TIMEOUT);
     let mut received = 0;
     let mut first_error = None;
     while received < count {
         send_more(engine);
-        engine.poll(give_up_ns)?;
+        engine.poll(deadline_ns)?;
+
         for arrival in std::mem::take(&mut engine.events) {
             match arrival.event {
                 ConnectionEvent::Response(err) if arrival.sent_ns == SETUP_MARKER_TIMESTAMP => {
                     received += 1;
-                    give_up_ns = arrival.at_ns + nanos(SETUP_SILENCE_TIMEOUT);
+                    deadline_ns = arrival.at_ns + nanos(SETUP_SILENCE_TIMEOUT);
                     if err != 0 && err != NODE_EXISTS {
                         first_error.get_or_insert((err, arrival.client));
                     }
@@ -605,7 +631,8 @@ fn await_responses(
                 _ => {}
             }
         }
-        if engine.now_ns() >= give_up_ns {
+
+        if engine.now_ns() >= deadline_ns {
             return Err(LabError::new(
                 Exit::Missed,
                 format!(
@@ -616,17 +643,14 @@ fn await_responses(
             ));
         }
     }
-    match first_error {
-        None => Ok(()),
-        Some((err, client)) => Err(LabError::new(
-            Exit::Missed,
-            format!(
-                "cannot {action}: {} returned error {err}",
-                engine.server(client)
-            ),
-        )
-        .hint("check whether another benchmark or client is modifying the same znodes")),
+
+    if let Some((err, client)) = first_error {
+        let server = engine.server(client);
+        let cause = format!("cannot {action}: {server} returned error {err}");
+        return Err(LabError::new(Exit::Missed, cause)
+            .hint("check whether another benchmark or client is modifying the same znodes"));
     }
+    Ok(())
 }
 
 /// Waits until no request is in flight. A write that arrived after the znodes were deleted would

@@ -131,23 +131,28 @@ impl<'p> IdleSessions<'p> {
         may_begin: &dyn Fn() -> bool,
         on_milestone: &mut dyn FnMut(Milestone),
     ) -> Result<(), LabError> {
-        let give_up_ns = self.engine.now_ns() + nanos(open_timeout(self.plan.clients));
-        let (mut is_ready, mut has_begun) = (false, false);
+        let open_deadline_ns = self.engine.now_ns() + nanos(open_timeout(self.plan.clients));
+        let mut is_ready = false;
+        let mut has_begun = false;
         let mut interval: Option<(u64, u64)> = None;
+
         loop {
             self.process_events();
+            // During the measurement, lost connections are only counted, unless all are lost.
             if self.lost > 0 && (!has_begun || self.lost == self.plan.clients as u64) {
                 return Err(all_lost_error(&self.engine));
             }
+
             self.open_some()?;
             if !is_ready && self.open == self.plan.clients {
                 is_ready = true;
                 on_milestone(Milestone::Ready);
             }
             let now_ns = self.engine.now_ns();
-            if !is_ready && now_ns > give_up_ns {
+            if !is_ready && now_ns > open_deadline_ns {
                 return Err(too_few_sessions_error(self.open, self.plan.clients));
             }
+
             if is_ready && interval.is_none() && may_begin() {
                 let from_ns = now_ns + nanos(self.plan.warm_up);
                 let to_ns = from_ns + nanos(self.plan.length);
@@ -164,15 +169,13 @@ impl<'p> IdleSessions<'p> {
                     return Ok(());
                 }
             }
+
             self.send_due_pings(now_ns);
-            let next =
-                interval.map_or(
-                    now_ns + START_POLL_INTERVAL_NS,
-                    |(from_ns, to_ns)| match has_begun {
-                        true => to_ns,
-                        false => from_ns,
-                    },
-                );
+            let next = match interval {
+                None => now_ns + START_POLL_INTERVAL_NS,
+                Some((_, to_ns)) if has_begun => to_ns,
+                Some((from_ns, _)) => from_ns,
+            };
             let due = self
                 .ping_schedule
                 .front()
@@ -248,16 +251,21 @@ pub fn measure_watch_delivery_with(
     let mut engine = ClientEventLoop::new()?;
     open_sessions(&mut engine, plan)?;
     let writer = engine.connect(plan.servers[0], None, plan.session_timeout)?;
+
     let root = plan.root();
-    let maker = RequestGenerator::new(Workload::Write, &root, 1, plan.size, plan.seed);
-    send_setup_request_and_wait(&mut engine, "create the znode", |out| maker.put_root(out))?;
-    sync_all(&mut engine, &maker)?;
+    let generator = RequestGenerator::new(Workload::Write, &root, 1, plan.size, plan.seed);
+    send_setup_request_and_wait(&mut engine, "create the znode", |out| {
+        generator.put_root(out)
+    })?;
+    sync_all(&mut engine, &generator)?;
     on_milestone(Milestone::Ready);
+
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut has_begun = false;
     while engine.now_ns() < recorder.to_ns {
+        // The watches are one-shot, so every round sets them again.
         for client in 0..plan.clients {
-            engine.send(client, 0, |out| maker.put_watch_root(out));
+            engine.send(client, 0, |out| generator.put_watch_root(out));
             engine.flush(client);
         }
         await_all(
@@ -266,13 +274,15 @@ pub fn measure_watch_delivery_with(
             ConnectionEvent::Response(0),
             &mut |_| {},
         )?;
+
         let from_ns = recorder.start_if_warmed_up(engine.now_ns());
         if !has_begun && engine.now_ns() >= from_ns {
             has_begun = true;
             on_milestone(Milestone::Begin);
         }
+
         let changed_ns = engine.now_ns();
-        engine.send(writer, changed_ns, |out| maker.put_write_root(out));
+        engine.send(writer, changed_ns, |out| generator.put_write_root(out));
         engine.flush(writer);
         await_all(
             &mut engine,
@@ -282,6 +292,7 @@ pub fn measure_watch_delivery_with(
                 recorder.record(changed_ns, at_ns, 0);
             },
         )?;
+
         // The response to the write may arrive before or after the watch events of the same server.
         while engine.outstanding(writer) > 0 {
             engine.poll(changed_ns + RESPONSE_TIMEOUT_NS)?;
@@ -289,6 +300,7 @@ pub fn measure_watch_delivery_with(
         engine.events.clear();
     }
     on_milestone(Milestone::End);
+
     send_setup_request_and_wait(&mut engine, "delete the znode", |out| {
         RequestGenerator::new(Workload::Write, &root, 1, 0, 0).put_delete(None, out);
     })?;
@@ -315,39 +327,49 @@ pub fn measure_session_churn_with(
     detector: Option<&mut WarmUpDetector>,
     on_milestone: &mut dyn FnMut(Milestone),
 ) -> Result<Measurement, LabError> {
+    // Markers that are passed in place of timestamps, to distinguish the two responses.
+    const CREATE_MARKER: u64 = 1;
+    const CLOSE_MARKER: u64 = 2;
+
     let mut engine = ClientEventLoop::new()?;
     open_sessions(&mut engine, plan)?;
     let root = plan.root();
-    let mut maker = RequestGenerator::new(Workload::Write, &root, 1, plan.size, plan.seed);
+    let mut generator = RequestGenerator::new(Workload::Write, &root, 1, plan.size, plan.seed);
     send_setup_request_and_wait(&mut engine, "create the root znode", |out| {
-        maker.put_root(out)
+        generator.put_root(out)
     })?;
     on_milestone(Milestone::Ready);
+
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut began_ns = vec![engine.now_ns(); plan.clients];
     let server = |client: usize| plan.servers[client % plan.servers.len()];
     let mut lost = 0;
     let mut has_begun = false;
+
     for client in 0..plan.clients {
         engine.reconnect(client, server(client), plan.session_timeout)?;
     }
+
     while engine.now_ns() < recorder.to_ns {
         let from_ns = recorder.start_if_warmed_up(engine.now_ns());
         if !has_begun && engine.now_ns() >= from_ns {
             has_begun = true;
             on_milestone(Milestone::Begin);
         }
+
         engine.poll(if has_begun { recorder.to_ns } else { from_ns })?;
         for arrival in std::mem::take(&mut engine.events) {
             let client = arrival.client;
             match arrival.event {
                 ConnectionEvent::SessionOpened => {
-                    engine.send(client, 1, |out| maker.put_ephemeral(client as u64, out));
-                    engine.send(client, 2, put_close_session);
+                    engine.send(client, CREATE_MARKER, |out| {
+                        generator.put_ephemeral(client as u64, out)
+                    });
+                    engine.send(client, CLOSE_MARKER, put_close_session);
                     engine.flush(client);
                 }
-                // The response to closeSession. The server closes the connection after it.
-                ConnectionEvent::Response(err) if arrival.sent_ns == 2 => {
+                // The server closes the connection after this response.
+                ConnectionEvent::Response(err) if arrival.sent_ns == CLOSE_MARKER => {
                     recorder.record(began_ns[client], arrival.at_ns, err);
                     began_ns[client] = engine.now_ns();
                     engine.reconnect(client, server(client), plan.session_timeout)?;
@@ -361,6 +383,7 @@ pub fn measure_session_churn_with(
             }
         }
     }
+
     on_milestone(Milestone::End);
     Ok(summarize(plan, &mut recorder, lost))
 }
@@ -372,27 +395,26 @@ fn await_all(
     wanted: ConnectionEvent,
     each: &mut dyn FnMut(u64),
 ) -> Result<(), LabError> {
-    let give_up_ns = engine.now_ns() + RESPONSE_TIMEOUT_NS;
-    let mut have = 0;
-    while have < count {
-        engine.poll(give_up_ns)?;
+    let deadline_ns = engine.now_ns() + RESPONSE_TIMEOUT_NS;
+    let mut received = 0;
+    while received < count {
+        engine.poll(deadline_ns)?;
         for arrival in std::mem::take(&mut engine.events) {
             match arrival.event {
                 ConnectionEvent::Lost => return Err(all_lost_error(engine)),
-                got if got == wanted && arrival.client < count => {
+                event if event == wanted && arrival.client < count => {
                     each(arrival.at_ns);
-                    have += 1;
+                    received += 1;
                 }
                 _ => {}
             }
         }
-        if engine.now_ns() >= give_up_ns {
-            return Err(LabError::new(
-                Exit::Missed,
-                format!(
-                    "only {have} of {count} clients received the expected message ({wanted:?})"
-                ),
-            ));
+
+        if engine.now_ns() >= deadline_ns {
+            let cause = format!(
+                "only {received} of {count} clients received the expected message ({wanted:?})"
+            );
+            return Err(LabError::new(Exit::Missed, cause));
         }
     }
     Ok(())

@@ -138,6 +138,7 @@ impl Relays {
                 dir.display()
             )
         };
+
         let mut relays = Self::default();
         for _ in 0..count {
             let config = RelayConfig {
@@ -151,6 +152,7 @@ impl Relays {
                     _ => 4 + plan.size + STAT_BYTES,
                 },
             };
+
             let mut child = Command::new(std::env::current_exe().doing(cannot)?)
                 .args([
                     RELAY_SUBCOMMAND,
@@ -161,12 +163,15 @@ impl Relays {
                 .spawn()
                 .doing(cannot)?;
             let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
+            // Store the child first, so that dropping `relays` kills it after an error below.
             relays.children.push(child);
+
+            // The relay prints its address, or the reason why it failed to start.
             let mut line = String::new();
             stdout.read_line(&mut line).doing(cannot)?;
             let line = line.trim();
-            let refused = |_| LabError::environment(format!("{}: {line}", cannot()));
-            relays.servers.push(line.parse().map_err(refused)?);
+            let startup_error = |_| LabError::environment(format!("{}: {line}", cannot()));
+            relays.servers.push(line.parse().map_err(startup_error)?);
         }
         Ok(relays)
     }

@@ -75,19 +75,25 @@ impl Relay {
             io::stdin(),
             EpollEvent::new(EpollFlags::EPOLLIN, STDIN_TOKEN),
         )?;
+
         let ring = RingFile::new(&config.dir, config.durable)?;
         let log = if config.waits == WaitMode::Divided {
-            let (notifier, flags) = (EventFd::new()?, EpollFlags::EPOLLIN | EpollFlags::EPOLLET);
+            let notifier = EventFd::new()?;
+            let flags = EpollFlags::EPOLLIN | EpollFlags::EPOLLET;
             epoll.add(&notifier, EpollEvent::new(flags, LOG_WRITER_TOKEN))?;
             LogWriter::spawn(ring, notifier)
         } else {
             LogWriter::Inline(ring, 0)
         };
+
+        // Connect before printing the address: the leader treats its first connections as
+        // followers, so they must precede all clients.
         let mut connections = Vec::new();
         if let Some(leader) = config.leader {
             connections.push(Connection::new(TcpStream::connect(leader)?, &epoll, 0)?);
         }
         writeln!(io::stdout(), "{}", listener.local_addr()?)?;
+
         let peers = config.leader.map_or(config.followers, |_| 1);
         Ok(Self {
             config,
@@ -107,11 +113,13 @@ impl Relay {
     }
 
     fn run(mut self) -> io::Result<()> {
-        let (mut events, mut buffer) = ([EpollEvent::empty(); 512], vec![0; 256 << 10]);
+        let mut events = [EpollEvent::empty(); 512];
+        let mut buffer = vec![0; 256 << 10];
         let timeout = match self.config.waits {
             WaitMode::Spinning => EpollTimeout::ZERO,
             WaitMode::Asleep | WaitMode::Divided => EpollTimeout::NONE,
         };
+
         loop {
             let count = self.epoll.wait(&mut events, timeout).unwrap_or(0);
             for event in &events[..count] {
@@ -119,20 +127,21 @@ impl Relay {
                     STDIN_TOKEN => return Ok(()),
                     LOG_WRITER_TOKEN => {}
                     LISTENER_TOKEN => {
-                        let line = Connection::new(
-                            self.listener.accept()?.0,
-                            &self.epoll,
-                            self.connections.len(),
-                        )?;
-                        self.connections.push(line);
+                        let (stream, _) = self.listener.accept()?;
+                        let index = self.connections.len();
+                        let connection = Connection::new(stream, &self.epoll, index)?;
+                        self.connections.push(connection);
                     }
-                    line => self.read(line as usize, &mut buffer),
+                    index => self.read(index as usize, &mut buffer),
                 }
             }
-            match self.config.leader {
-                _ if count == 0 => std::thread::yield_now(),
-                None => self.run_leader_iteration()?,
-                Some(_) => self.run_follower_iteration()?,
+
+            if count == 0 {
+                std::thread::yield_now();
+            } else if self.config.leader.is_none() {
+                self.run_leader_iteration()?;
+            } else {
+                self.run_follower_iteration()?;
             }
         }
     }
@@ -161,7 +170,8 @@ impl Relay {
 
     fn on_request(&mut self, from: usize, frame: &[u8]) {
         let connection = &mut self.connections[from];
-        if !std::mem::replace(&mut connection.has_session, true) {
+        if !connection.has_session {
+            connection.has_session = true;
             // Connect response: length, version, timeout, a nonzero session id and an empty
             // password.
             for word in [20, 0, i32::MAX, 0, 1, 0] {
@@ -169,12 +179,16 @@ impl Relay {
             }
             return;
         }
+
         let mut head = frame;
-        let (xid, op) = (head.get_i32(), head.get_i32());
+        let xid = head.get_i32();
+        let op = head.get_i32();
         let is_read = op == OpCode::GetData.code() || op == OpCode::GetChildren.code();
         if is_read && connection.pending_xids_and_is_read.is_empty() {
             return connection.send_response(xid, self.config.read_bytes);
         }
+
+        // Responses keep the order of the requests, so a read waits for earlier writes.
         connection
             .pending_xids_and_is_read
             .push_back((xid, is_read));
