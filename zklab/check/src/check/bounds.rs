@@ -65,7 +65,8 @@ impl ZxidBounds {
         if !history.ops.iter().any(has_no_zxid) {
             return Self::default();
         }
-        let later = WritesBySendTime::new(history);
+
+        let writes = WritesBySendTime::new(history);
         let mut spans: Vec<ZxidSpan> = history
             .ops
             .iter()
@@ -74,20 +75,27 @@ impl ZxidBounds {
                 to: if has_no_zxid(op) { UNBOUNDED } else { op.zxid },
             })
             .collect();
+
         for (_, ops) in sessions.iter() {
+            // Lower bounds: a session never sees an older state than before.
             let mut newest = Zxid::ZERO;
             for index in ops {
-                let (op, span) = (&history.ops[index.get()], &mut spans[index.get()]);
+                let op = &history.ops[index.get()];
+                let span = &mut spans[index.get()];
                 if has_no_zxid(op) {
                     span.from = newest.max(max_stat_zxid(op));
                 }
                 newest = newest.max(span.from);
             }
+
+            // Upper bounds: a response is no newer than the session's later responses, and reflects
+            // no write that was sent after it arrived.
             let mut next = UNBOUNDED;
             for index in ops.iter().rev() {
-                let (op, span) = (&history.ops[index.get()], &mut spans[index.get()]);
+                let op = &history.ops[index.get()];
+                let span = &mut spans[index.get()];
                 if has_no_zxid(op) {
-                    span.to = next.min(later.max_visible_at(op.t1));
+                    span.to = next.min(writes.max_visible_at(op.t1));
                 }
                 let before = if is_ordered_write(op) {
                     Zxid(op.zxid.0 - 1)
@@ -97,6 +105,7 @@ impl ZxidBounds {
                 next = next.min(before);
             }
         }
+
         Self {
             spans,
             acknowledged_by_time: acknowledged_by_time(history),

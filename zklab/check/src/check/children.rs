@@ -23,6 +23,7 @@ pub(super) fn check_listing(
     findings.count_case(Rule::Reads);
     let state = if has_no_zxid(op) { op.pzxid } else { op.zxid };
     let name = history.path_text(dir);
+
     if op.pzxid > state {
         let what = || {
             format!(
@@ -33,6 +34,7 @@ pub(super) fn check_listing(
         findings.report(Rule::Reads, what, &[index]);
         return;
     }
+
     if let Some((zxid, by)) = timeline.parents.next_change(dir, op.pzxid)
         && zxid <= state
     {
@@ -46,6 +48,7 @@ pub(super) fn check_listing(
         findings.report(Rule::Reads, what, &[by, index]);
         return;
     }
+
     let listed: Vec<PathId> = history.parts_of(op).iter().map(|part| part.path).collect();
     for child in timeline.parents.children(dir) {
         if listed.contains(child) {

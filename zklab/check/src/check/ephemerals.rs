@@ -64,6 +64,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             ..SessionLifetime::default()
         })
         .collect();
+
     for (index, op) in history.ops.iter().enumerate() {
         let index = op_index(index);
         if op.ephemeral && timeline.zxid_of(index).is_some() && op.outcome != Outcome::Failed(-110)
@@ -78,13 +79,15 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             lifetimes[owner.0 as usize].record_alive(last.zxid, None);
         }
     }
-    for (index, life) in lifetimes.iter().enumerate() {
-        if let (Some((alive, seen)), Some((gone, by))) = (life.last_alive, life.first_ended)
+
+    for (index, lifetime) in lifetimes.iter().enumerate() {
+        if let (Some((alive, alive_op)), Some((gone, ended_op))) =
+            (lifetime.last_alive, lifetime.first_ended)
             && alive >= gone
         {
             let what = || {
                 let session = history.sessions[index];
-                match life.missing_ephemeral_create {
+                match lifetime.missing_ephemeral_create {
                     Some(_) => format!(
                         "an ephemeral znode was missing at {gone}, but its session {session} was \
                          alive at {alive}"
@@ -94,15 +97,16 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
                     }
                 }
             };
-            let witness: Vec<OpIndex> = life
+            let witness: Vec<OpIndex> = lifetime
                 .missing_ephemeral_create
                 .into_iter()
-                .chain(by)
-                .chain(seen)
+                .chain(ended_op)
+                .chain(alive_op)
                 .collect();
             findings.report(Rule::Ephemerals, what, &witness);
         }
     }
+
     if history.end.is_some() {
         check_no_leftover_ephemerals(timeline, findings);
     }
@@ -132,8 +136,11 @@ fn record_evidence(
             if let Some(zxid) = timeline.zxid_of(index) {
                 lifetimes[own].record_alive(zxid, Some(index));
             }
-            if let (OpKind::Create, Outcome::Ok, Some(path)) =
-                (op.kind, op.outcome, op.affected_path())
+
+            // A successful create shows that the znode was missing just before it.
+            if op.kind == OpKind::Create
+                && op.outcome == Outcome::Ok
+                && let Some(path) = op.affected_path()
             {
                 let before = Zxid(op.zxid.0 - 1);
                 let before = ZxidSpan {
@@ -186,13 +193,14 @@ fn record_missing(
         .is_some_and(|last| last.change != Change::Deleted)
         && timeline
             .changes_within(path, span)
-            .all(|m| matches!(m.change, Change::Set(_)));
-    let Some(creation) = timeline
-        .last_create_at_or_before(path, span.from)
-        .filter(|_| exists && span.to < UNBOUNDED)
-    else {
+            .all(|mutation| matches!(mutation.change, Change::Set(_)));
+    if !exists || span.to == UNBOUNDED {
+        return;
+    }
+    let Some(creation) = timeline.last_create_at_or_before(path, span.from) else {
         return;
     };
+
     let create = &history.ops[creation.op.get()];
     let t1 = history.ops[by.get()].t1;
     if create.ephemeral && !timeline.may_be_deleted(path, creation.zxid, span.to, t1) {
@@ -203,18 +211,18 @@ fn record_missing(
 /// Checks that a read returns the ephemeral owner with which the znode was created.
 fn check_owner(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
     let history = timeline.history;
-    let Some(path) = op
-        .path
-        .filter(|_| op.kind.is_read() && op.outcome == Outcome::Ok)
-    else {
+    let Some(path) = op.path else { return };
+    if !op.kind.is_read() || op.outcome != Outcome::Ok {
         return;
-    };
+    }
+
     let Some(creation) = timeline
         .last_create_at_or_before(path, op.zxid.max(op.mzxid))
-        .filter(|birth| birth.zxid == op.czxid)
+        .filter(|creation| creation.zxid == op.czxid)
     else {
         return;
     };
+
     let create = &history.ops[creation.op.get()];
     let expected = create.ephemeral.then_some(create.session);
     if create.kind == OpKind::Create && op.owner != expected {

@@ -29,6 +29,7 @@ fn format_request(history: &History, op: &Op, text: &mut String) {
     let mut push = |arguments: std::fmt::Arguments<'_>| {
         let _ = text.write_fmt(arguments);
     };
+
     if op.sequential {
         push(format_args!("sequential "));
     }
@@ -39,17 +40,19 @@ fn format_request(history: &History, op: &Op, text: &mut String) {
     if let Some(path) = op.path {
         push(format_args!(" {}", history.path_text(path)));
     }
+
     if op.kind == OpKind::Children {
         push(format_args!(" ({} of them)", op.part_count));
+    } else {
+        for part in history.parts_of(op) {
+            push(format_args!(
+                " {} {}",
+                part.kind.as_str(),
+                history.path_text(part.path)
+            ));
+        }
     }
-    let parts = history.parts_of(op).iter();
-    for part in parts.filter(|_| op.kind != OpKind::Children) {
-        push(format_args!(
-            " {} {}",
-            part.kind.as_str(),
-            history.path_text(part.path)
-        ));
-    }
+
     if op.rel != Zxid::ZERO {
         push(format_args!(" after {}", op.rel));
     }
@@ -65,6 +68,7 @@ fn format_response(history: &History, op: &Op, text: &mut String) {
     let mut push = |arguments: std::fmt::Arguments<'_>| {
         let _ = text.write_fmt(arguments);
     };
+
     match op.outcome {
         Outcome::Ok => push(format_args!(" → ok")),
         Outcome::Unknown => push(format_args!(" → no response")),
@@ -76,6 +80,7 @@ fn format_response(history: &History, op: &Op, text: &mut String) {
     if let Some(made) = op.made {
         push(format_args!(" {}", history.path_text(made)));
     }
+
     if op.has_response() && op.zxid > Zxid::ZERO {
         push(format_args!(", zxid {}", op.zxid));
     }

@@ -153,6 +153,7 @@ impl LogCursor {
         };
         let disk = RealDisk::open(dir, dir, false).map_err(|error| read_error(&error))?;
         let reader = LogReader::new(&disk, Zxid::ZERO).map_err(|error| read_error(&error))?;
+
         let span = LogSpan {
             name: name.to_owned(),
             count: 0,
@@ -304,9 +305,10 @@ pub fn compare_observed<'a>(
 ) -> Result<LogsVerdict, LabError> {
     let mut logs = Vec::new();
     for (name, dir, syncs) in dirs {
-        let unsettled_end = match syncs.has_rejoined {
-            true => None,
-            false => read(&name, dir, |_| false)?.zxids.pop(),
+        let unsettled_end = if syncs.has_rejoined {
+            None
+        } else {
+            read(&name, dir, |_| false)?.zxids.pop()
         };
         logs.push(LogCursor {
             last_snap: syncs.last_snap,
@@ -314,20 +316,16 @@ pub fn compare_observed<'a>(
             ..LogCursor::open(&name, dir)?
         });
     }
-    let (mut compared, mut violation) = (0, None);
-    while let Some(zxid) = logs
-        .iter()
-        .filter_map(|log| Some(log.next.as_ref()?.header.zxid))
-        .min()
-    {
+
+    let next_zxid = |log: &LogCursor| log.next.as_ref().map(|record| record.header.zxid);
+    let mut compared = 0;
+    let mut violation = None;
+    while let Some(zxid) = logs.iter().filter_map(next_zxid).min() {
         let holders: Vec<usize> = (0..logs.len())
-            .filter(|index| {
-                logs[*index]
-                    .next
-                    .as_ref()
-                    .is_some_and(|record| record.header.zxid == zxid)
-            })
+            .filter(|index| next_zxid(&logs[*index]) == Some(zxid))
             .collect();
+
+        // After the first violation, the logs are still read to complete their summaries.
         if violation.is_none() {
             let is_committed = holders.len() * 2 > logs.len();
             let relevant: Vec<usize> = holders
@@ -337,19 +335,17 @@ pub fn compare_observed<'a>(
                 .collect();
             violation = find_violation(&logs, &relevant, zxid, &mut compared);
         }
+
         for index in holders {
             let log = &mut logs[index];
             log.advance()?;
             // Skip duplicates: a learner may log the same transactions again after a restart.
-            while log
-                .next
-                .as_ref()
-                .is_some_and(|record| record.header.zxid <= zxid)
-            {
+            while next_zxid(log).is_some_and(|next| next <= zxid) {
                 log.advance()?;
             }
         }
     }
+
     let dirs = logs.into_iter().map(|log| log.span).collect();
     Ok(LogsVerdict {
         dirs,
@@ -370,11 +366,15 @@ fn find_violation(
         Some((log, log.next.as_ref()?))
     };
     let (first, others) = holders.split_first()?;
-    let (one, ours) = at(*first)?;
+    let (our_log, ours) = at(*first)?;
     *compared += others.len() as u64;
+
     let differs = |index: &usize| at(*index).is_some_and(|(_, theirs)| !is_same(ours, theirs));
-    if let Some((two, theirs)) = others.iter().copied().find(differs).and_then(at) {
-        let mut witness = [LoggedTxn::new(one, ours), LoggedTxn::new(two, theirs)];
+    if let Some((their_log, theirs)) = others.iter().copied().find(differs).and_then(at) {
+        let mut witness = [
+            LoggedTxn::new(our_log, ours),
+            LoggedTxn::new(their_log, theirs),
+        ];
         // Put the minority's transaction last, because it is probably the wrong one.
         if others.iter().copied().filter(differs).count() * 2 > holders.len() {
             witness.reverse();
@@ -387,12 +387,13 @@ fn find_violation(
             proof: witness,
         });
     }
+
     let gapped = logs.iter().find(|log| {
         let next = log.next.as_ref();
         next.is_some_and(|next| next.header.zxid > zxid) && log.has_gap(zxid)
     })?;
     let witness = [
-        LoggedTxn::new(one, ours),
+        LoggedTxn::new(our_log, ours),
         LoggedTxn::new(gapped, gapped.next.as_ref()?),
     ];
     let [a, b] = &witness;

@@ -299,6 +299,7 @@ fn run_passes<'h>(ctx: &CheckContext<'h>, history: &'h History) -> Findings<'h> 
         }
         done
     };
+
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let mut done = thread::scope(|scope| {
         let workers: Vec<_> = (1..threads.min(THREADS_MAX))
@@ -310,6 +311,7 @@ fn run_passes<'h>(ctx: &CheckContext<'h>, history: &'h History) -> Findings<'h> 
         }
         done
     });
+
     done.sort_by_key(|(pass, _)| *pass);
     let mut all = Findings::new(history);
     for (_, findings) in done {
@@ -351,12 +353,14 @@ pub fn check_history(history: &History, rules: &[Rule]) -> Verdict {
         (join_or_panic(responses), partial)
     });
     let timeline = partial.finish(&responses);
+
     let ctx = CheckContext {
         sessions: &sessions,
         responses: &responses,
         timeline: &timeline,
     };
     let findings = run_passes(&ctx, history);
+
     let wanted = |rule: &Rule| rules.contains(rule);
     Verdict {
         rules: Rule::ALL

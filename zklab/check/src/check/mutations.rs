@@ -23,9 +23,11 @@ pub(super) fn check_mutations(
     // Unlike `version`, this does not count sets whose resulting version is unknown.
     let mut last_seen = 0;
     let mut skipped = 0;
+
     for mutation in mutations {
         findings.count_case(Rule::AckedWrites);
-        let (op, at) = (&timeline.history.ops[mutation.op.get()], mutation.zxid);
+        let op = &timeline.history.ops[mutation.op.get()];
+        let at = mutation.zxid;
         let until = if op.has_response() { op.t1 } else { u64::MAX };
         let may_be_created = timeline.may_be_created(path, until);
         let is_gone = previous.is_some_and(|previous| previous.change == Change::Deleted);
@@ -34,6 +36,7 @@ pub(super) fn check_mutations(
             let (rule, witness) = rule_and_witness(timeline, previous, mutation, may_be_partial);
             findings.report(rule, || format!("{name} {what}"), &witness);
         };
+
         version = match mutation.change {
             Change::Created => {
                 if !may_be_gone() {
@@ -48,10 +51,15 @@ pub(super) fn check_mutations(
                     let since = "no create had been acknowledged since its deletion";
                     report(format!("was set at {at}, but {since}"), true);
                 }
+
+                // Versions are comparable only if the znode cannot have been recreated in between.
                 let since = previous.map_or(Zxid::ZERO, |previous| previous.zxid);
                 let is_same_znode = Zxid::ZERO < op.czxid && op.czxid <= since;
                 let before = version.filter(|_| is_same_znode || !may_be_created || !may_be_gone());
-                if let Some(before) = before.filter(|_| actual >= 0) {
+                if let Some(before) = before
+                    && actual >= 0
+                {
+                    // Each skipped version needs its own set with an unknown outcome.
                     let gap = i64::from(actual) - i64::from(before) - 1;
                     let unknown = i64::from(timeline.count_unknown(path, OpKind::Set, until));
                     let usable =
@@ -63,6 +71,7 @@ pub(super) fn check_mutations(
                         report(what, gap > 0);
                     }
                 }
+
                 if actual >= 0 {
                     last_seen = actual;
                     Some(actual)
@@ -78,6 +87,7 @@ pub(super) fn check_mutations(
                 None
             }
         };
+
         check_expected_version(timeline, mutation, findings);
         previous = Some(mutation);
     }

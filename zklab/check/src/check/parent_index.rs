@@ -37,6 +37,7 @@ impl ParentIndex {
         if !history.ops.iter().any(|op| needs_parent_index(op.kind)) {
             return Self::default();
         }
+
         let parent = |path: &str| {
             // The root has no parent.
             let (parent, _) = path.rsplit_once('/').filter(|_| path != "/")?;
@@ -52,10 +53,11 @@ impl ParentIndex {
                 relations.children.entry(*parent).or_default().push(child);
             }
         }
-        for mutation in mutations
-            .iter()
-            .filter(|m| !matches!(m.change, Change::Set(_)))
-        {
+
+        for mutation in mutations {
+            if matches!(mutation.change, Change::Set(_)) {
+                continue;
+            }
             let Some(parent) = relations.parent(mutation.path) else {
                 continue;
             };
@@ -69,6 +71,7 @@ impl ParentIndex {
         for changes in relations.changes.values_mut() {
             changes.sort_unstable();
         }
+
         for path in uncertain {
             relations
                 .parents_with_unknown_changes

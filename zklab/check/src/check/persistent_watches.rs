@@ -29,7 +29,7 @@ struct PersistentWatch {
 #[derive(Debug, Default)]
 pub(super) struct PersistentWatches {
     watches: Vec<PersistentWatch>,
-    /// Index into `Timeline::in_order` of the next change to check.
+    /// Index into `Timeline::changes_by_zxid` of the next change to check.
     next_change_index: usize,
     /// Counts of received events that are not yet matched to a change. One transaction can delete
     /// several children, with an event for each.
@@ -102,8 +102,11 @@ impl PersistentWatches {
         if self.watches.is_empty() {
             return;
         }
-        let order = timeline.changes_by_zxid();
-        while let Some(mutation) = order.get(self.next_change_index).filter(|m| m.zxid <= seen) {
+
+        let changes = timeline.changes_by_zxid();
+        while let Some(mutation) = changes.get(self.next_change_index)
+            && mutation.zxid <= seen
+        {
             self.next_change_index += 1;
             self.expect_event(
                 timeline,
@@ -113,6 +116,7 @@ impl PersistentWatches {
                 index,
                 findings,
             );
+
             if !matches!(mutation.change, Change::Set(_))
                 && let Some(parent) = timeline.parents.parent(mutation.path)
             {
@@ -142,18 +146,21 @@ impl PersistentWatches {
             return;
         };
         findings.count_case(Rule::Watches);
-        let pending = self
-            .unmatched_events
-            .get_mut(&(path, event_type, mutation.zxid));
-        let pending = pending.filter(|count| **count > 0);
-        let pending = pending.or_else(|| {
-            let without_zxid = self.events_without_zxid.get_mut(&(path, event_type));
-            without_zxid.filter(|count| **count > 0)
-        });
-        if let Some(count) = pending {
+
+        let key = (path, event_type, mutation.zxid);
+        if let Some(count) = self.unmatched_events.get_mut(&key)
+            && *count > 0
+        {
             *count -= 1;
             return;
         }
+        if let Some(count) = self.events_without_zxid.get_mut(&(path, event_type))
+            && *count > 0
+        {
+            *count -= 1;
+            return;
+        }
+
         let text = || {
             format!(
                 "a persistent watch did not report that {} was {} at {} before a response \
@@ -176,7 +183,8 @@ impl PersistentWatches {
         event: &WatchEvent,
         findings: &mut Findings<'_>,
     ) -> bool {
-        let (path, what) = (event.path, event.what);
+        let path = event.path;
+        let what = event.what;
         let has_zxid = event.zxid > Zxid::ZERO;
         let zxid = if has_zxid {
             event.zxid
@@ -186,10 +194,13 @@ impl PersistentWatches {
         let Some(watch) = self.find_matching(timeline, path, what, zxid) else {
             return false;
         };
+
         if !has_zxid {
             *self.events_without_zxid.entry((path, what)).or_default() += 1;
             return true;
         }
+
+        // One transaction can create or delete several children, with an event for each.
         let count = self.unmatched_events.entry((path, what, zxid)).or_default();
         *count += 1;
         if *count > 1 && what != WatchEventType::Children {
@@ -202,6 +213,7 @@ impl PersistentWatches {
             };
             findings.report(Rule::Watches, text, &[watch.set_by]);
         }
+
         let known = timeline.change_made_by(path, zxid);
         let is_spurious = match known {
             Some(mutation) => what != WatchEventType::Children && event_of(mutation.change) != what,
@@ -217,7 +229,7 @@ impl PersistentWatches {
             };
             let witness: Vec<OpIndex> = [watch.set_by]
                 .into_iter()
-                .chain(known.map(|m| m.op))
+                .chain(known.map(|mutation| mutation.op))
                 .collect();
             findings.report(Rule::Watches, text, &witness);
         }

@@ -35,6 +35,7 @@ impl ResponseIndex {
                 .filter(|(_, zxid, _)| *zxid > Zxid::ZERO)
                 .collect();
             responses.sort_by_key(|(t1, ..)| *t1);
+
             let mut greatest = (Zxid::ZERO, OpIndex(0));
             for (_, zxid, op) in &mut responses {
                 greatest = greatest.max((*zxid, *op));
@@ -42,6 +43,7 @@ impl ResponseIndex {
             }
             responses
         };
+
         let is_ordered = |op: &crate::history::Op| {
             op.kind.is_write()
                 && op.zxid > Zxid::ZERO
@@ -76,18 +78,17 @@ pub(super) fn check(
 ) {
     let history = timeline.history;
     let mut writes: Vec<(Zxid, OpIndex)> = Vec::new();
-    for (index, op) in history
-        .ops
-        .iter()
-        .enumerate()
-        .filter(|(_, op)| op.kind.is_write())
-    {
+    for (index, op) in history.ops.iter().enumerate() {
+        if !op.kind.is_write() {
+            continue;
+        }
         let index = op_index(index);
         let Some(zxid) = timeline.zxid_of(index) else {
             continue;
         };
         findings.count_case(Rule::ZxidOrder);
         writes.push((zxid, index));
+
         if let Some((earlier, by)) = responses.max_zxid_before(op.t0)
             && earlier >= zxid
         {
@@ -100,6 +101,7 @@ pub(super) fn check(
             findings.report(Rule::ZxidOrder, what, &[by, index]);
         }
     }
+
     writes.sort_unstable();
     for pair in writes.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         let what = || format!("two writes have the zxid {}", pair[0].0);

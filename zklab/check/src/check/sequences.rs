@@ -14,8 +14,10 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let mut parents: HashMap<&str, u32> = HashMap::new();
     let mut created: Vec<(u32, Zxid, i64, OpIndex)> = Vec::new();
-    let creates = history.ops.iter().enumerate();
-    for (index, op) in creates.filter(|(_, op)| op.kind == OpKind::Create && op.sequential) {
+    for (index, op) in history.ops.iter().enumerate() {
+        if op.kind != OpKind::Create || !op.sequential {
+            continue;
+        }
         let index = op_index(index);
         let (Some(zxid), Some(path), Some(prefix)) = (
             timeline.zxid_of(index),
@@ -27,8 +29,10 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
         if matches!(op.outcome, crate::history::Outcome::Failed(_)) {
             continue;
         }
+
         findings.count_case(Rule::Sequences);
-        let (path, prefix) = (history.path_text(path), history.path_text(prefix));
+        let path = history.path_text(path);
+        let prefix = history.path_text(prefix);
         let number = path
             .strip_prefix(prefix)
             .filter(|digits| digits.len() == 10)
@@ -38,14 +42,17 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
             findings.report(Rule::Sequences, what, &[index]);
             continue;
         };
+
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-        let next = u32::try_from(parents.len()).expect("fewer parents than operations");
-        let parent = *parents.entry(parent).or_insert(next);
-        created.push((parent, zxid, number, index));
+        let next_id = u32::try_from(parents.len()).expect("fewer parents than operations");
+        let parent_id = *parents.entry(parent).or_insert(next_id);
+        created.push((parent_id, zxid, number, index));
     }
+
     created.sort_unstable();
     for pair in created.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
-        let ((_, z0, n0, first), (_, z1, n1, second)) = (pair[0], pair[1]);
+        let (_, z0, n0, first) = pair[0];
+        let (_, z1, n1, second) = pair[1];
         if n1 <= n0 {
             let what = || format!("number {n1} at {z1} comes after number {n0} at {z0}");
             findings.report(Rule::Sequences, what, &[first, second]);

@@ -17,6 +17,7 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
         for index in ops.iter().copied() {
             let op = &history.ops[index.get()];
             findings.count_case(Rule::SessionFifo);
+
             if let Some(before) = previous
                 && history.ops[before.get()].xid >= op.xid
             {
@@ -31,6 +32,7 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
                 findings.report(Rule::SessionFifo, what, &[before, index]);
             }
             previous = Some(index);
+
             let to = timeline.max_zxid_of(index);
             if to > Zxid::ZERO && to < newest.0 {
                 let what = || {
@@ -48,6 +50,7 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
                 op.zxid
             };
             newest = newest.max((from, index));
+
             if has_no_zxid(op) {
                 continue;
             }
@@ -63,12 +66,15 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
                 }
                 last_write = (op.zxid, index);
             }
-            if let (Some(path), true) =
-                (op.path, op.outcome == Outcome::Ok && op.mzxid > Zxid::ZERO)
+
+            if let Some(path) = op.path
+                && op.outcome == Outcome::Ok
+                && op.mzxid > Zxid::ZERO
             {
                 seen.add(session, path, op.mzxid, index);
             }
         }
+
         report_stale_reads(&mut seen, findings);
     }
 }
@@ -144,14 +150,13 @@ pub(super) fn check_moved_sessions(timeline: &Timeline<'_>, findings: &mut Findi
     let history = timeline.history;
     // Pairs of writes that both have a response are covered by `check`.
     let mut needs_check = vec![false; history.sessions.len()];
-    let mut any = false;
     for index in timeline.applied_unanswered_writes() {
         needs_check[history.ops[index.get()].session.0 as usize] = true;
-        any = true;
     }
-    if !any {
+    if !needs_check.contains(&true) {
         return;
     }
+
     let mut writes: Vec<(SessionIndex, i32, Zxid, OpIndex)> = Vec::new();
     for (index, op) in history.ops.iter().enumerate() {
         let index = op_index(index);
@@ -162,17 +167,19 @@ pub(super) fn check_moved_sessions(timeline: &Timeline<'_>, findings: &mut Findi
             writes.push((op.session, op.xid, zxid, index));
         }
     }
+    // Within a session, the xids give the send order.
     writes.sort_unstable();
-    let unanswered = |index: OpIndex| !history.ops[index.get()].has_response();
+
+    let is_unanswered = |index: OpIndex| !history.ops[index.get()].has_response();
     for session_writes in writes.chunk_by(|a, b| a.0 == b.0) {
         let mut newest: Option<(Zxid, OpIndex)> = None;
         for (_, _, zxid, index) in session_writes.iter().copied() {
-            if unanswered(index) {
+            if is_unanswered(index) {
                 findings.count_case(Rule::SessionFifo);
             }
             if let Some((earlier, by)) = newest
                 && zxid <= earlier
-                && (unanswered(index) || unanswered(by))
+                && (is_unanswered(index) || is_unanswered(by))
             {
                 let what = || {
                     format!(

@@ -88,6 +88,7 @@ pub(super) fn check_response(
             watches.add_persistent(timeline, part.path, part.kind, index, op.zxid);
             continue;
         }
+
         let missed = certain_trigger_between(timeline, &part, op.rel, op.zxid);
         if let Some(at) = events.iter().position(|event| can_trigger(&part, event)) {
             let event = events.remove(at);
@@ -103,13 +104,14 @@ pub(super) fn check_response(
             };
             findings.report(Rule::Watches, what, &[cause, index]);
         } else {
-            let table = match part.kind {
+            let kind = match part.kind {
                 OpKind::Children => WatchKind::Child,
                 _ => WatchKind::Data,
             };
-            watches.add_one_shot(timeline, table, part.path, index, op.zxid);
+            watches.add_one_shot(timeline, kind, part.path, index, op.zxid);
         }
     }
+
     for event in events {
         report_unexpected(timeline, index, event, findings);
     }
@@ -123,10 +125,11 @@ fn certain_trigger_between(
     seen: Zxid,
     state: Zxid,
 ) -> Option<OpIndex> {
-    let missed = |table| {
-        let (zxid, cause) = first_trigger(timeline, table, part.path, seen)?;
+    let missed = |kind| {
+        let (zxid, cause) = first_trigger(timeline, kind, part.path, seen)?;
         (zxid <= state).then_some(cause)
     };
+
     match part.kind {
         // Any later change either modified or deleted the znode, and both trigger the watch.
         OpKind::Get => missed(WatchKind::Data),
@@ -170,12 +173,14 @@ fn report_if_event_unexplained(
                 && parent.is_some_and(|parent| timeline.are_all_child_changes_known(parent))
         }
     };
+
     let has_cause = match part.kind {
         OpKind::Exists => timeline
             .last_change_at_or_before(part.path, op.zxid)
             .is_some_and(|last| last.change != Change::Deleted),
         _ => certain_trigger_between(timeline, part, op.rel, op.zxid).is_some(),
     };
+
     // An event with a zxid comes from a watch that was already registered.
     if is_certain && !has_cause && event.zxid <= Zxid::ZERO {
         let what = || {

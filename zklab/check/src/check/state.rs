@@ -38,17 +38,20 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     for mutations in timeline.paths() {
         check_mutations(timeline, mutations, findings);
     }
+
     for (op, second_zxid) in &timeline.applied_twice {
         let zxid = timeline.zxid_of(*op).unwrap_or_default();
         let what = || format!("one write was applied twice, at {zxid} and at {second_zxid}");
         findings.report(Rule::AckedWrites, what, &[*op]);
     }
+
     for (index, op) in history.ops.iter().enumerate() {
         if op.kind == OpKind::Multi && op.has_response() {
             findings.count_case(Rule::Multi);
         }
         check_response(timeline, op_index(index), op, findings);
     }
+
     for last in &history.finals {
         findings.count_case(Rule::AckedWrites);
         let observed = ObservedZnode {
@@ -64,6 +67,7 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
         };
         check_observed(timeline, &observed, findings);
     }
+
     if let Some(end) = history.end {
         check_final_znodes(timeline, end, findings);
         check_final_zxid(history, end, findings);
@@ -88,12 +92,11 @@ fn check_final_zxid(history: &History, end: Zxid, findings: &mut Findings<'_>) {
 
 /// Checks one response against the timeline.
 fn check_response(timeline: &Timeline<'_>, index: OpIndex, op: &Op, findings: &mut Findings<'_>) {
-    let Some(path) = op
-        .path
-        .filter(|_| op.zxid >= Zxid::ZERO && op.has_response())
-    else {
+    let Some(path) = op.path else { return };
+    if op.zxid < Zxid::ZERO || !op.has_response() {
         return;
-    };
+    }
+
     let span = timeline.bounds.span(timeline.history, index);
     let before = || timeline.bounds.span_before_write(timeline.history, index);
     match (op.kind, op.outcome) {
@@ -144,7 +147,7 @@ fn check_node_exists(
         && last.change == Change::Deleted
         && !timeline
             .changes_within(path, before)
-            .any(|m| m.change == Change::Created)
+            .any(|mutation| mutation.change == Change::Created)
         && !timeline.may_be_created(path, timeline.history.ops[index.get()].t1)
     {
         let what = || {
@@ -229,6 +232,7 @@ fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut 
         let witness: Vec<OpIndex> = first.into_iter().chain(seen.observed_by).collect();
         findings.report(rule, || what, &witness);
     };
+
     if seen.mzxid > seen.zxid {
         let what = format!(
             "a read of {path} at {} reflects a later change at {}",
@@ -236,6 +240,7 @@ fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut 
         );
         return report(fallback, what, None);
     }
+
     if let Some(delete) = timeline.certain_delete(seen.path, seen.czxid, seen.earliest_served_zxid)
     {
         let what = format!(
@@ -244,6 +249,7 @@ fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut 
         );
         return report(fallback, what, Some(delete));
     }
+
     if let Some(last) = timeline.last_change_at_or_before(seen.path, seen.zxid) {
         let rule = violated_rule(timeline, last, seen.earliest_served_zxid, fallback);
         if last.change == Change::Deleted {
@@ -268,6 +274,7 @@ fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut 
                 );
                 report(rule, what, Some(last.op));
             }
+
             let written = history.ops[last.op.get()].value;
             if let Some(value) = seen.value.filter(|value| *value != written) {
                 let what = format!(
@@ -279,6 +286,7 @@ fn check_observed(timeline: &Timeline<'_>, seen: &ObservedZnode, findings: &mut 
             return;
         }
     }
+
     check_unexplained_znode_state(timeline, seen, fallback, findings);
 }
 
@@ -295,44 +303,35 @@ fn check_unexplained_znode_state(
         let witness: Vec<OpIndex> = first.into_iter().chain(seen.observed_by).collect();
         findings.report(rule, || what, &witness);
     };
+
+    // The value 0 stands for data that the workload did not write.
     let Some(value) = seen.value.filter(|value| *value != 0) else {
         return;
     };
     let Some(writer) = timeline.op_that_wrote(value) else {
         // If the workload was killed, some operations may be missing from the history.
         if history.end.is_some() {
-            report(
-                fallback,
-                format!("{path} has a value that no client wrote: {value}"),
-                None,
-            );
+            let what = format!("{path} has a value that no client wrote: {value}");
+            report(fallback, what, None);
         }
         return;
     };
+
     let op = &history.ops[writer.get()];
     if op.t0 > seen.observed_before_us {
-        report(
-            fallback,
-            format!("{path} has a value that was only written later"),
-            Some(writer),
-        );
+        let what = format!("{path} has a value that was only written later");
+        report(fallback, what, Some(writer));
     } else if !writes_to(history, op, seen.path) {
-        report(
-            fallback,
-            format!("{path} has the value of another znode"),
-            Some(writer),
-        );
+        let what = format!("{path} has the value of another znode");
+        report(fallback, what, Some(writer));
     } else if matches!(op.outcome, Outcome::Failed(_)) {
         let rule = if op.kind == OpKind::Multi {
             Rule::Multi
         } else {
             fallback
         };
-        report(
-            rule,
-            format!("{path} has the value of a rejected write"),
-            Some(writer),
-        );
+        let what = format!("{path} has the value of a rejected write");
+        report(rule, what, Some(writer));
     } else if op.outcome == Outcome::Ok {
         let what = format!(
             "{path} at {} has a value that was acknowledged at {}",
@@ -357,20 +356,20 @@ pub(super) fn check_reported_missing(
     else {
         return;
     };
-    if timeline
-        .changes_within(path, span)
-        .any(|m| m.change == Change::Deleted)
-    {
+    let mut changes = timeline.changes_within(path, span);
+    if changes.any(|mutation| mutation.change == Change::Deleted) {
         return;
     }
+
+    // The `ephemerals` module checks when an ephemeral disappears.
     let is_ephemeral = timeline
         .last_create_at_or_before(path, span.from)
-        .is_some_and(|birth| history.ops[birth.op.get()].ephemeral);
-    // The `ephemerals` module checks when an ephemeral disappears.
+        .is_some_and(|creation| history.ops[creation.op.get()].ephemeral);
     let t1 = history.ops[by.get()].t1;
     if is_ephemeral || timeline.may_be_deleted(path, last.zxid, span.to, t1) {
         return;
     }
+
     let what = || {
         let path = history.path_text(path);
         format!(
@@ -390,6 +389,7 @@ fn check_final_znodes(timeline: &Timeline<'_>, end: Zxid, findings: &mut Finding
     for last in &history.finals {
         found[last.path.0 as usize] = true;
     }
+
     for mutations in timeline.paths() {
         let path = mutations[0].path;
         let Some(last) = timeline
@@ -398,17 +398,19 @@ fn check_final_znodes(timeline: &Timeline<'_>, end: Zxid, findings: &mut Finding
         else {
             continue;
         };
+
         let is_ephemeral = timeline
             .last_create_at_or_before(path, end)
-            .is_some_and(|birth| history.ops[birth.op.get()].ephemeral);
-        let is_inside = history.path_text(path).starts_with(&history.root);
+            .is_some_and(|creation| history.ops[creation.op.get()].ephemeral);
+        let is_below_root = history.path_text(path).starts_with(&history.root);
         if found[path.0 as usize]
             || is_ephemeral
-            || !is_inside
+            || !is_below_root
             || timeline.may_be_deleted(path, last.zxid, end, u64::MAX)
         {
             continue;
         }
+
         let what = || {
             let path = history.path_text(path);
             format!(

@@ -9,9 +9,11 @@ use crate::history::OpKind;
 pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     for (index, op) in history.ops.iter().enumerate() {
-        let Some(path) = op.path.filter(|_| op.czxid > Zxid::ZERO) else {
+        let Some(path) = op.path else { continue };
+        if op.czxid <= Zxid::ZERO {
             continue;
-        };
+        }
+
         let name = history.path_text(path);
         if op.kind == OpKind::Set && op.zxid > Zxid::ZERO && op.mzxid != op.zxid {
             let what = || {

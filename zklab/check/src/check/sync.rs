@@ -34,11 +34,14 @@ pub(super) fn check(
                 }
                 continue;
             }
-            let Some((zxid, write, sync)) =
-                required.filter(|_| op.kind.is_read() && op.zxid >= Zxid::ZERO)
-            else {
+
+            let Some((zxid, write, sync)) = required else {
                 continue;
             };
+            if !op.kind.is_read() || op.zxid < Zxid::ZERO {
+                continue;
+            }
+
             findings.count_case(Rule::Sync);
             let newest = timeline.max_zxid_of(index);
             if newest >= zxid {
@@ -47,10 +50,13 @@ pub(super) fn check(
                 if timeline.bounds.span(history, index).from >= zxid {
                     required = None;
                 }
-            } else if !(history.promises_fresh_sync).unwrap_or(newest.epoch() >= zxid.epoch()) {
-                stale += 1;
-                required = None;
-            } else {
+                continue;
+            }
+
+            let must_be_fresh = history
+                .promises_fresh_sync
+                .unwrap_or(newest.epoch() >= zxid.epoch());
+            if must_be_fresh {
                 let what = || {
                     format!(
                         "a read after a sync returned the state at {newest} or earlier, which is \
@@ -58,10 +64,13 @@ pub(super) fn check(
                     )
                 };
                 findings.report(Rule::Sync, what, &[write, sync, index]);
-                required = None;
+            } else {
+                stale += 1;
             }
+            required = None;
         }
     }
+
     if stale > 0 {
         findings.notes.push(format!(
             "{stale} reads after a sync were stale, which Apache ZooKeeper does not rule out"

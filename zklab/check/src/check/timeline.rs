@@ -242,7 +242,7 @@ impl<'h> Timeline<'h> {
 
     /// Finds the writes without a response whose value appears in a read or in the final state.
     fn resolve_unknown_writes(&mut self) {
-        let seen = self
+        let reads = self
             .history
             .ops
             .iter()
@@ -252,8 +252,9 @@ impl<'h> Timeline<'h> {
             .history
             .finals
             .iter()
-            .map(|f| (f.path, f.value, f.mzxid, f.version));
-        for (path, value, mzxid, version) in seen.chain(finals) {
+            .map(|znode| (znode.path, znode.value, znode.mzxid, znode.version));
+
+        for (path, value, mzxid, version) in reads.chain(finals) {
             let Some(writer) = self.op_that_wrote(value) else {
                 continue;
             };
@@ -261,6 +262,7 @@ impl<'h> Timeline<'h> {
             if op.has_response() || !writes_to(self.history, op, path) {
                 continue;
             }
+
             self.observed_versions
                 .entry((writer, path))
                 .or_insert(version);
@@ -268,12 +270,9 @@ impl<'h> Timeline<'h> {
                 .observed_unanswered_writes
                 .entry(writer)
                 .or_insert((mzxid, path));
-            if zxid != mzxid
-                && self
-                    .applied_twice
-                    .last()
-                    .is_none_or(|(last, _)| *last != writer)
-            {
+
+            let last_duplicate = self.applied_twice.last().map(|(index, _)| *index);
+            if zxid != mzxid && last_duplicate != Some(writer) {
                 self.applied_twice.push((writer, mzxid));
             }
         }
@@ -285,6 +284,7 @@ impl<'h> Timeline<'h> {
             if op.outcome == Outcome::Ok && op.kind == OpKind::Close && op.zxid > Zxid::ZERO {
                 self.close_op_by_session[op.session.0 as usize] = Some(index);
             }
+
             if !op.kind.is_write() || matches!(op.outcome, Outcome::Failed(_)) {
                 continue;
             }
@@ -296,11 +296,11 @@ impl<'h> Timeline<'h> {
                 None => self.add_unknown(op),
             }
         }
+
         for writes in self.unobserved_unanswered_writes.values_mut() {
-            writes
-                .sent
-                .values_mut()
-                .for_each(|times| times.sort_unstable());
+            for times in writes.sent.values_mut() {
+                times.sort_unstable();
+            }
         }
         for deletes in self.deletes_with_zxid_range.values_mut() {
             deletes.sort();
@@ -342,6 +342,7 @@ impl<'h> Timeline<'h> {
                 });
             }
         };
+
         if op.kind == OpKind::Multi {
             for part in self.history.parts_of(op) {
                 push(Some(part.path), part.kind, part.version);
@@ -353,6 +354,7 @@ impl<'h> Timeline<'h> {
                 .map(|(_, path)| *path);
             push(op.made.or(resolved).or(op.path), op.kind, op.version);
         }
+
         if op.has_response() {
             return;
         }
@@ -380,6 +382,7 @@ impl<'h> Timeline<'h> {
     /// Sorts the mutations by path, then by zxid, and rebuilds the indexes. Operations arrive
     /// almost in zxid order, so little sorting remains after grouping by path.
     fn sort(&mut self) {
+        // Group the mutations by path with a counting sort.
         let mut starts = vec![0_u32; self.history.paths.len() + 1];
         for mutation in &self.mutations {
             starts[mutation.path.0 as usize + 1] += 1;
@@ -394,11 +397,14 @@ impl<'h> Timeline<'h> {
             sorted[*slot as usize] = *mutation;
             *slot += 1;
         }
+
+        // The sort is stable, so a multi's changes to one znode keep their order.
         for bounds in starts.windows(2) {
-            sorted[bounds[0] as usize..bounds[1] as usize].sort_by_key(|m| m.zxid);
+            sorted[bounds[0] as usize..bounds[1] as usize].sort_by_key(|mutation| mutation.zxid);
         }
         self.mutations = sorted;
         self.path_start_indexes = starts;
+
         let mut creation: Option<(PathId, u32)> = None;
         self.latest_create_index.clear();
         for (index, mutation) in self.mutations.iter().enumerate() {
@@ -424,16 +430,18 @@ impl<'h> Timeline<'h> {
                 continue;
             };
             let Op { zxid, t1, .. } = self.history.ops[close.get()];
+
             // Skip the ephemeral if a client may have deleted it before the session closed.
             if self.may_be_deleted(created.path, created.zxid, zxid, t1) {
                 continue;
             }
-            let deleted = self
+
+            let next_create_or_delete = self
                 .changes_of(created.path)
                 .iter()
-                .filter(|m| m.zxid > created.zxid)
-                .find(|m| !matches!(m.change, Change::Set(_)));
-            if deleted.is_none_or(|next| next.zxid > zxid) && zxid > created.zxid {
+                .filter(|mutation| mutation.zxid > created.zxid)
+                .find(|mutation| !matches!(mutation.change, Change::Set(_)));
+            if next_create_or_delete.is_none_or(|next| next.zxid > zxid) && zxid > created.zxid {
                 let path = created.path;
                 deletions.push(Mutation {
                     path,
@@ -443,9 +451,10 @@ impl<'h> Timeline<'h> {
                 });
             }
         }
-        let any = !deletions.is_empty();
+
+        let has_deletions = !deletions.is_empty();
         self.mutations.append(&mut deletions);
-        any
+        has_deletions
     }
 
     /// Returns the known changes of a znode, sorted by zxid.

@@ -100,27 +100,29 @@ impl TreeCopy {
         paths.retain(is_compared);
         paths.sort_unstable();
         paths.dedup();
+
         // A parent's `Stat` also differs if its children do, so prefer the descendant as the cause.
         let mut first: Option<(String, Difference)> = None;
         for path in paths {
-            let Some(found) = difference(
-                self.comparable(path).as_ref(),
-                other.comparable(path).as_ref(),
-            ) else {
+            let ours = self.comparable(path);
+            let theirs = other.comparable(path);
+            let Some(found) = difference(ours.as_ref(), theirs.as_ref()) else {
                 continue;
             };
-            let below = |parent: &str| parent == "/" || path.starts_with(&format!("{parent}/"));
-            match &first {
-                Some((parent, _)) if !below(parent) => break,
-                _ => first = Some((path.clone(), found)),
+
+            let is_below = |parent: &str| parent == "/" || path.starts_with(&format!("{parent}/"));
+            if let Some((parent, _)) = &first
+                && !is_below(parent)
+            {
+                break;
             }
-            if !matches!(
-                first,
-                Some((
-                    _,
-                    Difference::Stat("pzxid" | "cversion" | "numChildren", ..)
-                ))
-            ) {
+
+            let may_be_due_to_child = matches!(
+                found,
+                Difference::Stat("pzxid" | "cversion" | "numChildren", ..)
+            );
+            first = Some((path.clone(), found));
+            if !may_be_due_to_child {
                 break;
             }
         }
@@ -128,20 +130,22 @@ impl TreeCopy {
     }
 }
 
-fn difference(one: Option<&Znode>, two: Option<&Znode>) -> Option<Difference> {
+fn difference(first: Option<&Znode>, second: Option<&Znode>) -> Option<Difference> {
     let owner = |znode: &Znode| {
         let owner = znode.stat.ephemeral_owner;
         (owner.0 != 0).then(|| owner.to_string())
     };
-    let (one, two) = match (one, two) {
-        (Some(one), Some(two)) => (one, two),
-        (Some(one), None) => return Some(Difference::OnlyFirst(owner(one))),
-        (None, Some(two)) => return Some(Difference::OnlySecond(owner(two))),
+    let (first, second) = match (first, second) {
+        (Some(first), Some(second)) => (first, second),
+        (Some(first), None) => return Some(Difference::OnlyFirst(owner(first))),
+        (None, Some(second)) => return Some(Difference::OnlySecond(owner(second))),
         (None, None) => return None,
     };
-    if one.data != two.data {
+
+    if first.data != second.data {
         return Some(Difference::Data);
     }
+
     let numbers = |stat: &Stat| {
         [
             ("czxid", stat.czxid.0),
@@ -156,10 +160,11 @@ fn difference(one: Option<&Znode>, two: Option<&Znode>) -> Option<Difference> {
             ("numChildren", i64::from(stat.num_children)),
         ]
     };
-    let both = numbers(&one.stat).into_iter().zip(numbers(&two.stat));
-    both.into_iter()
-        .find(|((_, one), (_, two))| one != two)
-        .map(|((name, one), (_, two))| Difference::Stat(name, one, two))
+    numbers(&first.stat)
+        .into_iter()
+        .zip(numbers(&second.stat))
+        .find(|((_, first), (_, second))| first != second)
+        .map(|((name, first), (_, second))| Difference::Stat(name, first, second))
 }
 
 /// Converts a `Stat` to its persisted form. The cversion that clients see is twice the number of

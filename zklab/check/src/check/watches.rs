@@ -61,11 +61,14 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
         .filter(|(_, op)| op.kind == OpKind::Rewatch)
         .map(|(index, op)| ((op.session, op.conn), op_index(index)))
         .collect();
+
     let mut events: Vec<&WatchEvent> = history.events.iter().collect();
     events.sort_by_key(|event| (event.session, event.conn, event.pos));
     let mut events = events.into_iter().peekable();
+
     for (session, ops) in sessions.iter() {
         let mut ops = ops.iter().copied().peekable();
+        // Each iteration checks one connection of the session.
         loop {
             let next_op = ops.peek().map(|op| history.ops[op.get()].conn);
             let next_event = events
@@ -81,6 +84,8 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
                     .map(|op| (*op, Vec::new())),
                 ..ConnWatches::default()
             };
+
+            // Replay the connection's responses and events in the order of their arrival.
             loop {
                 let op = ops
                     .peek()
@@ -106,6 +111,7 @@ pub(super) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
                     }
                 }
             }
+
             if let Some((op, early)) = watches.pending_set_watches {
                 set_watches::check_without_response(timeline, op, &early, findings);
             }
@@ -167,20 +173,22 @@ impl<'h> ConnWatches<'h> {
     ) {
         let op = &timeline.history.ops[index.get()];
         let seen = timeline.bounds.span(timeline.history, index).from;
-        if self
+
+        if let Some((_, early)) = self
             .pending_set_watches
-            .as_ref()
-            .is_some_and(|(pending, _)| *pending == index)
-            && let Some((_, early)) = self.pending_set_watches.take()
+            .take_if(|(pending, _)| *pending == index)
         {
             set_watches::check_response(timeline, index, &early, self, findings);
         }
+
         self.report_overdue_events(timeline, seen, index, findings);
         self.persistent.on_response(timeline, seen, index, findings);
         self.response_zxid = self.response_zxid.max(seen);
+
         let Some(path) = op.path else {
             return;
         };
+        // `UNBOUNDED` marks a watch that was set on a missing znode at a hidden zxid.
         if op.kind.is_read()
             && op.outcome == Outcome::Ok
             && let Some(watch) = self.one_shot.get(&(WatchKind::Data, path)).copied()
@@ -193,17 +201,14 @@ impl<'h> ConnWatches<'h> {
             };
             findings.report(Rule::Watches, what, &[watch.set_by, index]);
         }
-        match (op.kind, op.outcome) {
-            (OpKind::Persistent | OpKind::Recursive, Outcome::Ok) => {
-                findings.count_case(Rule::Watches);
-                self.add_persistent(timeline, path, op.kind, index, op.zxid);
-            }
-            _ => {
-                if let Some(kind) = watch_set_by(op) {
-                    findings.count_case(Rule::Watches);
-                    self.add_one_shot(timeline, kind, path, index, watch_active_after(op));
-                }
-            }
+
+        let is_persistent = matches!(op.kind, OpKind::Persistent | OpKind::Recursive);
+        if is_persistent && op.outcome == Outcome::Ok {
+            findings.count_case(Rule::Watches);
+            self.add_persistent(timeline, path, op.kind, index, op.zxid);
+        } else if let Some(kind) = watch_set_by(op) {
+            findings.count_case(Rule::Watches);
+            self.add_one_shot(timeline, kind, path, index, watch_active_after(op));
         }
     }
 
@@ -259,13 +264,13 @@ impl<'h> ConnWatches<'h> {
                 break;
             }
             self.expected_events.pop();
-            if self
-                .one_shot
-                .get(&(kind, path))
-                .is_none_or(|watch| watch.set_by != set_by)
-            {
+
+            // The heap keeps the entries of watches that have already fired.
+            let watch = self.one_shot.get(&(kind, path));
+            if watch.is_none_or(|watch| watch.set_by != set_by) {
                 continue;
             }
+
             self.one_shot.remove(&(kind, path));
             let cause = first_trigger(timeline, kind, path, Zxid(zxid.0 - 1)).map(|(_, op)| op);
             let witness: Vec<OpIndex> = [set_by].into_iter().chain(cause).chain([index]).collect();
@@ -311,14 +316,15 @@ impl<'h> ConnWatches<'h> {
             WatchEventType::Children => &[WatchKind::Child],
             WatchEventType::Deleted => &[WatchKind::Data, WatchKind::Child],
         };
-        let mut is_known = self.persistent.on_event(timeline, event, findings);
+        let mut has_watch = self.persistent.on_event(timeline, event, findings);
         for kind in kinds {
             if let Some(watch) = self.one_shot.remove(&(*kind, event.path)) {
-                is_known = true;
+                has_watch = true;
                 check_one_shot_event(timeline, *kind, watch, event, findings);
             }
         }
-        if !is_known {
+
+        if !has_watch {
             let what = || {
                 let path = history.path_text(event.path);
                 format!(
@@ -329,6 +335,7 @@ impl<'h> ConnWatches<'h> {
             };
             findings.report(Rule::Watches, what, &[]);
         }
+
         self.check_order(timeline, event, findings);
     }
 
@@ -343,16 +350,19 @@ impl<'h> ConnWatches<'h> {
         if event.zxid <= Zxid::ZERO {
             return;
         }
+
         // The third-party client does not expose the order in which its watches fired.
         let third_party = history.own_clients.is_some_and(|own| event.client > own);
         let (newest, source) = if third_party || self.response_zxid >= self.event_zxid {
             (self.response_zxid, "a response at")
         } else {
+            // One transaction can trigger several events, so an equal zxid is allowed.
             (
                 Zxid(self.event_zxid.0 - 1),
                 "a notification for a change after",
             )
         };
+
         if event.zxid <= newest {
             let what = || {
                 let path = history.path_text(event.path);
@@ -365,10 +375,11 @@ impl<'h> ConnWatches<'h> {
             };
             let cause = timeline
                 .change_made_by(event.path, event.zxid)
-                .map(|m| m.op);
+                .map(|mutation| mutation.op);
             let witness: Vec<OpIndex> = cause.into_iter().collect();
             findings.report(Rule::Watches, what, &witness);
         }
+
         self.event_zxid = self.event_zxid.max(event.zxid);
     }
 }
@@ -386,6 +397,7 @@ fn check_one_shot_event(
     if event.zxid <= Zxid::ZERO || watch.active_after == UNBOUNDED {
         return;
     }
+
     let path = timeline.history.path_text(event.path);
     if event.zxid <= watch.active_after {
         let what = || {
@@ -396,6 +408,7 @@ fn check_one_shot_event(
         };
         findings.report(Rule::Watches, what, &[watch.set_by]);
     }
+
     if let Some((first, cause)) = first_trigger(timeline, kind, event.path, watch.active_after)
         && first < event.zxid
     {
@@ -407,9 +420,10 @@ fn check_one_shot_event(
         };
         findings.report(Rule::Watches, what, &[watch.set_by, cause]);
     }
-    let mutation = timeline.change_made_by(event.path, event.zxid);
-    if let Some(mutation) =
-        mutation.filter(|told| kind == WatchKind::Data && event_of(told.change) != event.what)
+
+    if kind == WatchKind::Data
+        && let Some(mutation) = timeline.change_made_by(event.path, event.zxid)
+        && event_of(mutation.change) != event.what
     {
         let what = || {
             format!(

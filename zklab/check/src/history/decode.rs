@@ -117,11 +117,13 @@ impl<'a> HistoryLine<'a> {
         if !line.trim_ascii_start().starts_with('{') {
             return Err(ParseError::new("expected a JSON object"));
         }
+
         let fields: AnyLineFields<'a> = match serde_json::from_str(line) {
             Ok(fields) => fields,
             Err(_) if has_unknown_kind(line) => return Ok(None),
             Err(error) => return Err(ParseError::from_json(&error)),
         };
+
         Ok(Some(match fields.k {
             Some("op") => Self::Op(fields.op_line()?),
             Some("event") => Self::Event(fields.event_line()?),
@@ -164,6 +166,7 @@ impl<'a> AnyLineFields<'a> {
             "unknown" => Outcome::Unknown,
             other => return Err(ParseError::new(format!("unknown outcome {other:?}"))),
         };
+
         let needs_path = !matches!(
             kind,
             OpKind::Multi | OpKind::Sync | OpKind::Close | OpKind::Rewatch
@@ -171,6 +174,7 @@ impl<'a> AnyLineFields<'a> {
         if needs_path && self.path.is_none() {
             return Err(ParseError::new(format!("a {} without a path", self.op)));
         }
+
         let mut parts = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
             parts.push(PartLine {
@@ -180,6 +184,7 @@ impl<'a> AnyLineFields<'a> {
                 version: part.ver.unwrap_or(-1),
             });
         }
+
         Ok(OpLine {
             id: self.id,
             client: self.c,

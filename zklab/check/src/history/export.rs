@@ -56,22 +56,26 @@ impl History {
     pub fn single_znode_ops(&self) -> Vec<ExportedZnodeOp<'_>> {
         let mut ops: Vec<&Op> = self.ops.iter().collect();
         ops.sort_by_key(|op| (op.t0, op.id));
-        let created: BTreeMap<_, _> = self
+        let final_path_by_value: BTreeMap<_, _> = self
             .finals
             .iter()
             .map(|last| (last.value, last.path))
             .collect();
+
         let mut sessions: BTreeMap<SessionIndex, SessionExportState> = BTreeMap::new();
         let mut calls = Vec::new();
         for op in ops {
             let session = sessions.entry(op.session).or_default();
-            let path = match op.sequential {
-                true => op.made.or(created.get(&op.id).copied()),
-                false => op.path,
+            // The final state can reveal the path of a sequential create that got no response.
+            let path = if op.sequential {
+                op.made.or(final_path_by_value.get(&op.id).copied())
+            } else {
+                op.path
             };
             calls.extend(self.export_op(op, path, session.last_write_or_sync_sent));
             session.record(op, path);
         }
+
         for (owner, session) in sessions {
             calls.extend(session.ephemerals.iter().map(|path| ExportedZnodeOp {
                 key: self.path_text(*path),
@@ -83,9 +87,11 @@ impl History {
                 ..ExportedZnodeOp::default()
             }));
         }
+
         if self.end.is_some() {
             calls.extend(self.final_reads(&calls));
         }
+
         // Omit the root, which was created before the history starts.
         calls.retain(|call| call.key != self.root);
         calls
@@ -107,6 +113,7 @@ impl History {
             Outcome::Failed(-110) => "exists",
             _ => return Vec::new(),
         };
+
         let is_present = |number: &i32| *number != -1;
         let export = |kind: OpKind, path, expected, version| ExportedZnodeOp {
             id: op.id,
@@ -125,6 +132,7 @@ impl History {
             version: Some(version).filter(is_present),
             owner: op.ephemeral.then_some(op.session.0),
         };
+
         match (op.kind, path) {
             (OpKind::Multi, _) => {
                 let parts = self.parts_of(op).iter();

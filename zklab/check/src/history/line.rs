@@ -225,9 +225,9 @@ impl HistoryLine<'_> {
                 object.zxid_field_unless_zero("z", event.zxid);
                 object.end();
             }
-            Self::Open(mark) => mark.encode(out, "open"),
-            Self::Lost(mark) => mark.encode(out, "lost"),
-            Self::Expired(mark) => mark.encode(out, "expired"),
+            Self::Open(line) => line.encode(out, "open"),
+            Self::Lost(line) => line.encode(out, "lost"),
+            Self::Expired(line) => line.encode(out, "expired"),
             Self::Final(line) => {
                 let mut object = ObjectWriter::new(out, "final");
                 object.text("path", line.path);
@@ -260,6 +260,7 @@ impl OpLine<'_> {
         object.number("conn", self.conn);
         object.number("xid", self.xid);
         object.text("op", self.kind.as_str());
+
         for (key, path) in [("path", self.path), ("made", self.made)] {
             if let Some(path) = path {
                 object.text(key, path);
@@ -280,6 +281,7 @@ impl OpLine<'_> {
         if self.value != 0 {
             object.number("val", self.value);
         }
+
         object.number("t0", self.t0);
         match self.outcome {
             Outcome::Unknown => object.text("out", "unknown"),
@@ -294,6 +296,7 @@ impl OpLine<'_> {
             object.number("pos", self.pos);
             object.zxid_field_unless_zero("z", self.zxid);
         }
+
         if self.version != -1 {
             object.number("ver", self.version);
         }
@@ -304,6 +307,7 @@ impl OpLine<'_> {
         if self.owner != SessionId::NONE {
             object.hex("owner", self.owner.0);
         }
+
         if let Some(kids) = self.kids {
             object.text("kids", kids);
         }

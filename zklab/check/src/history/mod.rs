@@ -444,12 +444,12 @@ impl History {
                 self.events.push(event);
             }
             HistoryLine::Open(_) | HistoryLine::Lost(_) => {}
-            HistoryLine::Expired(mark) => {
-                let session = self.intern_session(mark.session);
-                self.expired.push((session, mark.at));
+            HistoryLine::Expired(line) => {
+                let session = self.intern_session(line.session);
+                self.expired.push((session, line.at));
             }
             HistoryLine::Final(line) => {
-                let found = FinalZnode {
+                let znode = FinalZnode {
                     path: self.intern_path(line.path),
                     value: line.value,
                     version: line.version,
@@ -458,7 +458,7 @@ impl History {
                     owner: self.intern_owner(line.owner),
                     zxid: line.zxid,
                 };
-                self.finals.push(found);
+                self.finals.push(znode);
             }
             HistoryLine::End { zxid, .. } => self.end = Some(*zxid),
         }
@@ -469,6 +469,7 @@ impl History {
         if op.id == 0 {
             return Err(ParseError::new("an operation has no id"));
         }
+
         let parts = u32::try_from(self.parts.len()).map_err(|_| ParseError::new("too long"))?;
         for part in &op.parts {
             let part = OpPart {
@@ -479,6 +480,7 @@ impl History {
             };
             self.parts.push(part);
         }
+
         let mut part_count = op.parts.len();
         if let (Some(dir), Some(kids)) = (op.path, op.kids) {
             for child in kids.split(',').filter(|child| !child.is_empty()) {
@@ -492,6 +494,7 @@ impl History {
                 part_count += 1;
             }
         }
+
         let op = Op {
             id: op.id,
             client: op.client,
@@ -533,6 +536,8 @@ impl History {
         if offset.checked_add(count).is_none() {
             return Err(ParseError::new("too long"));
         }
+
+        // Translate the path and session indexes of `other` to those of this history.
         let paths: Vec<PathId> = other
             .paths
             .iter()
@@ -545,6 +550,7 @@ impl History {
             .collect();
         let path = |local: PathId| paths[local.0 as usize];
         let session = |local: SessionIndex| sessions[local.0 as usize];
+
         self.ops.extend(other.ops.iter().map(|op| Op {
             session: session(op.session),
             path: op.path.map(path),
@@ -572,6 +578,7 @@ impl History {
         let expired = other.expired.iter();
         self.expired
             .extend(expired.map(|(local, at)| (session(*local), *at)));
+
         self.end = other.end.or(self.end);
         self.has_stopped = other.has_stopped.take().or(self.has_stopped);
         other.clear();

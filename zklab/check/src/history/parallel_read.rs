@@ -48,47 +48,54 @@ fn read_in_blocks(
     let read_error = |error: io::Error| LabError::usage(format!("cannot read {name}: {error}"));
     let line_error =
         |number: u64, error: &ParseError| LabError::usage(format!("{name}:{number}: {error}"));
+
     let mut header = Vec::new();
     if from.read_until(b'\n', &mut header).map_err(read_error)? == 0 {
         return Err(LabError::usage(format!("{name} is empty")));
     }
     if let Err(error) = history.parse_header(&header) {
-        return if header.ends_with(b"\n") {
-            Err(line_error(1, &error))
-        } else {
-            Ok(())
-        };
+        // A header without a newline is a truncated last line, which is ignored.
+        if !header.ends_with(b"\n") {
+            return Ok(());
+        }
+        return Err(line_error(1, &error));
     }
+
     let cpus = thread::available_parallelism().map_or(1, NonZero::get);
     thread::scope(|scope| {
         // Blocks are distributed round-robin and collected in the same order.
         let threads: Vec<_> = (0..cpus.min(THREADS_MAX))
             .map(|_| {
-                let (to, lines) = sync_channel(QUEUE_DEPTH);
-                let (done, from) = sync_channel(QUEUE_DEPTH);
+                let (to_parser, lines) = sync_channel(QUEUE_DEPTH);
+                let (done, from_parser) = sync_channel(QUEUE_DEPTH);
                 scope.spawn(move || parse_blocks(&lines, &done));
-                (to, from)
+                (to_parser, from_parser)
             })
             .collect();
+
         let mut spare: Vec<Block> = Vec::new();
         spare.resize_with(threads.len() * QUEUE_DEPTH, Block::default);
-        let (mut sent, mut added, mut line) = (0, 0, 1);
+        let mut sent = 0;
+        let mut merged = 0;
+        let mut line = 1;
         loop {
             while let Some(mut block) = spare.pop() {
                 read_block(from, &mut block.bytes, size).map_err(read_error)?;
                 if block.bytes.is_empty() {
                     break;
                 }
-                let (to, _) = &threads[sent % threads.len()];
-                to.send(block).expect(PARSER_EXITED_PANIC_MESSAGE);
+                let (to_parser, _) = &threads[sent % threads.len()];
+                to_parser.send(block).expect(PARSER_EXITED_PANIC_MESSAGE);
                 sent += 1;
             }
-            if added == sent {
+            if merged == sent {
                 return Ok(());
             }
-            let (_, from) = &threads[added % threads.len()];
-            let mut block = from.recv().expect(PARSER_EXITED_PANIC_MESSAGE);
-            added += 1;
+
+            let (_, from_parser) = &threads[merged % threads.len()];
+            let mut block = from_parser.recv().expect(PARSER_EXITED_PANIC_MESSAGE);
+            merged += 1;
+
             let first_line = line + 1;
             line += block.lines;
             let appended = history.append(&mut block.parsed);
