@@ -31,8 +31,8 @@ fn can_trigger(part: &OpPart, event: &WatchEvent) -> bool {
         }
 }
 
-/// Checks a `setWatches` that got no response. The only requirement is that every event belongs to
-/// one of its watches.
+/// Checks a `setWatches` that was refused or got no response. The only requirement is that every
+/// event belongs to one of its watches.
 pub(super) fn check_without_response(
     timeline: &Timeline<'_>,
     index: OpIndex,

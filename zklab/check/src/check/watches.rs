@@ -178,7 +178,11 @@ impl<'h> ConnWatches<'h> {
             .pending_set_watches
             .take_if(|(pending, _)| *pending == index)
         {
-            set_watches::check_response(timeline, index, &early, self, findings);
+            if op.outcome == Outcome::Ok {
+                set_watches::check_response(timeline, index, &early, self, findings);
+            } else {
+                set_watches::check_without_response(timeline, index, &early, findings);
+            }
         }
 
         self.report_overdue_events(timeline, seen, index, findings);

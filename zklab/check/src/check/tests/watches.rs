@@ -122,6 +122,8 @@ fn set_watches_reports_missed_changes() {
         with(set_watches(1, &persistent), &[changed(1, "/r")]),
         [Rule::Watches]
     );
+    let refused = with_outcome(set_watches(1, &get), Outcome::Failed(-127));
+    assert_eq!(with(refused, &[]), [], "a refused request sets no watch");
     // The connection closed before the response: any event is allowed, but only for these watches.
     let mut lost = with_outcome(set_watches(1, &get), Outcome::Unknown);
     (lost.t1, lost.pos, lost.zxid) = (u64::MAX, 0, Zxid::ZERO);
