@@ -8,6 +8,7 @@
 //! up to 53 bits.
 
 pub mod election;
+pub mod fault_outcome;
 pub mod owner;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 use zkd_proto::ids::Zxid;
 
 use self::election::ElectionRecord;
+use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
 use crate::id::{NodeId, VotingRole};
 
@@ -212,6 +214,9 @@ pub struct FaultDetails {
     /// Time at which the injection or healing was complete on all of them, in microseconds since
     /// the start of the lab.
     pub effective_us: u64,
+    /// What the fault has done, for the kinds that leave it open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<FaultOutcome>,
 }
 
 /// Whether a message was delivered, held or dropped.

@@ -139,6 +139,9 @@ pub struct CheckArgs {
     /// A history file, or a directory that contains history.ndjson
     #[arg(required_unless_present = "data")]
     pub history: Option<PathBuf>,
+    /// Compute a saved run's whole verdict again, with the limits in its scenario.toml
+    #[arg(long, requires = "history", conflicts_with_all = ["only", "export", "data", "servers"])]
+    pub(crate) verdict: bool,
     /// Check only these rules:
     /// zxid-order,acked-writes,reads,session-fifo,sync,watches,ephemerals,sequences,multi
     #[arg(long, value_delimiter = ',', value_name = "RULE")]

@@ -134,7 +134,11 @@ impl RoundSource {
                 config: args.set.clone(),
                 ..Settings::default()
             };
-            for warning in settings.validate()? {
+            let mut warnings = std::collections::BTreeSet::new();
+            for tick_ms in rounds.ticks_ms() {
+                warnings.extend(settings.validate_with_tick(tick_ms.max(1))?);
+            }
+            for warning in warnings {
                 context.out.stderr_line(&format!("warning: {warning}"));
             }
         }

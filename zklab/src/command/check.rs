@@ -1,4 +1,5 @@
-//! `zklab check`: checks a recorded history, or compares the transaction logs of stopped servers.
+//! `zklab check`: checks a recorded history or a whole run, or
+//! compares the transaction logs of stopped servers.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -11,9 +12,16 @@ use crate::cli::CheckArgs;
 use crate::clock::{ms, now_us};
 use crate::error::{Exit, LabError, closest_match};
 use crate::history::History;
-use crate::report::terminal::history as report;
+use crate::report::terminal::{cases, history as report};
+use crate::scenario::recompute_verdict;
 
 pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError> {
+    if let Some(dir) = args.history.as_ref().filter(|_| args.verdict) {
+        let record = recompute_verdict(dir)?;
+        cases::case(&context.out, &record);
+        return Ok(record.verdict.exit());
+    }
+
     let rules = resolve_rules(&args.only)?;
     let (mut clean, mut is_complete) = (true, true);
     if let Some(path) = &args.history {

@@ -34,14 +34,21 @@ fn main() -> ExitCode {
             unreadable_tree_gives_its_error,
         ),
     ];
-    for defect in cases()
-        .as_object()
-        .unwrap()
-        .keys()
-        .filter(|it| *it != "default")
-    {
-        let name = defect.clone();
-        trials.push(trial(defect, move || catches(&name)));
+
+    // Defects that have the same scenario share its control.
+    let mut controls = Vec::new();
+    for (defect, case) in cases().as_object().unwrap() {
+        if defect != "default" {
+            let name = defect.clone();
+            trials.push(trial(defect, move || catches(&name)));
+        }
+        if !controls.contains(&scenario(case)) {
+            controls.push(scenario(case));
+            let case = case.clone();
+            trials.push(trial(&format!("control-of-{defect}"), move || {
+                passes_without_defect(&case)
+            }));
+        }
     }
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }
@@ -98,12 +105,27 @@ fn run(defect: &str, case: &Value) -> (Value, String) {
         let saved = std::fs::read_to_string(lab.dir.path().join("runs/last/run.json"));
         let record: Value = saved.expect(&text).parse().unwrap();
         assert_eq!(record["exit"], output.status.code().unwrap(), "{text}");
+        assert_same_verdict_after_move(&lab, &record);
+
         let message = record["message"].as_str().unwrap();
         if !message.contains("host stall") && !message.contains("waited for a CPU") {
             return (record, text);
         }
     }
     panic!("the host is too busy for this test:\n{text}");
+}
+
+fn assert_same_verdict_after_move(lab: &LabFixture, record: &Value) {
+    let saved = lab.dir.path().join("runs/last").canonicalize().unwrap();
+    std::fs::rename(saved, lab.dir.path().join("moved")).unwrap();
+
+    let mut command = lab.command("--json check moved --verdict");
+    let output = command.current_dir(lab.dir.path()).output().unwrap();
+    let again: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(record["exit"], output.status.code().unwrap(), "{again}");
+    for key in ["verdict", "rule", "message", "recovery"] {
+        assert_eq!(again[key], record[key], "{key}");
+    }
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -130,6 +152,9 @@ fn catches(defect: &str) {
         text.contains(case["message"].as_str().unwrap_or_default()),
         "{text}"
     );
+}
+
+fn passes_without_defect(case: &Value) {
     let (control, text) = run("none", case);
     assert_eq!(control["verdict"], "pass", "without the defect:\n{text}");
 }

@@ -21,7 +21,7 @@ import zlib
 from pathlib import Path
 
 DEFECT = os.environ["DEFECT"]
-CREATE, DELETE, GET, SET, PING, MULTI, SET_WATCHES = 1, 2, 4, 5, 11, 14, 101
+CREATE, DELETE, GET, SET, PING, CHILDREN, MULTI, SET_WATCHES = 1, 2, 4, 5, 11, 12, 14, 101
 CONFIG = Path(sys.argv[2]).read_text()
 DATA = Path(re.findall(r"dataDir=(.*)", CONFIG)[0])
 SID = int((DATA / "myid").read_text())
@@ -71,6 +71,15 @@ def receive(source: socket.socket, size: int) -> bytes:
     return data
 
 
+def send(target: socket.socket, frame: bytes) -> None:
+    target.sendall(struct.pack(">i", len(frame)) + frame)
+
+
+def exchange(server: socket.socket, frame: bytes) -> bytes:
+    send(server, frame)
+    return receive(server, int.from_bytes(receive(server, 4), "big"))
+
+
 class ProxiedConnection:
     """One client's connection, with a thread for each direction."""
 
@@ -83,6 +92,8 @@ class ProxiedConnection:
         self.is_old = not TRIGGER.exists()
         self.has_triggered = False
         self.timeout = b""
+        self.is_orphaned = False
+        self.other: socket.socket | None = None
 
     def forward(self, source: socket.socket, target: socket.socket) -> None:
         change = self.change_request if source is self.client else self.change_response
@@ -101,10 +112,25 @@ class ProxiedConnection:
                 frame = receive(source, int.from_bytes(receive(source, 4), "big"))
                 self.keep_silent()
                 if frame := self.change_handshake(source, frame) if is_handshake else change(frame):
-                    target.sendall(struct.pack(">i", len(frame)) + frame)
+                    send(target, frame)
                 is_handshake = False
         with contextlib.suppress(OSError):
+            self.after_close(source)
             target.shutdown(socket.SHUT_RDWR)
+
+    def after_close(self, source: socket.socket) -> None:
+        while DEFECT == "no-expiry-after-restart" and LOGS and source is self.client:
+            self.server.sendall(struct.pack(">iii", 8, -2, PING))
+            time.sleep(0.1)
+        if DEFECT == "answers-expired" and source is self.server:
+            self.is_orphaned = True
+            threading.Event().wait()
+
+    def read_in_other_session(self, frame: bytes) -> bytes:
+        if self.other is None:
+            self.other = socket.create_connection(self.server.getpeername())
+            exchange(self.other, struct.pack(">iqiqi16s", 0, 0, 30000, 0, 16, b""))
+        return exchange(self.other, frame)
 
     def keep_silent(self) -> None:
         if DEFECT == "serves-late" and LOGS:
@@ -138,8 +164,9 @@ class ProxiedConnection:
     def change_request(self, frame: bytes) -> bytes:
         self.requests[frame[:4]] = frame
         op = frame[7]
-        ProxiedConnection.set_count += op == SET
-        if op == SET and ProxiedConnection.set_count == 40:
+        is_workload_set = op == SET and b"/load-" in frame
+        ProxiedConnection.set_count += is_workload_set
+        if is_workload_set and ProxiedConnection.set_count == 40:
             TRIGGER.touch()
             self.has_triggered = True
             if DEFECT == "freezes":
@@ -149,6 +176,12 @@ class ProxiedConnection:
             elif DEFECT == "skips-request":
                 return b""
         if DEFECT in ("hangs-client", "keeps-client") and op == SET and self.has_triggered:
+            return b""
+        if self.is_orphaned and op == PING:
+            send(self.client, struct.pack(">iqi", -2, 0, 0))
+            return b""
+        if DEFECT == "reads-do-not-renew" and op == CHILDREN and b"/load-" not in frame and b"/probe-" not in frame:
+            send(self.client, self.read_in_other_session(frame))
             return b""
         if DEFECT == "ignores-pings" and op == PING:
             return b""

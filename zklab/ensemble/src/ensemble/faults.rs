@@ -15,6 +15,7 @@ use super::target::Target;
 use crate::clock::now_us;
 use crate::clock_skew::Skew;
 use crate::disk::DiskFaultConfig;
+use crate::event::fault_outcome::{DiskEffect, FaultOutcome};
 use crate::event::{EventSource, FaultDetails, FaultKind, LabEventKind};
 use crate::id::NodeId;
 
@@ -35,6 +36,8 @@ pub struct Fault {
     pub links: Vec<String>,
     /// When the fault became active, in microseconds on the system clock; 0 before that.
     pub at_us: u64,
+    /// What the fault has done, for the kinds that leave it open.
+    pub outcome: Option<FaultOutcome>,
 }
 
 impl Fault {
@@ -43,6 +46,12 @@ impl Fault {
     pub fn on_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.nodes = nodes.into_iter().collect();
         self
+    }
+
+    /// Sets the node whose disk is affected, and the effect.
+    pub(crate) fn on_disk(mut self, node: NodeId, effect: DiskEffect) -> Self {
+        self.outcome = Some(FaultOutcome::Disk(effect));
+        self.on_nodes([node])
     }
 
     /// Sets the affected links.
@@ -157,6 +166,8 @@ impl Ensemble {
             nodes: Vec::new(),
             links: Vec::new(),
             at_us: 0,
+            outcome: matches!(kind, FaultKind::Drop | FaultKind::Hold)
+                .then_some(FaultOutcome::Matched(false)),
         }
     }
 
@@ -290,6 +301,14 @@ impl Ensemble {
         self.emit_fault_event(at_us, &fault, true);
     }
 
+    /// Records for the fault's later events that it has intercepted a message.
+    pub(crate) fn mark_fault_matched(&self, id: &str) {
+        let mut registry = self.registry();
+        if let Some(fault) = registry.active.iter_mut().find(|fault| fault.id == id) {
+            fault.outcome = Some(FaultOutcome::Matched(true));
+        }
+    }
+
     /// Changes the description of an active fault, and emits its `FaultOn` event again.
     pub fn set_fault_description(&self, at_us: u64, id: &str, description: &str) {
         let fault = {
@@ -374,6 +393,7 @@ impl Ensemble {
             nodes: fault.nodes.clone(),
             links: fault.links.clone(),
             effective_us: self.journal.since_start(at_us),
+            outcome: fault.outcome,
         }
     }
 

@@ -47,7 +47,7 @@ use crate::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::Network;
 use crate::node::process::{self, ExitReason, ProcessHandle};
-use crate::node::{NodeSpec, ServerKind, Settings, config};
+use crate::node::{EffectiveConfig, NodeSpec, ServerKind, Settings, VotingRole, config};
 use crate::probe::feed::FeedReader;
 use crate::relay::Relay;
 
@@ -132,6 +132,21 @@ pub struct ProcessExit {
     pub at_us: u64,
 }
 
+/// The program and the settings of one server process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerStart {
+    /// When the process started, in microseconds.
+    pub t_us: u64,
+    /// The process's node.
+    pub node: NodeId,
+    /// Whether the node is a voter or an observer.
+    pub membership: VotingRole,
+    /// Whether the program is Apache ZooKeeper, which has no event feed.
+    pub is_apache: bool,
+    /// The settings, unless zkd's parser rejects them.
+    pub config: Option<EffectiveConfig>,
+}
+
 /// A running lab.
 #[derive(Debug)]
 pub struct Ensemble {
@@ -178,6 +193,8 @@ struct ObservedState {
     last_elected: Option<(NodeId, i64)>,
     /// Nodes that a restart has switched to a different server program than their spec names.
     server_overrides: BTreeMap<NodeId, ServerKind>,
+    /// The starts that changed a node's program or settings, with times on the system clock.
+    server_starts: Vec<ServerStart>,
 }
 
 impl Ensemble {
@@ -208,6 +225,7 @@ impl Ensemble {
                 has_wire_events: false,
                 last_elected: None,
                 server_overrides: BTreeMap::new(),
+                server_starts: Vec::new(),
             }),
             faults: Mutex::default(),
             terminating_targets: watch::Sender::default(),
@@ -316,6 +334,7 @@ impl Ensemble {
         let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
         let handle = spawned.handle;
+        self.record_server_start(&node, handle.started_us);
         self.net.set_running(id, true);
         self.with_reported_state(id, |view| {
             *view = ReportedState {
@@ -343,6 +362,30 @@ impl Ensemble {
         }
         tokio::spawn(Arc::clone(self).monitor_server(id, handle, spawned.child, feed));
         Ok(())
+    }
+
+    fn record_server_start(&self, node: &NodeSpec, t_us: u64) {
+        let start = ServerStart {
+            t_us,
+            node: node.id,
+            membership: node.membership,
+            is_apache: !node.server.has_feed(),
+            config: EffectiveConfig::of_node(node, &self.spec.settings),
+        };
+
+        let starts = &mut self.observed().server_starts;
+        let previous = starts
+            .iter()
+            .rfind(|earlier| earlier.node == node.id)
+            .cloned();
+        if previous.is_none_or(|previous| ServerStart { t_us, ..previous } != start) {
+            starts.push(start);
+        }
+    }
+
+    /// Returns the starts that changed a node's program or settings, oldest first.
+    pub(crate) fn server_starts(&self) -> Vec<ServerStart> {
+        self.observed().server_starts.clone()
     }
 
     /// Rejects all later starts of processes, so that no timer revives one while the lab stops.

@@ -24,7 +24,8 @@ use crate::ensemble::Ensemble;
 use crate::ensemble::faults::FaultEffect;
 use crate::ensemble::target::Target;
 use crate::error::{ErrorContext, LabError};
-use crate::event::{FaultDetails, FaultKind};
+use crate::event::FaultKind;
+pub use crate::event::fault_outcome::DiskEffect;
 use crate::id::NodeId;
 
 #[doc(hidden)]
@@ -108,7 +109,7 @@ impl PowerCutOptions {
                 .await
                 .doing(|| "the power cut was aborted".to_owned())??;
             let fault = lab.new_fault(FaultKind::Disk, describe_power_cut(id, &loss));
-            lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
+            lab.record_instant_fault(now_us(), &fault.on_disk(id, DiskEffect::PowerCut));
             if let Some(act) = report.nodes.iter_mut().find(|act| act.id == id) {
                 act.text = format!("{}, {loss}", act.text);
             }
@@ -171,7 +172,7 @@ async fn flip_bits(
             FaultKind::Disk,
             format!("{}: {flipped}", describe(request, id)),
         );
-        lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
+        lab.record_instant_fault(now_us(), &fault.on_disk(id, DiskEffect::BitFlip));
         acts.push(NodeAction {
             id,
             text: flipped.to_string(),
@@ -251,7 +252,13 @@ pub async fn inject_disk_fault(
                 lab.mark_fault_healed(now_us(), &earlier);
             }
         }
-        let fault = lab.new_fault(FaultKind::Disk, describe(request, id));
+        let faulty_io = DiskEffect::FaultyIo {
+            fails_fsync: request.fail_every > 0,
+            is_full: request.full,
+        };
+        let fault = lab
+            .new_fault(FaultKind::Disk, describe(request, id))
+            .on_disk(id, faulty_io);
         let effect = FaultEffect {
             disk: Some(config),
             ..FaultEffect::new(Target::Node(id), is_timed)
@@ -302,45 +309,6 @@ pub(super) fn end_fault(lab: &Ensemble, fault_id: &str) -> Result<(), LabError> 
     let node = lab.effect_of(fault_id).and_then(|one| one.target.node());
     lab.mark_fault_healed(now_us(), fault_id);
     node.map_or(Ok(()), |id| apply_active_faults(lab, id))
-}
-
-/// Effect of a disk fault that an event records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskEffect {
-    /// Writes that were not fsynced are lost.
-    PowerCut,
-    /// A stored bit is flipped.
-    BitFlip,
-    /// System calls fail or, if neither flag is set, are only slow.
-    FaultyIo {
-        /// True if fsync returns an error.
-        fails_fsync: bool,
-        /// True if writes that need new blocks fail.
-        is_full: bool,
-    },
-}
-
-impl DiskEffect {
-    /// Returns the effect of a fault, or `None` if it is not a disk fault.
-    ///
-    /// An event has only the description from one of this file's `describe` functions. If one of
-    /// them is reworded, its old text must still match, because saved runs contain it.
-    pub fn of(fault: &FaultDetails) -> Option<Self> {
-        (fault.what == FaultKind::Disk).then(|| Self::from_description(&fault.fault))
-    }
-
-    fn from_description(text: &str) -> Self {
-        if text.starts_with("power cut") {
-            Self::PowerCut
-        } else if text.starts_with("bit flip") || text.contains(" bitflip ") {
-            Self::BitFlip
-        } else {
-            Self::FaultyIo {
-                fails_fsync: text.contains("fail"),
-                is_full: text.contains("full"),
-            }
-        }
-    }
 }
 
 fn describe_power_cut(id: NodeId, loss: &impl Display) -> String {

@@ -22,6 +22,7 @@ use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::Fault;
 use crate::error::{Exit, LabError};
+use crate::event::fault_outcome::FaultOutcome;
 use crate::event::{DeliveryStatus, FaultKind, HexZxid, LabEventKind, WireMessageDetails};
 use crate::id::NodeId;
 use crate::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
@@ -163,6 +164,10 @@ fn describe_match(rule: &str, message: &InterceptedMessage) -> String {
 /// Returns the id of a `drop` or `hold` fault if the event shows that it intercepted a message.
 pub fn matched_fault_id(event: &LabEventKind) -> Option<&String> {
     let (fault, has_matched) = match event {
+        LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault) if fault.outcome.is_some() => {
+            (fault, fault.outcome == Some(FaultOutcome::Matched(true)))
+        }
+        // A lab of release 0.6 or earlier has only the description.
         LabEventKind::FaultOn(fault) => (fault, fault.fault.contains(": matched at")),
         // A match just before the fault was registered appears only at the fault's end.
         LabEventKind::FaultOff(fault) => (fault, !fault.fault.ends_with(NEVER_MATCHED_SUFFIX)),
@@ -275,6 +280,7 @@ pub fn record_interception(
     if note.vote.is_none() {
         lab.record_blocked_connection(&fault, [note.from, note.to], observed.at_us);
     }
+    lab.mark_fault_matched(&fault);
     lab.set_fault_description(observed.at_us, &fault, &describe_match(&text, &catch));
     rules.match_count.send_modify(|count| *count += 1);
 }
@@ -517,6 +523,7 @@ pub(super) async fn remove_rule(lab: &FaultContext, fault: &Fault) -> Result<u64
         sleep(REPORT_DELAY_MAX).await;
     }
     let note = if has_matched() {
+        lab.ensemble.mark_fault_matched(&fault.id);
         ""
     } else {
         NEVER_MATCHED_SUFFIX
@@ -619,6 +626,7 @@ mod tests {
             nodes: Vec::new(),
             links: Vec::new(),
             effective_us: 0,
+            outcome: None,
         };
         let message = InterceptedMessage {
             t_us: 1,

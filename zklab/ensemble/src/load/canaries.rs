@@ -3,9 +3,8 @@
 //! Unlike the workload's clients, a canary starts on a known server and leaves it only when it
 //! must. Its timeouts are those of Apache ZooKeeper's Java client.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::Xid;
+use zkd_proto::ids::{SessionId, Xid};
 use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::prng::Prng;
 use zkd_proto::record::opcode::OpCode;
@@ -24,6 +23,7 @@ use super::access::ConnectionSettings;
 use super::client::CONNECT_TIMEOUT;
 use super::connection::{self, Connection};
 use super::request::LoadRequest;
+use super::session_log::{ClientRole, SessionIndex, SessionRecorder};
 use super::{LoadHandle, READY_TIMEOUT, SubtreeClient};
 use crate::clock::now_us;
 use crate::error::{ErrorContext, Exit, LabError};
@@ -69,17 +69,6 @@ pub struct Disconnect {
     pub is_expired: bool,
 }
 
-/// Session of a canary that a server reported as expired.
-#[derive(Clone, Debug)]
-pub struct SessionExpiry {
-    /// The server to which the session was last connected.
-    pub node: NodeId,
-    /// The time from that server's last response until the report.
-    pub silence_us: Range<u64>,
-    /// The timeout that the canary had requested.
-    pub timeout: Duration,
-}
-
 /// Observations of one canary. Times are on the system's monotonic clock.
 #[derive(Debug, Default)]
 pub struct CanaryLog {
@@ -87,8 +76,6 @@ pub struct CanaryLog {
     pub acks_us: Vec<u64>,
     /// The connections that the canary lost.
     pub disconnects: Vec<Disconnect>,
-    /// The sessions that a server reported as expired.
-    pub expiries: Vec<SessionExpiry>,
     /// Number of writes of the burst that were sent.
     pub burst_sent: u64,
     /// Number of writes of the burst that were acknowledged.
@@ -119,6 +106,7 @@ struct CanaryContext {
     parent: String,
     /// The canaries stop together with this workload.
     workload: LoadHandle,
+    recorder: SessionRecorder,
 }
 
 /// The running canaries of a lab. Dropping this value aborts them.
@@ -136,6 +124,7 @@ impl Canaries {
         config: &CanaryConfig,
         servers: Vec<(NodeId, SocketAddr)>,
         workload: &LoadHandle,
+        recorder: &SessionRecorder,
     ) -> Result<Self, LabError> {
         let access = Arc::default();
         let mut client = subtree_client(&servers, &access);
@@ -147,6 +136,7 @@ impl Canaries {
             access,
             parent: format!("{root}/canaries"),
             workload: workload.clone(),
+            recorder: recorder.clone(),
         });
         let mut connecting = JoinSet::new();
         for canary in create_canaries(config, &context)? {
@@ -249,7 +239,7 @@ fn create_canaries(
         session: SessionState::default(),
         session_timeout: Duration::from_micros(timeout_us),
         last_xid: 1,
-        last_response_us: 0,
+        record: SessionIndex::default(),
         next_write: Instant::now(),
         log: CanaryLog::default(),
     };
@@ -286,8 +276,8 @@ struct Canary {
     session: SessionState,
     session_timeout: Duration,
     last_xid: i32,
-    /// When the session last got a response without an error.
-    last_response_us: u64,
+    /// The record of the current session.
+    record: SessionIndex,
     next_write: Instant,
     log: CanaryLog,
 }
@@ -315,15 +305,32 @@ impl Canary {
     }
 
     async fn connect(&mut self, limit: Duration) -> Result<Connection, SessionError> {
-        let (address, access) = (self.context.servers[self.server].1, &self.context.access);
-        Connection::open(
-            address,
-            access,
+        let is_new = self.session.id == SessionId::NONE;
+        let asked_us = now_us();
+        let opened = Connection::open(
+            self.context.servers[self.server].1,
+            &self.context.access,
             &mut self.session,
             self.session_timeout,
             limit,
         )
-        .await
+        .await;
+
+        let recorder = &self.context.recorder;
+        match &opened {
+            Ok(connection) if is_new => {
+                self.record = recorder.open(
+                    self.session.id,
+                    ClientRole::Canary,
+                    self.session_timeout,
+                    connection.negotiated_timeout,
+                    asked_us,
+                );
+            }
+            Err(SessionError::Expired) if !is_new => recorder.mark_expired(self.record, now_us()),
+            _ => {}
+        }
+        opened
     }
 
     async fn run(mut self, mut connection: Connection) -> CanaryLog {
@@ -333,6 +340,10 @@ impl Canary {
                 return self.log;
             }
             let (at_us, node) = (now_us(), self.context.servers[self.server].0);
+            self.context
+                .recorder
+                .add_disconnect(ClientRole::Canary, node, at_us);
+
             let session = self.session.id;
             let reconnected = self.reconnect().await;
             let is_expired = end == ConnectionEnd::Expired
@@ -354,7 +365,6 @@ impl Canary {
     /// if no server accepts the canary within [`READY_TIMEOUT`] after the workload has stopped.
     async fn reconnect(&mut self) -> Option<Connection> {
         let count = self.context.servers.len();
-        let node = self.context.servers[self.server].0;
         let (session, give_up_at) = (self.session.id, Instant::now() + self.session_timeout);
         while Instant::now() < self.context.workload.deadline() + READY_TIMEOUT {
             sleep(RECONNECT_DELAY).await;
@@ -365,16 +375,7 @@ impl Canary {
             self.server = (self.server + 1) % count;
             match self.connect(self.session_timeout / count as u32).await {
                 Ok(connection) => return Some(connection),
-                Err(SessionError::Expired) => {
-                    if self.session.id == session {
-                        self.log.expiries.push(SessionExpiry {
-                            node,
-                            silence_us: self.last_response_us..now_us(),
-                            timeout: self.session_timeout,
-                        });
-                    }
-                    self.session = SessionState::default();
-                }
+                Err(SessionError::Expired) => self.session = SessionState::default(),
                 Err(_) => {}
             }
         }
@@ -385,7 +386,8 @@ impl Canary {
     /// the session timeout without a request, and gives up after 2/3 without a response.
     async fn use_connection(&mut self, mut connection: Connection) -> ConnectionEnd {
         let third = connection.negotiated_timeout / 3;
-        self.last_response_us = now_us();
+        let node = self.context.servers[self.server].0;
+        let mut send_times_us = VecDeque::new();
         let (mut last_sent, mut last_received) = (Instant::now(), Instant::now());
         let (mut is_write_pending, mut close_xid) = (false, None);
         let lost = |close_xid: Option<Xid>| {
@@ -399,6 +401,8 @@ impl Canary {
                     Activity::Burst(burst) => self.log.burst_sent < burst.count,
                 };
             let must_close = close_xid.is_none() && self.context.workload.is_stopped();
+            // The loop wakes every `WRITE_INTERVAL`, so this is shortly before the request.
+            let before_us = now_us();
             let sent = tokio::select! {
                 biased;
                 frame = connection.frames.recv() => {
@@ -409,6 +413,9 @@ impl Canary {
                         return ConnectionEnd::Expired;
                     } else if Some(header.xid) == close_xid {
                         return ConnectionEnd::Closed;
+                    }
+                    if let Some(sent_us) = send_times_us.pop_front() && header.err == 0 {
+                        self.context.recorder.add_contact(self.record, node, sent_us, now_us());
                     }
                     is_write_pending &= header.xid.0 < 0;
                     last_received = Instant::now();
@@ -432,6 +439,7 @@ impl Canary {
                 return lost(close_xid);
             }
             last_sent = Instant::now();
+            send_times_us.push_back(before_us);
         }
     }
 
@@ -444,9 +452,6 @@ impl Canary {
     ) -> Option<ReplyHeader> {
         let header = ReplyHeader::decode(&mut Reader::new(bytes)).ok()?;
         self.session.last_zxid = self.session.last_zxid.max(header.zxid);
-        if header.err == 0 {
-            self.last_response_us = at_us;
-        }
         if header.err == 0 && header.xid.0 > 0 && Some(header.xid) != close_xid {
             self.log.acks_us.push(at_us);
             match self.activity {

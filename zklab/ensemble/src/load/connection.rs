@@ -28,6 +28,15 @@ pub(super) struct Connection {
     pub(super) negotiated_timeout: Duration,
 }
 
+/// Response to a request.
+#[derive(Debug)]
+pub(super) struct Response {
+    /// When the response arrived, on the monotonic clock.
+    pub(super) at_us: u64,
+    pub(super) header: ReplyHeader,
+    pub(super) body: Vec<u8>,
+}
+
 impl Connection {
     /// Connects, creates a session or resumes the one in `session`, and authenticates.
     pub(super) async fn open(
@@ -69,23 +78,39 @@ impl Connection {
         op: OpCode,
         body: impl FnOnce(&mut Writer<'_>),
     ) -> Result<Vec<u8>, SessionError> {
+        let response = self.exchange(xid, op, body).await?;
+        match response.header.err {
+            0 => Ok(response.body),
+            code => Err(SessionError::Refused(code)),
+        }
+    }
+
+    /// Like [`Self::call`], but returns the whole response, also if it has an error code.
+    pub(super) async fn exchange(
+        &mut self,
+        xid: Xid,
+        op: OpCode,
+        body: impl FnOnce(&mut Writer<'_>),
+    ) -> Result<Response, SessionError> {
         self.send(xid, op, body).await?;
         loop {
-            let frame = self.receive().await?;
+            let (at_us, frame) = self.receive().await?;
             let mut reader = Reader::new(&frame);
             let header = ReplyHeader::decode(&mut reader)?;
-            match header.err {
-                _ if header.xid != xid => {}
-                0 => return Ok(reader.rest().to_vec()),
-                code => return Err(SessionError::Refused(code)),
+            if header.xid == xid {
+                let body = reader.rest().to_vec();
+                return Ok(Response {
+                    at_us,
+                    header,
+                    body,
+                });
             }
         }
     }
 
-    async fn receive(&mut self) -> Result<Vec<u8>, SessionError> {
+    async fn receive(&mut self) -> Result<TimedFrame, SessionError> {
         let frame = self.frames.recv().await;
-        let (_, bytes) = frame.ok_or_else(|| self.transport.close_reason())?;
-        Ok(bytes)
+        Ok(frame.ok_or_else(|| self.transport.close_reason())?)
     }
 
     async fn create_or_resume_session(
@@ -98,7 +123,7 @@ impl Connection {
             .send(&session.connect_frame(timeout_ms))
             .await;
         // If the write fails, the reader has the more specific error.
-        let frame = self.receive().await?;
+        let (_, frame) = self.receive().await?;
         sent?;
         let response = ConnectResponse::decode(&mut Reader::new(&frame))?;
         if !session.apply_connect_response(&response) {

@@ -30,7 +30,8 @@ struct Schedule {
     pending_duration: Option<Duration>,
     /// When a stop was first requested, possibly before the workload started.
     stopped_us: Option<u64>,
-    last_write_response_us: Option<u64>,
+    /// An operation after the setup phase has succeeded.
+    has_succeeded: bool,
     /// The setup phase is over.
     is_setup_done: bool,
 }
@@ -41,7 +42,7 @@ impl Default for LoadHandle {
             deadline: Instant::now(),
             pending_duration: None,
             stopped_us: None,
-            last_write_response_us: None,
+            has_succeeded: false,
             is_setup_done: false,
         };
         Self {
@@ -99,13 +100,14 @@ impl LoadHandle {
         self.lock().stopped_us
     }
 
-    /// Returns when a write last got a response, on the monotonic clock.
-    pub fn last_write_response_us(&self) -> Option<u64> {
-        self.lock().last_write_response_us
+    /// Returns true if an operation after the setup phase has succeeded.
+    pub fn has_succeeded(&self) -> bool {
+        self.lock().has_succeeded || self.writes() > 0
     }
 
-    pub(super) fn record_write_response(&self, at_us: u64) {
-        self.lock().last_write_response_us = Some(at_us);
+    pub(super) fn record_success(&self) {
+        let mut schedule = self.lock();
+        schedule.has_succeeded = schedule.is_setup_done;
     }
 
     /// Returns true once the initial znodes exist and the clients start.

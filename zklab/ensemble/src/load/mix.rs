@@ -95,14 +95,11 @@ impl OpMix {
         OP_NAMES.map(|(word, _)| word)
     }
 
-    /// Returns the fraction of the operations that are writes.
-    pub fn write_share(&self) -> f64 {
-        use WorkloadOp::{Get, Watch};
-        let writes = self
-            .weights
-            .iter()
-            .filter(|(op, _)| ![Get, Watch, WorkloadOp::Sync].contains(op));
-        writes.map(|(_, weight)| weight).sum::<u64>() as f64 / self.total_weight as f64
+    /// Returns true if any of the operations is a write.
+    pub fn has_writes(&self) -> bool {
+        let reads = [WorkloadOp::Get, WorkloadOp::Watch, WorkloadOp::Sync];
+        let mut weights = self.weights.iter();
+        weights.any(|(op, weight)| *weight > 0 && !reads.contains(op))
     }
 
     /// Picks a random operation, with a probability proportional to its weight.

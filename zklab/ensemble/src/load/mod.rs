@@ -1,6 +1,6 @@
 //! Workload: clients with real sessions that send a mix of requests and record them in a history.
-//! `writers` provides the continuous writers that measure downtime, and `canaries` the clients that
-//! measure availability in a scenario.
+//! `writers` provides the continuous writers of the commands, and `monitors` those of a scenario
+//! with its lock holders. `canaries` show how clients that behave like Java's fare.
 
 mod access;
 pub mod canaries;
@@ -10,9 +10,11 @@ mod connection;
 mod generator;
 mod handle;
 mod mix;
+pub mod monitors;
 mod recorder;
 mod request;
 pub mod request_probe;
+pub mod session_log;
 mod subtree;
 mod third_party_client;
 mod transport;

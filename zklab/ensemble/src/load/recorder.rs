@@ -87,8 +87,8 @@ impl Recorder {
         if op.outcome == Outcome::Ok && op.kind.is_write() {
             self.handle.record_write();
         }
-        if op.outcome != Outcome::Unknown && op.kind.is_write() {
-            self.handle.record_write_response(op.t1);
+        if op.outcome == Outcome::Ok {
+            self.handle.record_success();
         }
         self.with_state(|state| {
             state.counts.add(op);

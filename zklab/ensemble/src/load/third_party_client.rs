@@ -132,18 +132,23 @@ impl ThirdPartyClient {
         while Instant::now() < handle.deadline() + grace {
             let is_over = Instant::now() >= handle.deadline();
             let Some(session) = &mut self.session else {
-                if is_over {
+                if self.maybe_expired.is_some() {
+                    self.ask_about_expiry(handle.deadline() + grace).await;
+                } else if is_over {
                     return;
+                } else {
+                    self.connect(handle.deadline() + grace).await;
                 }
-                self.connect(handle.deadline() + grace).await;
                 continue;
             };
-            if is_over && session.pending.is_empty() {
+
+            // Without a connection, the client would end without learning of an expiry.
+            let is_connected = session.client.state() == SessionState::SyncConnected;
+            if is_over && session.pending.is_empty() && is_connected {
                 return self.close(handle.deadline() + grace).await;
             }
             // Do not send while disconnected: the crate would only queue the requests for the next
             // connection.
-            let is_connected = session.client.state() == SessionState::SyncConnected;
             let can_send = !is_over && session.pending.len() < IN_FLIGHT_MAX && is_connected;
             tokio::select! {
                 () = poll_fn(|context| session.poll(context)) => {}
@@ -160,9 +165,6 @@ impl ThirdPartyClient {
     }
 
     async fn connect(&mut self, until: Instant) {
-        if let Some(previous) = self.maybe_expired.take() {
-            self.confirm_expiry(previous, until).await;
-        }
         let connecting = connector(self.timeout).connect(&self.connect_string);
         match timeout_at(until, connecting).await {
             Ok(Ok(client)) => {
@@ -183,21 +185,30 @@ impl ThirdPartyClient {
         }
     }
 
-    /// Records the session as expired if the servers confirm that. Otherwise the session is
-    /// abandoned, because the crate has lost its watches.
-    async fn confirm_expiry(&mut self, session: SessionInfo, until: Instant) {
-        let mark = SessionLine {
-            client: self.number,
-            session: SessionId(session.id().0),
-            conn: 0,
-            at: now_us(),
-            node: "",
+    /// Asks the servers about the session that the crate has given up. Records it if it has expired,
+    /// and closes it otherwise, because the crate has lost its watches. Without a response, the
+    /// question stays open.
+    async fn ask_about_expiry(&mut self, until: Instant) {
+        let Some(session) = self.maybe_expired.take() else {
+            return;
         };
-        let reattach = connector(self.timeout).with_session(session);
-        if let Ok(Err(Error::SessionExpired)) =
-            timeout_at(until, reattach.connect(&self.connect_string)).await
-        {
-            self.recorder.write(&HistoryLine::Expired(mark));
+
+        let reattach = connector(self.timeout).with_session(session.clone());
+        match timeout_at(until, reattach.connect(&self.connect_string)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(Error::SessionExpired)) => {
+                self.recorder.write(&HistoryLine::Expired(SessionLine {
+                    client: self.number,
+                    session: SessionId(session.id().0),
+                    conn: 0,
+                    at: now_us(),
+                    node: "",
+                }));
+            }
+            _ => {
+                self.maybe_expired = Some(session);
+                sleep(TICK_INTERVAL).await;
+            }
         }
     }
 

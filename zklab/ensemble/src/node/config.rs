@@ -15,6 +15,11 @@ pub use crate::compat::in_node_config::*;
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 
+/// The `initLimit` of a lab, unless the user sets one.
+pub(super) const INIT_LIMIT: u32 = 10;
+/// The `syncLimit` of a lab, unless the user sets one.
+pub(super) const SYNC_LIMIT: u32 = 5;
+
 /// Name of the copy of `zoo.cfg` that a server may rewrite.
 const WRITABLE_CONFIG_FILE: &str = "zoo.cfg.live";
 
@@ -54,8 +59,8 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
         lines.push((key.to_owned(), value.to_string()));
     };
     line("tickTime", &common.tick_ms);
-    line("initLimit", &10);
-    line("syncLimit", &5);
+    line("initLimit", &INIT_LIMIT);
+    line("syncLimit", &SYNC_LIMIT);
     line("dataDir", &node.data_dir().display());
     line("maxClientCnxns", &0);
     line("4lw.commands.whitelist", &"*");

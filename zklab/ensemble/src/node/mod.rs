@@ -3,6 +3,7 @@
 mod apache_release;
 pub mod config;
 pub mod descendants;
+mod effective_config;
 pub mod kind;
 mod maven;
 pub mod process;
@@ -12,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::effective_config::EffectiveConfig;
 pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
 pub use self::settings::Settings;
 use crate::id::NodeId;

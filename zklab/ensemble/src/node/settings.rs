@@ -112,13 +112,22 @@ impl Settings {
         !settings.any(|(key, value)| key == "leaderServes" && value == "no")
     }
 
-    /// Validates the `zoo.cfg` entries with zkd's parser and returns its warnings.
+    /// Like [`Self::validate_with_tick`], for a `tickTime` of 2 s.
     ///
     /// # Errors
     /// Fails if a server would not start with these entries.
     pub fn validate(&self) -> Result<Vec<String>, LabError> {
+        self.validate_with_tick(2000)
+    }
+
+    /// Validates the `zoo.cfg` entries with zkd's parser and returns its warnings. The defaults of
+    /// several settings depend on the lab's `tickTime`.
+    ///
+    /// # Errors
+    /// Fails if a server would not start with these entries.
+    pub fn validate_with_tick(&self, tick_ms: u64) -> Result<Vec<String>, LabError> {
         // Start with the mandatory keys. Only warnings about later lines are returned.
-        let mut text = "tickTime=2000\ndataDir=/data\nclientPort=2181\n".to_owned();
+        let mut text = format!("tickTime={tick_ms}\ndataDir=/data\nclientPort=2181\n");
         let base_lines = text.lines().count();
         for (key, value) in &self.config {
             text.push_str(&format!("{key}={value}\n"));
@@ -235,7 +244,7 @@ impl Settings {
     }
 
     /// Returns a variable of the servers, which inherit this process's environment.
-    fn variable(&self, name: &str) -> Option<String> {
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
         let explicit = self.env.iter().rfind(|(other, _)| other == name);
         explicit
             .map(|(_, value)| value.clone())
@@ -278,6 +287,15 @@ mod tests {
             ..Settings::default()
         };
         assert_eq!(of("snapCount", "1000").validate(), Ok(Vec::new()));
+        for (key, value, valid_tick_ms) in [
+            ("maxSessionTimeout", "3000", 200),
+            ("minSessionTimeout", "5000", 2000),
+        ] {
+            for tick_ms in [200, 2000] {
+                let result = of(key, value).validate_with_tick(tick_ms);
+                assert_eq!(result.is_ok(), tick_ms == valid_tick_ms, "{key}, {tick_ms}");
+            }
+        }
         let failure = of("initLimit", "many").validate().unwrap_err();
         assert!(failure.cause.starts_with("initLimit=many: "), "{failure}");
         let warnings = of("snapCuont", "1000").validate().unwrap();

@@ -9,6 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::clock::now_us;
 
 /// Duration of each sleep of the meter's thread.
@@ -103,7 +105,7 @@ impl StallMeter {
 
 /// Periods in which a task was ready to run but did not run, in microseconds. They are sorted and
 /// do not overlap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LostTime(Vec<Range<u64>>);
 
 impl LostTime {
@@ -141,7 +143,10 @@ impl LostTime {
 
     /// Returns the most time that was lost in any window of `window_us` during `period`.
     pub fn worst_window_us(&self, period: &Range<u64>, window_us: u64) -> u64 {
-        let starts = self.0.iter().filter(|lost| lost.end > period.start);
+        let first = self.0.partition_point(|lost| lost.end <= period.start);
+        let starts = self.0[first..]
+            .iter()
+            .take_while(|lost| lost.start < period.end);
         let starts = starts.map(|lost| lost.start.max(period.start));
         let windows = starts.map(|start| start..period.end.min(start.saturating_add(window_us)));
         windows

@@ -16,6 +16,7 @@ mod first_use;
 pub mod import;
 pub mod kill_leader;
 pub mod lab_dir;
+pub mod lab_facts;
 pub mod lifecycle;
 mod local_sockets;
 mod members;
@@ -287,6 +288,10 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
         Request::Fault(request) => faults::handle(&lab, request, connection).await,
         Request::Watch(request) => {
             packet_events::stream_matching_messages(&lab, request, connection).await
+        }
+        Request::Facts { origin_us } => {
+            let facts = lab_facts::LabFacts::since(&lab, origin_us);
+            connection.send_final_response(Ok(facts)).await;
         }
         Request::Flow(request) => {
             connection

@@ -95,6 +95,11 @@ pub enum Request {
     InterceptDisks,
     /// Stream matching messages between servers as events, until the requested count is reached.
     Watch(MessageSelection),
+    /// Return the servers' programs and settings, and the links' settings.
+    Facts {
+        /// Time on the monotonic clock from which on they are needed.
+        origin_us: u64,
+    },
     /// Return the servers' messages about particular writes.
     Flow(WriteTraceRequest),
     /// Return how to run a program as a part of a node.

@@ -168,7 +168,7 @@ fn check_settings(request: &UpRequest) -> Result<(), LabError> {
 /// not zkd.
 fn setting_warnings(request: &UpRequest) -> Result<Vec<String>, LabError> {
     if request.server.has_feed() {
-        request.settings.validate()
+        request.settings.validate_with_tick(request.tick_ms)
     } else {
         Ok(Vec::new())
     }

@@ -506,6 +506,7 @@ mod tests {
                 nodes: Vec::new(),
                 links: Vec::new(),
                 effective_us: t_us,
+                outcome: None,
             };
             let changes = ids('!').map(|_| LabEventKind::NodeNotServing { why: String::new() });
             for kind in ids('-')

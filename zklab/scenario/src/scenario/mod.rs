@@ -2,7 +2,7 @@
 //! runs against real processes and ends in a verdict.
 //!
 //! ```text
-//! file ──▶ spec ──seed──▶ plan ──▶ runner ──▶ verdict ──▶ artifacts (the run directory)
+//! file ──▶ spec ──seed──▶ plan ──▶ runner ──▶ artifacts (the run directory) ──▶ verdict
 //!                                  lab, workload, steps, heal, converge
 //!
 //! imports: runner ──▶ verdict ──▶ artifacts ──▶ plan ──▶ spec
@@ -39,6 +39,7 @@ pub use self::runner::{Case, ServerSelection, run};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;
 pub use self::verdict::exits::unexpected_exit;
+pub use self::verdict::recompute_verdict;
 
 #[doc(hidden)]
 pub use crate::compat::in_scenario::*;

@@ -617,6 +617,44 @@ impl Model {
         self.servers[server] = self.zxid;
     }
 
+    /// Records a request that the server refuses, as it does under a throttle or a quota.
+    fn refuse(&mut self, actor: usize, path: &'static str) {
+        use OpKind::{
+            Children, Close, Create, Delete, Exists, Get, Multi, Persistent, Recursive, Set,
+        };
+        let kinds = [
+            Children,
+            Close,
+            Create,
+            Delete,
+            Exists,
+            Get,
+            Multi,
+            Persistent,
+            Recursive,
+            Set,
+            OpKind::Sync,
+        ];
+        let kind = *self.prng.pick(&kinds);
+        let mut line = self.request(actor, kind, path);
+        line.watch = kind.is_read() && self.prng.one_in(2);
+        line.ephemeral = kind == Create && self.prng.one_in(2);
+        line.sequential = kind == Create && self.prng.one_in(2);
+        if kind == Multi {
+            line.parts.extend(PAIR.map(|path| PartLine {
+                kind: Set,
+                path,
+                expected: -1,
+                version: -1,
+            }));
+        }
+
+        // ThrottledOp, QuotaExceeded, BadArguments and EphemeralOnLocalSession.
+        line.outcome = Outcome::Failed(*self.prng.pick(&[-127, -125, -8, -120]));
+        let zxid = self.next_read_zxid(actor);
+        self.respond(actor, line, zxid);
+    }
+
     fn step(&mut self) {
         let actor = self.prng.below(3) as usize;
         let all: Vec<&'static str> = REGISTERS
@@ -624,6 +662,10 @@ impl Model {
             .chain(PAIR)
             .chain(EPHEMERALS)
             .collect();
+        if self.prng.one_in(8) {
+            let path = *self.prng.pick(&all);
+            self.refuse(actor, path);
+        }
         match self.prng.below(18) {
             0..3 => {
                 let path = *self.prng.pick(&REGISTERS);

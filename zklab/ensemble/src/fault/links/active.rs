@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use zkd_proto::prng::Prng;
 
 use super::change::LinkChange;
+use super::history::{LinkHistory, LinkState};
 use super::partition::{ClientScope, LATER_NODE, LinkEnds, PartitionStyle};
 use super::profile::LinkProfile;
 use crate::clock::now_us;
@@ -145,6 +146,7 @@ struct LayerStack {
     layers: Vec<FaultLayer>,
     /// Port forwarding state of the nodes whose outside clients are affected.
     forward_states: BTreeMap<NodeId, ForwardState>,
+    history: LinkHistory,
     prng: Prng,
 }
 
@@ -179,6 +181,7 @@ impl LayerStack {
     fn apply(&mut self, net: &dyn Network) -> oneshot::Receiver<u64> {
         let composed = self.compose_link_matrix();
         let gates = self.compose_forward_states();
+        self.history.record(now_us(), &composed, &gates);
         let before = std::mem::replace(&mut self.forward_states, gates.clone());
         for node in before.keys().chain(gates.keys()) {
             net.set_gate(*node, gates.get(node).copied().unwrap_or_default());
@@ -205,8 +208,11 @@ impl LinkFaultSet {
     /// Creates an empty set over the link settings `base`. Random choices derive from `seed`.
     #[must_use]
     pub fn new(base: LinkMatrix, seed: u64) -> Self {
+        let mut history = LinkHistory::default();
+        history.record(0, &base, &BTreeMap::new());
         Self {
             state: Mutex::new(LayerStack {
+                history,
                 base,
                 layers: Vec::new(),
                 forward_states: BTreeMap::new(),
@@ -261,6 +267,12 @@ impl LinkFaultSet {
         }
         let slot = node.index();
         self.remove_effects(net, |_| true, |(from, to), _| *from == slot || *to == slot)
+    }
+
+    /// Returns the links' effective settings at `origin_us` on the monotonic clock, and their later
+    /// changes.
+    pub(crate) fn states_since(&self, origin_us: u64) -> Vec<LinkState> {
+        self.lock().history.since(origin_us)
     }
 
     /// Calls `draw` with the seeded random generator.

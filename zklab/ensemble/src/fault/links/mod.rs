@@ -7,6 +7,7 @@
 pub mod active;
 pub(super) mod applications;
 pub mod change;
+pub(crate) mod history;
 pub mod partition;
 pub mod profile;
 pub mod selector;

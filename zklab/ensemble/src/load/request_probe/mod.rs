@@ -1,6 +1,5 @@
 //! Probes that show whether one server responds to each kind of request, and responds correctly.
 
-mod abandoned;
 mod model;
 mod script;
 mod script_client;
@@ -14,7 +13,6 @@ use zkd_proto::ids::SessionId;
 use zkd_proto::jute::{DecodeError, Reader};
 use zkd_proto::record::opcode::OpCode;
 
-pub use self::abandoned::AbandonedSession;
 pub use self::script_client::probe_semantics;
 use super::request::{LoadRequest, RequestPart};
 use crate::history::OpKind;
@@ -22,7 +20,7 @@ use crate::probe::session::{Session, SessionError};
 
 /// A path without a parent. A write to it changes nothing and needs no permission, but the server
 /// responds only after a quorum has committed its error transaction.
-const ABSENT_PATH: &str = "/zklab-absent/znode";
+pub(super) const ABSENT_PATH: &str = "/zklab-absent/znode";
 
 /// Reason why a probe's request did not get its correct response.
 #[derive(Debug)]

@@ -270,6 +270,18 @@ impl LoadSeries {
         columns
     }
 
+    /// Adds the acknowledgements of the lab's writers, which are not in the history.
+    pub(super) fn add_write_acks(&mut self, acks_us: impl Iterator<Item = u64>) {
+        self.acks_us.extend(acks_us);
+        self.acks_us.sort_unstable();
+    }
+
+    /// Keeps the acknowledgements of the time in which the run measured its write pauses.
+    pub(super) fn limit_write_acks(&mut self, begin_us: u64, end_us: u64) {
+        self.acks_us.retain(|us| (begin_us..end_us).contains(us));
+        self.add_write_acks([begin_us, end_us].into_iter());
+    }
+
     /// Returns the `max_count` longest write gaps of at least `min_us`, in time order. `longest_us`
     /// is the longest gap as the workload measured it.
     #[must_use]

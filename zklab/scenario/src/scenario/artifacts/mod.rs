@@ -7,6 +7,7 @@ pub mod applications;
 pub mod availability;
 pub mod coverage;
 pub mod divergence;
+pub(crate) mod facts;
 pub mod load_series;
 pub mod output;
 pub mod read;

@@ -14,6 +14,7 @@ use serde_json::Value;
 use zkd_proto::ids::Zxid;
 
 use super::applications::ApplicationRecord;
+use super::facts::{self, RunFacts};
 use super::load_series::{LoadSeries, WriteGap};
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use super::recovery::Recovery;
@@ -513,7 +514,9 @@ impl RunData {
         samples.sort_by_key(|sample| sample.t_us);
         let (scope, flow, marks) = read_txn_trace(dir);
         let history = dir.join("history.ndjson");
-        let load = LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
+        let mut load =
+            LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
+        add_writers(&mut load, dir);
         let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
         if run.file == SWEEP_FILE_PLACEHOLDER {
             run.load = None;
@@ -543,6 +546,18 @@ impl RunData {
         let longest_us = longest_ms.unwrap_or_default() * 1e3;
         self.load
             .longest_write_gaps(min_us, max_count, longest_us.round() as u64)
+    }
+}
+
+/// Makes the series show the write pauses that the verdict has measured, if the run had writers.
+fn add_writers(load: &mut LoadSeries, dir: &Path) {
+    let text = std::fs::read(dir.join(facts::FILE)).unwrap_or_default();
+    if let Ok(facts) = serde_json::from_slice::<RunFacts>(&text)
+        && let Some(stop_us) = facts.workload.stop_us
+        && facts.setup.has_writers
+    {
+        load.add_write_acks(facts.sessions.write_acks_us());
+        load.limit_write_acks(facts.begin_us, stop_us);
     }
 }
 

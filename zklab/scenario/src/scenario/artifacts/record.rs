@@ -9,12 +9,11 @@ use serde_json::Value;
 
 use super::applications::ApplicationRecord;
 use super::recovery::Recovery;
-use crate::check::Rule;
 use crate::error::Exit;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
 use crate::scenario::spec::expect::ExpectationResult;
-use crate::scenario::spec::matrix;
+use crate::scenario::spec::{checks, matrix};
 use crate::supervisor::protocol::HexSeed;
 
 #[doc(hidden)]
@@ -145,6 +144,27 @@ impl CheckStatus {
 }
 
 impl CheckResult {
+    /// Returns the result of a check that was not carried out.
+    pub(crate) fn skipped(rule: &str, why: &str) -> Self {
+        Self {
+            rule: rule.to_owned(),
+            verdict: CheckStatus::Skipped.name().to_owned(),
+            count: 0,
+            ms: 0.0,
+            message: why.to_owned(),
+            witness: Vec::new(),
+        }
+    }
+
+    /// Returns the result of a check that examined `count` cases.
+    pub(crate) fn performed(rule: &str, count: usize, violation: Option<String>) -> Self {
+        Self {
+            verdict: CheckStatus::pass_if(violation.is_none()).name().to_owned(),
+            count: count as u64,
+            ..Self::skipped(rule, &violation.unwrap_or_default())
+        }
+    }
+
     /// Returns the check's status. An unknown value in a saved run counts as skipped.
     pub fn status(&self) -> CheckStatus {
         let mut performed = [CheckStatus::Pass, CheckStatus::Fail].into_iter();
@@ -173,14 +193,7 @@ impl CheckResult {
 /// only follows from an invalid state, so watches rank low. A repair harms no client.
 #[must_use]
 pub fn root_cause_distance(rule: &str) -> u8 {
-    match rule {
-        "logs" | "errors" => 0,
-        rule if rule == Rule::Multi.name() => 1,
-        rule if rule == Rule::Watches.name() => 4,
-        "digest" => 3,
-        "repairs" => 5,
-        _ => 2,
-    }
+    checks::describe_rule(rule).map_or(checks::DEFAULT_RANK, |check| check.rank)
 }
 
 /// Statistics of a run's workload.

@@ -3,12 +3,11 @@
 use std::fmt::Write;
 
 use super::{Plan, PlannedStep, StepTrigger};
-use crate::check::Rule;
 use crate::fault::amount::{AmountDistribution, Unit};
 use crate::scenario::spec::condition::WhenCondition;
-use crate::scenario::spec::expect::{Expectations, rule_key};
+use crate::scenario::spec::expect::Expectations;
 use crate::scenario::spec::setup::quoted;
-use crate::scenario::spec::{FinalCondition, FinalHeal, canaries};
+use crate::scenario::spec::{FinalCondition, FinalHeal, canaries, checks};
 
 fn time(us: u64) -> String {
     quoted(&Unit::Time.render(us))
@@ -205,21 +204,8 @@ fn render_count(choice: &AmountDistribution) -> String {
 }
 
 fn render_checks(plan: &Plan) -> String {
-    let rules = Rule::ALL.into_iter();
-    let missing = rules.filter(|rule| !plan.check.rules.contains(rule));
-    let mut parts: Vec<String> = missing
-        .map(|rule| format!("{} = false", rule_key(rule)))
-        .collect();
-    let check = &plan.check;
-    for (key, is_on) in [
-        ("digest", check.digest),
-        ("logs", check.logs),
-        ("availability", check.availability),
-        ("errors", check.errors),
-        ("repairs", check.repairs),
-    ] {
-        parts.extend((!is_on).then(|| format!("{key} = false")));
-    }
+    let disabled = checks::keys().filter(|(_, name)| !plan.check.is_on(name));
+    let parts = Vec::from_iter(disabled.map(|(key, _)| format!("{key} = false")));
     render_inline_table(&parts)
 }
 

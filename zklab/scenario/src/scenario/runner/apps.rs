@@ -14,13 +14,11 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::node::process::ExitReason;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::applications::ApplicationRecord;
+use crate::scenario::artifacts::facts::APPLICATION_PREFIX;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::plan::Plan;
 use crate::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
 use crate::traffic::count_noun;
-
-/// Prefix of an application's name in [`ProgramResult::step`].
-pub(super) const STEP_PREFIX: &str = "application ";
 
 /// Saves each application's output as `apps/NAME.log`, and records its first crash as a failed
 /// program. An exit with status 0, one that the lab caused, or one after which the lab restarts
@@ -45,7 +43,7 @@ pub(super) fn save_logs_and_record_crashes(
         let mut requests = executor.plan.own.apps.iter();
         let request = requests.find(|request| request.name == app.name);
         let result = ProgramResult {
-            step: format!("{STEP_PREFIX}{}", app.name),
+            step: format!("{APPLICATION_PREFIX}{}", app.name),
             command: request
                 .map_or(&app.name, |request| &request.command)
                 .clone(),
@@ -55,7 +53,7 @@ pub(super) fn save_logs_and_record_crashes(
             ended_us: Some(executor.lab.start_us + period.end),
             tail: program::tail(&app.log),
         };
-        executor.records().programs.push((result, true));
+        executor.records().facts.steps.programs.push((result, true));
     }
     Ok(())
 }

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::converge::Convergence;
 use super::executor::Executor;
 use crate::clock::ms;
 use crate::error::{Exit, LabError};
 use crate::event::{FaultDetails, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::load::LoadHandle;
 use crate::load::canaries::{Canaries, CanaryResults, Disconnect};
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::availability::{self, Availability};
-use crate::scenario::plan::Plan;
+use crate::scenario::artifacts::facts::Convergence;
 use crate::supervisor::protocol::LabInfo;
 
 /// Time by which a client can notice a fault before the supervisor has recorded it.
@@ -20,16 +18,17 @@ const FAULT_EVENT_LAG_US: u64 = 100_000;
 
 /// Starts the plan's canaries, if it has any.
 pub(super) async fn start_canaries(
-    plan: &Plan,
+    executor: &Executor,
     info: &LabInfo,
-    workload: &LoadHandle,
 ) -> Result<Option<Canaries>, LabError> {
-    let Some(config) = &plan.canaries else {
+    let Some(config) = &executor.plan.canaries else {
         return Ok(None);
     };
     let ids = info.nodes.iter().map(|node| node.id);
     let servers = ids.zip(info.addresses()?).collect();
-    Canaries::start(config, servers, workload).await.map(Some)
+    Canaries::start(config, servers, &executor.load, &executor.sessions)
+        .await
+        .map(Some)
 }
 
 /// Waits for the canaries of a stopped workload and saves their figures.
@@ -61,7 +60,6 @@ pub(super) async fn measure(
         .as_ref()
         .and_then(|config| config.burst);
     let sent: u64 = results.logs.iter().map(|log| log.burst_sent).sum();
-    executor.records().canary_logs = results.logs;
     match burst.filter(|burst| sent < burst.count) {
         Some(burst) => {
             let cause = format!(
@@ -218,6 +216,7 @@ mod tests {
                 nodes: [1, 2, 3, 4].map(NodeId).into(),
                 links: links.iter().map(|link| (*link).to_owned()).collect(),
                 effective_us: 0,
+                outcome: None,
             };
             targets(&fault)
                 .iter()

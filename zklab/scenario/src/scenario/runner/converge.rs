@@ -9,17 +9,16 @@ use tokio::time::{Instant, sleep};
 use zkd_proto::ids::Zxid;
 
 use super::executor::Executor;
+use super::tree_diff;
 use crate::ensemble::select;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
-use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::probe::readiness;
+use crate::scenario::artifacts::facts::{Convergence, FinalWait, TreeComparison, WaitEnd};
 use crate::scenario::artifacts::record::ScheduleLine;
-use crate::scenario::spec::expect::{ExpectationResult, Period, Timing};
 use crate::scenario::spec::{FinalCondition, FinalHeal};
 use crate::scenario::verdict::exits;
-use crate::scenario::verdict::tree_diff::{self, TreeComparison};
 use crate::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
 
 /// Default time for the ensemble to converge.
@@ -36,41 +35,8 @@ const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which the applications are paused if their writes prevent comparing the data trees.
 const PAUSE_APPS_AFTER: Duration = Duration::from_secs(1);
 
-/// Result of the convergence phase.
-#[derive(Debug, Default)]
-pub(crate) struct Convergence {
-    /// Time from the last heal until all nodes served and had caught up, in microseconds.
-    pub(crate) time_to_converge_us: Option<u64>,
-    /// Results of the scenario's final conditions.
-    pub(crate) conditions: Vec<ExpectationResult>,
-    /// Result of comparing the data trees.
-    pub(crate) trees: TreeComparison,
-    /// Whether all faults were healed, and not only those of the core nodes.
-    pub(crate) is_fully_healed: bool,
-    /// The nodes that were healed first, if the others kept their faults.
-    nodes_healed_first: Option<Vec<NodeId>>,
-    /// When the phase started, in microseconds on the event timeline.
-    pub(crate) begin_us: Option<u64>,
-    /// When the servers were restarted to reload their data.
-    pub(crate) reload_us: Option<u64>,
-}
-
-impl Convergence {
-    /// Returns true if some node did not serve although all faults were healed.
-    pub(crate) fn is_unrecovered(&self) -> bool {
-        self.is_fully_healed && self.time_to_converge_us.is_none()
-    }
-
-    /// Returns the nodes that have been healed so far, or `None` for all.
-    pub(crate) fn healed_nodes(&self) -> Option<&[NodeId]> {
-        self.nodes_healed_first
-            .as_deref()
-            .filter(|_| !self.is_fully_healed)
-    }
-}
-
 impl Executor {
-    /// Heals the faults and evaluates the final conditions. The workload runs until the trees are
+    /// Heals the faults and runs the final steps. The workload runs until the trees are
     /// compared.
     pub(crate) async fn converge(self: &Arc<Self>) -> Convergence {
         self.await_limited_takeovers().await;
@@ -90,10 +56,9 @@ impl Executor {
             _ => self.recover(&mut result).await,
         }
         // The final conditions may pause the applications.
-        let owners = self.evaluate_owner_limits(result.begin_us.unwrap_or(0));
-        result.conditions.extend(owners.await);
+        self.record_owners(result.begin_us.unwrap_or(0)).await;
         for condition in self.plan.then.clone() {
-            self.evaluate_condition(&condition, &mut result).await;
+            self.run_final_step(&condition, &mut result).await;
         }
         if !result.is_fully_healed && self.plan.heal == FinalHeal::All {
             self.heal_all(&mut result).await;
@@ -111,59 +76,38 @@ impl Executor {
         }
     }
 
-    async fn evaluate_condition(
-        self: &Arc<Self>,
-        condition: &FinalCondition,
-        result: &mut Convergence,
-    ) {
-        let mut record = |what: &str, limit: u64, took: Option<u64>| {
-            result.conditions.push(ExpectationResult {
-                what: what.to_owned(),
-                wanted: format!("within {}", Unit::Time.render(limit)),
-                got: took.map_or_else(|| "timed out".to_owned(), |us| Unit::Time.render(us)),
-                ok: took.is_some_and(|us| us <= limit),
-                timing: Timing::Duration {
-                    during: Period::Convergence,
-                    limit_us: limit,
-                    got_us: took,
-                },
-            });
-        };
-        let micros = |us: u64| Duration::from_micros(us);
-        match condition {
-            FinalCondition::CoreServes(us) => {
-                let took = self
-                    .wait_converged(result.nodes_healed_first.as_deref(), micros(*us))
-                    .await;
-                record("core serves", *us, took);
+    async fn run_final_step(self: &Arc<Self>, step: &FinalCondition, result: &mut Convergence) {
+        let (what, limit_us) = step.limit().unwrap_or_default();
+        let limit = Duration::from_micros(limit_us);
+        let end_of =
+            |took_us: Option<u64>| took_us.map_or(WaitEnd::TimedOut(limit_us), WaitEnd::Reached);
+
+        let end = match step {
+            FinalCondition::HealAll => return self.recover(result).await,
+            FinalCondition::Reload => return self.reload(result).await,
+            FinalCondition::AllServe(_) => end_of(self.wait_converged(None, limit).await),
+            FinalCondition::CoreServes(_) => {
+                let core = result.nodes_healed_first.as_deref();
+                end_of(self.wait_converged(core, limit).await)
             }
-            FinalCondition::AllServe(us) => {
-                let took = self.wait_converged(None, micros(*us)).await;
-                record("all serve", *us, took);
-            }
-            FinalCondition::HealAll => {
-                self.recover(result).await;
-            }
-            FinalCondition::DigestEqual(us) => {
-                let healed = result
-                    .nodes_healed_first
-                    .as_deref()
-                    .filter(|_| !result.is_fully_healed);
-                let (trees, took) = self.compare_trees_within(healed, micros(*us)).await;
-                let differs = matches!(trees, TreeComparison::Different(..));
-                // The `digest` check then makes the case inconclusive.
-                let is_unknown = took.is_none()
-                    && self.plan.check.digest
-                    && self.is_zxid_unobservable(healed).await;
-                let is_read = !matches!(trees, TreeComparison::Unreadable(_));
-                // With that check, a difference is a violation and not also a missed limit.
-                if !(is_unknown || self.plan.check.digest && (differs || !is_read)) {
-                    record("digest equal", *us, took.filter(|_| is_read && !differs));
-                }
+            FinalCondition::DigestEqual(_) => {
+                let healed = result.healed_nodes();
+                let (trees, took_us) = self.compare_trees_within(healed, limit).await;
+                let is_unobserved = took_us.is_none() && self.is_zxid_unobservable(healed).await;
                 result.trees = trees;
+                match result.trees {
+                    TreeComparison::Different(..) | TreeComparison::Unreadable(_) => {
+                        WaitEnd::TreesNotEqual
+                    }
+                    _ if is_unobserved => WaitEnd::TreesNotEqual,
+                    _ => end_of(took_us),
+                }
             }
-            FinalCondition::Reload => self.reload(result).await,
-        }
+        };
+        result.waits.push(FinalWait {
+            what: what.to_owned(),
+            end,
+        });
     }
 
     /// Compares the data trees, restarts all servers, and compares the trees that they load. The
@@ -179,7 +123,7 @@ impl Executor {
         // A restart could repair a server, and so hide what went wrong.
         let has_failed = result.is_unrecovered()
             || matches!(result.trees, TreeComparison::Different(..))
-            || self.records().failed_probe.is_some()
+            || self.records().has_failed_probe
             || !self.crashed_nodes().is_empty();
         if has_failed || !is_own {
             return;
@@ -200,7 +144,7 @@ impl Executor {
     }
 
     fn converge_timeout(&self) -> Duration {
-        let allowed = self.baseline.allowed;
+        let allowed = self.allowed();
         self.lab
             .scale_timeout(CONVERGE_TIMEOUT)
             .max(Duration::from_micros(
@@ -248,7 +192,7 @@ impl Executor {
             Ok(core) => core,
             Err(failure) => {
                 let step = ("final".to_owned(), failure.cause);
-                self.records().failed_steps.push(step);
+                self.records().facts.steps.failed.push(step);
                 return Vec::new();
             }
         };
@@ -267,13 +211,13 @@ impl Executor {
         })
     }
 
-    /// Returns the nodes that need not serve: those that an existing lab's earlier faults affect,
-    /// those that refuse data that a fault has corrupted, and those whose exit fails the case.
+    /// Returns the nodes that need not serve.
     pub(crate) fn excused_nodes(&self) -> Vec<NodeId> {
-        let mut nodes = self.lab.events.with(exits::nodes_refusing_corrupt_data);
-        nodes.extend(self.lab.existing.iter().flat_map(|lab| &lab.impaired_nodes));
-        nodes.extend(self.crashed_nodes());
-        nodes
+        let setup = self.records().facts.setup.clone();
+        let server_log = |node| self.lab.server_log(node);
+        self.lab
+            .events
+            .with(|events| exits::excused_nodes(&setup, events, &server_log))
     }
 
     /// Returns the nodes that must serve: those in `only` (or all) that are not excused.
@@ -455,6 +399,8 @@ impl Executor {
                         self.sample(&all);
                         if matches!(trees, TreeComparison::Different(..)) {
                             self.records()
+                                .facts
+                                .data
                                 .different_trees
                                 .get_or_insert_with(|| trees.clone());
                         }

@@ -26,6 +26,13 @@ use crate::supervisor::protocol::{
 /// Maximum number of ineffective steps that a verdict lists.
 const LISTED_MAX: usize = 5;
 
+/// Reason and advice for a failing or full disk that had no effect.
+const UNNOTICED_DISK_FAULT: &str = "no server logged the disk error; let the fault last longer, or \
+    raise load.rate (a full disk stops a server only when its preAllocSize is used up)";
+/// Reason and advice for a fault on messages or requests that had no effect.
+const UNMATCHED_RULE: &str =
+    "it never matched a message; inject it before the step that causes one";
+
 /// Effect of a step, as far as it is known when the step completes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ObservedEffect {
@@ -349,9 +356,9 @@ pub(crate) fn find_ineffective_steps(
         let (reason, faults) = match &attempt.effect {
             ObservedEffect::None(reason) => (reason.as_str(), 0),
             ObservedEffect::IfMessageIntercepted(id) if !matched.contains(id) => {
-                ("it never matched a message", 1)
+                (UNMATCHED_RULE, 1)
             }
-            ObservedEffect::IfClientFaultFired(..) => ("it never matched a message", 1),
+            ObservedEffect::IfClientFaultFired(..) => (UNMATCHED_RULE, 1),
             ObservedEffect::Partial(part) if !attempt.is_optional => {
                 let reason = reasons.entry(line.step.clone());
                 reason.or_insert_with(|| Some(format!("was incomplete: {part}")));
@@ -360,10 +367,13 @@ pub(crate) fn find_ineffective_steps(
             ObservedEffect::IfStarted(nodes, lasts_us)
                 if !evidence.has_node_started_during(nodes, line.t_us, *lasts_us) =>
             {
-                ("its nodes were down throughout", nodes.len())
+                (
+                    "its nodes were down throughout; start them first",
+                    nodes.len(),
+                )
             }
             ObservedEffect::IfLogged(nodes, errors) if !evidence.has_logged(nodes, errors) => {
-                ("no server logged the disk error", nodes.len())
+                (UNNOTICED_DISK_FAULT, nodes.len())
             }
             _ => {
                 reasons.insert(line.step.clone(), None);

@@ -2,6 +2,7 @@
 //! workload runs.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +15,6 @@ use super::effect::{ObservedEffect, StepAttempt, StepSummary};
 use super::existing_lab::{ScopedRequest, heal_request};
 use super::host_monitor::{HostMonitor, RunQueueTimes};
 use super::lab::Lab;
-use super::liveness::Baseline;
 use super::message;
 use super::program::{self, ProgramRunner};
 use crate::ensemble::status::Status;
@@ -23,18 +23,18 @@ use crate::fault::registry::ParsedStep;
 use crate::fault::takeover::Takeover;
 use crate::id::NodeId;
 use crate::load::LoadHandle;
-use crate::load::canaries::CanaryLog;
+use crate::load::monitors::Monitors;
+use crate::load::session_log::SessionRecorder;
 use crate::observe::stall::LostTime;
-use crate::scenario::artifacts::record::{ProgramResult, Sample, ScheduleLine};
+use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::artifacts::record::{Sample, ScheduleLine};
 use crate::scenario::plan::to_toml::render_condition;
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::action;
 use crate::scenario::spec::condition::{ObservedLab, WhenCondition};
-use crate::scenario::spec::expect::{ExpectationResult, Expectations};
+use crate::scenario::spec::expect::Expectations;
+use crate::scenario::verdict::allowance::Allowance;
 use crate::scenario::verdict::exits;
-use crate::scenario::verdict::health::LinkImpact;
-use crate::scenario::verdict::outages::Outage;
-use crate::scenario::verdict::tree_diff::TreeComparison;
 use crate::supervisor::protocol::Request;
 
 /// How long a step is retried after a transient failure, such as having no leader to kill.
@@ -54,7 +54,14 @@ pub(crate) struct Executor {
     pub(crate) lab: Lab,
     pub(crate) plan: Plan,
     pub(crate) load: LoadHandle,
-    pub(super) baseline: Baseline,
+    /// The addresses at which the workload reaches the nodes.
+    pub(super) addresses: Vec<(NodeId, SocketAddr)>,
+    /// The writers and the lock holders, unless the clients run in a cluster.
+    pub(super) monitors: Option<Monitors>,
+    /// The record of the monitors' and the canaries' sessions.
+    pub(super) sessions: SessionRecorder,
+    /// The length of each server log of an existing lab before the run.
+    pub(super) earlier_log_lengths: HashMap<NodeId, usize>,
     /// Launcher of the user's programs.
     pub(crate) programs: ProgramRunner,
     /// When the steps started, in microseconds on the event timeline.
@@ -87,55 +94,63 @@ pub(crate) struct ExecutionRecords {
     pub(crate) schedule: Vec<ScheduleLine>,
     /// The sampled node states.
     pub(crate) samples: Vec<Sample>,
-    /// For each sample, its time and how long a server thread waited for a CPU since the last one.
-    cpu_waits_us: Vec<(u64, u64)>,
-    /// Id and reason of each required step that failed.
-    pub(crate) failed_steps: Vec<(String, String)>,
+    /// The facts that the executor observes itself. `current_facts` adds the others.
+    pub(super) facts: RunFacts,
     /// The effect of each step that was attempted.
     pub(crate) effects: Vec<StepAttempt>,
-    /// Result of each user program, and whether it is required to succeed.
-    pub(crate) programs: Vec<(ProgramResult, bool)>,
     /// The takeover records that the run reports.
     pub(super) takeovers: Vec<Takeover>,
     /// The targets of the steps' labels.
     pub(super) labels: super::labels::LabelTable,
     /// The id of the network fault that each step has injected, by step id.
     fault_ids: HashMap<String, String>,
-    /// The effect of these faults, by fault id.
-    pub(super) link_impacts: HashMap<String, LinkImpact>,
-    /// An outage that has already failed the case.
-    pub(super) outage: Option<Outage>,
-    /// A request that a server failed although it reported to be serving.
-    pub(super) failed_probe: Option<ExpectationResult>,
-    /// What a probe could not check.
-    pub(super) probe_note: Option<String>,
-    /// The observations of the canaries, once they have stopped.
-    pub(super) canary_logs: Vec<CanaryLog>,
-    /// The first difference between the data trees.
-    pub(super) different_trees: Option<TreeComparison>,
+    /// Whether an outage has already failed the case.
+    pub(super) have_writes_failed: bool,
+    /// Whether a probe has already failed the case.
+    pub(super) has_failed_probe: bool,
     /// When the last timed fault heals, in microseconds on the event timeline.
     last_heal_us: u64,
 }
 
 impl Executor {
     /// Creates an executor whose steps are timed from now.
-    pub(crate) fn new(lab: Lab, plan: Plan, load: LoadHandle, programs: ProgramRunner) -> Self {
+    pub(crate) fn new(
+        lab: Lab,
+        plan: Plan,
+        load: LoadHandle,
+        programs: ProgramRunner,
+        facts: RunFacts,
+    ) -> Self {
+        let earlier = lab.nodes.iter().filter(|_| lab.existing.is_some());
         Self {
             begin_us: lab.timeline_now_us(),
             last_node: plan.last_node(),
-            baseline: Baseline::read(&lab, &plan),
+            addresses: Vec::new(),
+            monitors: None,
+            sessions: SessionRecorder::new(lab.start_us),
+            earlier_log_lengths: earlier
+                .map(|node| (*node, lab.server_log(*node).len()))
+                .collect(),
             lab,
             plan,
             load,
             programs,
             limits: Expectations::default(),
             stop: watch::Sender::default(),
-            records: Mutex::default(),
+            records: Mutex::new(ExecutionRecords {
+                facts,
+                ..ExecutionRecords::default()
+            }),
         }
     }
 
     pub(crate) fn records(&self) -> MutexGuard<'_, ExecutionRecords> {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the times that the servers' configuration allows them.
+    pub(super) fn allowed(&self) -> Allowance {
+        Allowance::of_run(&self.records().facts)
     }
 
     /// Runs all steps once, and waits until the plan's duration has passed, all timed faults have
@@ -216,7 +231,7 @@ impl Executor {
                         self.lab.timeline_now_us(),
                         times.longest_wait_since(previous),
                     );
-                    self.records().cpu_waits_us.push(wait);
+                    self.records().facts.host.cpu_waits_us.push(wait);
                 }
                 previous = Some(times);
             }
@@ -225,9 +240,12 @@ impl Executor {
     }
 
     /// Returns the time that the host has taken from this process, and from the servers.
-    pub(super) fn lost_time(&self) -> [LostTime; 2] {
+    fn lost_time(&self) -> [LostTime; 2] {
         let own = HostMonitor::start().lost_since(self.lab.start_us);
-        [own, LostTime::new(self.records().cpu_waits_us.clone())]
+        [
+            own,
+            LostTime::new(self.records().facts.host.cpu_waits_us.clone()),
+        ]
     }
 
     /// Returns true if `timeout` has passed since `begin_us`, not counting lost time.
@@ -396,7 +414,7 @@ impl Executor {
     ) -> Result<T, String> {
         let begin_us = self.lab.timeline_now_us();
         let left_us = (round.begin_us + round.length_us).saturating_sub(begin_us);
-        let failover = Duration::from_micros(self.baseline.allowed.failover_us);
+        let failover = Duration::from_micros(self.allowed().failover_us);
         let timeout = Duration::from_micros(left_us)
             + self
                 .lab
@@ -406,11 +424,11 @@ impl Executor {
         loop {
             if let Ok(result) = tokio::time::timeout(SAMPLE_INTERVAL, &mut trigger).await {
                 return Ok(result);
-            } else if self.records().outage.is_some() {
+            } else if self.records().have_writes_failed {
                 return Err(format!(
                     "stopped waiting for {what}, because the writes have failed"
                 ));
-            } else if self.has_timed_out(begin_us, timeout) && !self.is_outage_undecided() {
+            } else if self.has_timed_out(begin_us, timeout) && !self.is_outage_undecided().await {
                 return Err(format!("timed out waiting for {what}"));
             } else if let Some(node) = self.crashed_nodes().first() {
                 return Err(format!(
@@ -429,7 +447,11 @@ impl Executor {
     fn record_failure(&self, step: &PlannedStep, reason: String) -> (ScheduleLine, ObservedEffect) {
         let mut notes = self.records();
         if !step.optional {
-            notes.failed_steps.push((step.id.clone(), reason.clone()));
+            notes
+                .facts
+                .steps
+                .failed
+                .push((step.id.clone(), reason.clone()));
         }
         drop(notes);
         let line = self.schedule_line(step, false, reason.clone());
@@ -462,7 +484,11 @@ impl Executor {
             ok: result.ok,
             text: format!("{} after {:.0} ms", result.end, result.ms),
         };
-        self.records().programs.push((result, !step.optional));
+        self.records()
+            .facts
+            .steps
+            .programs
+            .push((result, !step.optional));
         line
     }
 
@@ -507,9 +533,6 @@ impl Executor {
                     let mut notes = self.records();
                     notes.last_heal_us = notes.last_heal_us.max(heal_us);
                     let fault = summary.fault_id.clone();
-                    notes
-                        .link_impacts
-                        .extend(fault.clone().zip(self.baseline.impact_of(&parsed.request)));
                     notes
                         .fault_ids
                         .extend(fault.map(|id| (step.id.clone(), id)));

@@ -10,11 +10,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::clock::now_us;
-use crate::fault::amount::Unit;
 use crate::observe::stall::{LostTime, StallMeter};
-
-/// CPU pressure, in percent, above which the host counts as overloaded.
-const CPU_PRESSURE_MAX: u64 = 75;
 
 /// Process-wide monitor of host stalls and CPU pressure. It starts on first use.
 #[derive(Clone, Debug)]
@@ -40,23 +36,6 @@ pub struct HostReading {
     pub busy_percent: Option<u64>,
 }
 
-impl HostReading {
-    pub(super) fn is_overloaded(&self) -> bool {
-        self.busy_percent > Some(CPU_PRESSURE_MAX)
-    }
-
-    /// Returns why the host makes timing results unreliable, if it does.
-    pub(super) fn unreliable_timing_reason(&self, stall_limit_us: u64) -> Option<String> {
-        if self.stall_us > stall_limit_us {
-            let limit = Unit::Time.render(stall_limit_us);
-            return Some(format!("host stall {} ms > {limit}", self.stall_us / 1000));
-        }
-        self.busy_percent
-            .filter(|_| self.is_overloaded())
-            .map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
-    }
-}
-
 /// Parts of a verdict's message that blames a host stall. A saved run has only the message.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StallMessage<'a> {
@@ -69,7 +48,7 @@ pub struct StallMessage<'a> {
 }
 
 impl<'a> StallMessage<'a> {
-    /// Splits a message that starts with a stall from `HostReading::unreliable_timing_reason`.
+    /// Splits a message that starts with a stall, such as `host stall 300 ms > 100ms`.
     pub fn parse(message: &'a str) -> Option<Self> {
         let (stall, rest) = message.strip_prefix("host stall ")?.split_once(" > ")?;
         let (limit, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
@@ -175,19 +154,19 @@ mod tests {
 
     #[test]
     fn only_a_stall_parses_as_one() {
-        let reading = HostReading {
-            stall_us: 300_000,
-            stall_end_us: 0,
-            busy_percent: Some(99),
-        };
-        let reason = |limit_us| reading.unreliable_timing_reason(limit_us).unwrap();
         let expected = StallMessage {
             stall: "300 ms",
             limit: "100ms",
             rest: "",
         };
-        assert_eq!(StallMessage::parse(&reason(100_000)), Some(expected));
-        assert_eq!(StallMessage::parse(&reason(400_000)), None);
+        assert_eq!(
+            StallMessage::parse("host stall 300 ms > 100ms"),
+            Some(expected)
+        );
+        assert_eq!(
+            StallMessage::parse("tasks waited for a CPU 99 % of the time"),
+            None
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Runs one case: starts a lab, executes the plan, computes the verdict and writes the run
-//! directory.
+//! Runs one case: starts a lab, executes the plan, and records what happens in the run
+//! directory, from which `verdict` computes the result.
 
 pub mod application_faults;
 mod apps;
@@ -7,26 +7,30 @@ mod availability;
 pub(crate) mod converge;
 mod data_checks;
 mod effect;
-mod evaluate;
 pub(crate) mod executor;
 pub(crate) mod existing_lab;
+mod full_disks;
 pub mod host_monitor;
 mod initial_leader;
 pub mod kubernetes;
 pub(crate) mod lab;
 mod labels;
-mod liveness;
+mod log_comparison;
 pub(crate) mod message;
+mod monitoring;
 mod owners;
 mod probes;
 pub mod program;
 mod reconnects;
+mod recording;
 mod relay;
+mod resource_exhaustion;
 mod round;
 mod servers;
 pub mod service;
 mod takeovers;
 pub mod test_options;
+mod tree_diff;
 pub(crate) mod user_command;
 mod violation_trace;
 
@@ -39,7 +43,6 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::converge::Convergence;
 use self::executor::Executor;
 use self::existing_lab::ExistingLab;
 use self::host_monitor::{HostMonitor, HostReading, describe_host};
@@ -50,13 +53,13 @@ pub use self::servers::ServerSelection;
 use self::test_options::TestOptions;
 use self::user_command::{ScratchDir, UserCommand, shell_join};
 use super::artifacts::applications::ApplicationRecord;
+use super::artifacts::facts::{Convergence, TreeComparison};
 use super::artifacts::record::{LoadRecord, RunRecord, Verdict};
 use super::artifacts::timestamp;
 use super::artifacts::{RunDir, copy_tree};
 use super::plan::Plan;
 use super::spec::builtin;
-use super::verdict::resource_exhaustion;
-use super::verdict::tree_diff::TreeComparison;
+use super::verdict;
 use crate::clock::{ms, now_us};
 use crate::disk::InterceptMode;
 use crate::error::{ErrorContext, Exit, LabError};
@@ -74,10 +77,12 @@ use crate::traffic::summary::SUMMARY_FILE;
 const ZKD_STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Startup timeout for Apache ZooKeeper servers.
 const APACHE_STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum time to wait for the workload's first writes.
+/// Maximum time to wait for the workload's first successful operation.
 const WARMUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of acknowledged writes after which the steps start.
 const WARMUP_WRITES: u64 = 20;
+/// Time after which the steps start with fewer writes, as those of a light workload do.
+const WARMUP_WRITES_TIMEOUT: Duration = Duration::from_millis(500);
 /// Upper bound on the duration of the workload.
 const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Maximum time to wait for the workload to stop.
@@ -113,21 +118,6 @@ impl Case {
             // Ignore the error: a lab that does not respond has already stopped.
             let _ = existing.restore();
         }
-    }
-
-    /// Returns true if the case runs a command of the user, which can do anything to the servers.
-    fn runs_commands(&self) -> bool {
-        self.subject.is_some()
-            || self
-                .plan
-                .steps
-                .iter()
-                .any(|step| step.exec_command().is_some())
-    }
-
-    /// Returns true if nothing but the steps and the workload acts on the servers.
-    fn has_only_workload(&self) -> bool {
-        !self.runs_commands() && self.on.is_none() && self.plan.own.apps.is_empty()
     }
 
     /// Returns the inconclusive record for a case that this host cannot run.
@@ -170,20 +160,18 @@ pub fn shell_path(path: impl AsRef<Path>) -> String {
     shell_join(&[parent.join(path).into()])
 }
 
-/// Results of executing a plan, before the checks.
-struct Execution {
-    executor: Arc<Executor>,
-    convergence: Convergence,
-    load: Result<LoadSummary, LabError>,
-    /// Whether the run was cut short, so that it has no final state.
-    is_interrupted: bool,
-}
-
 impl Executor {
+    /// Records the results of a run that was not cut short.
+    fn record_end(&self, convergence: Convergence, load: Result<LoadSummary, LabError>) {
+        let facts = &mut self.records().facts;
+        facts.convergence = convergence;
+        facts.workload.result = Some(load.map_err(|failure| failure.cause));
+    }
+
     /// Fails the case like a failed step if the scenario's `key` could not be applied.
     fn record_failed_key(&self, key: &str, result: Result<(), LabError>) {
         if let Err(failure) = result {
-            (self.records().failed_steps).push((key.to_owned(), failure.cause));
+            (self.records().facts.steps.failed).push((key.to_owned(), failure.cause));
         }
     }
 }
@@ -221,6 +209,7 @@ fn run_within(
     let mut request = up_request(case, start_us);
     scratch.pass_to_apps(&mut request);
     reconnects::configure(case, options, &mut request);
+    full_disks::configure(case, &mut request);
     // The elections for `lab.leader` must not disturb the applications.
     request.defers_apps = case.plan.own.leader.is_some();
     round.apply(&mut record, &mut request);
@@ -251,7 +240,7 @@ fn run_within(
             result?;
         }
         Err(failure) if round.is_over() && failure.exit != Exit::NodeDied => {
-            record.verdict = Verdict::Interrupted
+            verdict::mark_unfinished(&mut record, round.early_end());
         }
         // The supervisor validates the user's lab options.
         Err(failure) if failure.exit == Exit::Usage && options.is_some() => return Err(failure),
@@ -263,7 +252,6 @@ fn run_within(
             record_host_load(&mut record, meter.reading_since(mark));
         }
     }
-    round.explain_early_end(&mut record);
     record.exit = record.verdict.exit().code();
     record.ms = ms(now_us() - start_us);
     run_dir.write_json("run.json", &record)?;
@@ -414,19 +402,20 @@ async fn run_on_lab(
     let info: LabInfo = lab.call(Request::Info).await?;
     relay::allow_pausing_programs(&lab, &info).await?;
     let monitor = relay::TrafficMonitor::start(&lab, &info);
-    let execution = match execute(case, (options, round), scratch, lab, &info, run_dir).await {
-        Ok(played) => played,
-        Err((stage, failure)) => {
-            tear_down(stage).await?;
+
+    let executor = match execute(case, (options, round), scratch, lab, &info, run_dir).await {
+        Ok(executor) => executor,
+        Err((executor, failure)) => {
+            tear_down(executor).await?;
             return Err(failure);
         }
     };
     let mut reading = host();
-    let stage = &execution.executor;
-    relay::collect_relay_results(stage, &info, run_dir).await?;
+    relay::collect_relay_results(&executor, &info, run_dir).await?;
     let traffic = monitor.and_then(relay::TrafficMonitor::finish);
+
     // Steps may have added or removed nodes.
-    let current = server_versions(&stage.lab).await;
+    let current = server_versions(&executor.lab).await;
     let nodes = if current.is_empty() {
         nodes
     } else {
@@ -435,38 +424,48 @@ async fn run_on_lab(
     for (node, version) in current {
         record.servers.entry(node).or_insert(version);
     }
+
     // Copy the events now, because the teardown that follows is not part of the run.
-    let mut events: Vec<LabEvent> = stage.lab.events.with(<[LabEvent]>::to_vec);
-    merge_host_stalls(&stage.lab, &mut reading, &mut events);
+    let mut events: Vec<LabEvent> = executor.lab.events.with(<[LabEvent]>::to_vec);
+    merge_host_stalls(&executor.lab, &mut reading, &mut events);
     if options.rotation.is_some() {
         application_faults::remove_rule_events(&mut events);
     }
-    // The next check kills the servers, which would fill the applications' output with errors.
-    apps::save_logs_and_record_crashes(stage, &info, run_dir, &events)?;
-    let checks = data_checks::run(case, &execution, &nodes, &events).await;
-    let machine = (reading, oom_kills);
-    record.applications = apps::record(stage, case, options, &info, &events);
-    evaluate::evaluate(case, run_dir, record, &execution, checks, &events, machine);
+
+    // The data checks kill the servers, which would fill the applications' output with errors.
+    apps::save_logs_and_record_crashes(&executor, &info, run_dir, &events)?;
+    let mut facts = executor.current_facts().await;
+    data_checks::record(&executor, run_dir, &nodes, &events, &mut facts).await;
+    let dirs = record
+        .servers
+        .keys()
+        .map(|node| (*node, executor.lab.node_dir(*node)));
+    facts.host.exhaustion = resource_exhaustion::detect(dirs, &events, oom_kills);
+
+    recording::record_effects(case, &executor, &events, &mut facts, record);
+    record.applications = apps::record(&executor, case, options, &info, &events);
     if options.rotation.is_some() {
         record.faults += application_faults::count_lost_responses(&record.story);
     }
     record_host_load(record, reading);
-    save_records(stage, run_dir, &events)?;
+
+    recording::save_timeline(&executor, run_dir, &events)?;
+    for node in &nodes {
+        save_server_log(&executor.lab, run_dir, *node)?;
+    }
+    recording::conclude(run_dir, facts, record)?;
+
     if let Some(traffic) = traffic {
         let summary = traffic.finish(&FaultPeriods::read(run_dir.path()));
         run_dir.write_json(SUMMARY_FILE, &summary)?;
     }
     if owns_lab {
-        violation_trace::save_txn_trace(stage, run_dir, &record.checks, &events).await?;
+        violation_trace::save_txn_trace(&executor, run_dir, &record.checks, &events).await?;
     }
-    for node in &nodes {
-        let saved = save_node_files(stage, run_dir, *node, record.verdict);
-        // An existing lab keeps running, so its files can vanish during the copy.
-        if owns_lab {
-            saved?;
-        }
+    if matches!(record.verdict, Verdict::Bug | Verdict::Died) {
+        save_data_dirs(&executor.lab, run_dir, &nodes)?;
     }
-    tear_down(execution.executor).await
+    tear_down(executor).await
 }
 
 /// Stops the lab and kills the processes that step programs left running.
@@ -548,76 +547,89 @@ async fn execute(
     lab: Lab,
     info: &LabInfo,
     run_dir: &RunDir,
-) -> Result<Execution, (Arc<Executor>, LabError)> {
+) -> Result<Arc<Executor>, (Arc<Executor>, LabError)> {
     let election = initial_leader::elect(&lab, case.plan.own.leader);
     let elected = round.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(&lab, &case.plan).await;
     let written_back = write_back_new_disks(case, &lab).await;
+
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
     round.limit(wait_for_setup(&handle, load.as_ref())).await;
-    let first_writes = wait_for_first_writes(&handle, load.as_ref());
-    round.limit(first_writes).await;
-    let canaries = availability::start_canaries(&case.plan, info, &handle).await;
+
     let mut programs = ProgramRunner::new(info, run_dir.path());
     scratch.pass_to_programs(&mut programs);
-    let mut stage = Executor::new(lab, case.plan.clone(), handle, programs);
-    stage.limits = case.plan.expect.for_server(case.servers.has_apache());
+    let facts = recording::initial_facts(case, &lab);
+    let mut executor = Executor::new(lab, case.plan.clone(), handle, programs, facts);
+    executor.limits = case.plan.expect.for_server(case.servers.has_apache());
     let addresses = relay::workload_addresses(case, info).unwrap_or_default();
-    stage.baseline.addresses = stage.lab.nodes.iter().copied().zip(addresses).collect();
-    let abandoned = round.limit(stage.abandon_session(case)).await.flatten();
-    stage.begin_us = stage.lab.timeline_now_us();
-    stage.follow_owners().await;
-    let stage = Arc::new(stage);
-    stage.record_failed_key("lab.leader", elected);
-    stage.record_failed_key("lab.apps", started);
-    stage.record_failed_key("lab.data", written_back);
-    let sampler = tokio::spawn(Arc::clone(&stage).sample_periodically());
+    executor.addresses = executor.lab.nodes.iter().copied().zip(addresses).collect();
+
+    round
+        .limit(wait_for_first_writes(&executor.load, load.as_ref()))
+        .await;
+    round
+        .limit(executor.start_monitors(relay::has_workload_faults(case, info)))
+        .await;
+    let canaries = availability::start_canaries(&executor, info).await;
+    executor.begin_us = executor.lab.timeline_now_us();
+    executor.follow_owners().await;
+
+    let executor = Arc::new(executor);
+    executor.record_failed_key("lab.leader", elected);
+    executor.record_failed_key("lab.apps", started);
+    executor.record_failed_key("lab.data", written_back);
+    let sampler = tokio::spawn(Arc::clone(&executor).sample_periodically());
     let outcome = match &case.subject {
         None => {
-            round.limit(stage.run_plan()).await;
+            round.limit(executor.run_plan()).await;
             Ok(None)
         }
-        Some(subject) => user_command::run_with_faults(&stage, subject, options, info, run_dir)
+        Some(subject) => user_command::run_with_faults(&executor, subject, options, info, run_dir)
             .await
             .map(Some),
     };
-    let is_interrupted = matches!(&outcome, Ok(Some(told)) if told.is_interrupted);
+
+    let is_interrupted = matches!(&outcome, Ok(Some(ran)) if ran.is_interrupted);
     let load_task = load.as_ref().ok().map(JoinHandle::abort_handle);
     let finish = async {
-        let convergence = stage.converge().await;
-        stage.load.stop();
-        let measured = availability::measure(&stage, canaries, &convergence, run_dir).await;
-        stage.record_failed_key("load.canaries", measured);
+        let mut convergence = executor.converge().await;
+        executor.load.stop();
+        let measured = availability::measure(&executor, canaries, &convergence, run_dir).await;
+        executor.record_failed_key("load.canaries", measured);
+
         // Otherwise the service never became ready.
         if matches!(&outcome, Ok(Some(ran)) if ran.result.step.is_empty()) {
-            options.service.verify(&stage).await;
+            options.service.verify(&executor).await;
         }
-        let ended = stop_load_and_compare_trees(case, &stage, load, convergence).await;
-        stage.verify_semantics(case, &ended.0, abandoned).await;
-        ended
+        let load = stop_load_and_compare_trees(&executor, load, &mut convergence).await;
+        executor.verify_semantics(&convergence).await;
+        executor.record_end(convergence, load);
     };
-    let finish = (!is_interrupted && outcome.is_ok()).then_some(finish);
-    let finished = async { round.limit(finish?).await }.await;
-    let is_interrupted = finished.is_none();
-    let (ending, load) = match finished {
-        Some(finished) => finished,
-        None => abort_load(&stage, load_task).await,
+    let finished = match (!is_interrupted && outcome.is_ok()).then_some(finish) {
+        Some(finish) => round.limit(finish).await,
+        None => None,
     };
-    sampler.abort();
+    if finished.is_none() {
+        abort_load(&executor, load_task).await;
+        executor.records().facts.cut_short_by = Some(round.early_end());
+    }
+
     // Wait until the aborted task has released its reference to the executor.
+    sampler.abort();
     let _ = sampler.await;
+
     match outcome {
-        Err(failure) => return Err((stage, failure)),
-        Ok(Some(outcome)) => stage.records().programs.push((outcome.result, true)),
+        Err(failure) => return Err((executor, failure)),
+        Ok(Some(outcome)) => executor
+            .records()
+            .facts
+            .steps
+            .programs
+            .push((outcome.result, true)),
         Ok(None) => {}
     }
-    Ok(Execution {
-        executor: stage,
-        convergence: ending,
-        load,
-        is_interrupted,
-    })
+    Ok(executor)
 }
 
 /// Writes back the first files of a new lab's servers, as those in production have long since done.
@@ -629,45 +641,28 @@ async fn write_back_new_disks(case: &Case, lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Ends the workload at once, waits until its history is complete, and restores an existing lab.
-async fn abort_load(
-    executor: &Executor,
-    load: Option<AbortHandle>,
-) -> (Convergence, Result<LoadSummary, LabError>) {
+async fn abort_load(executor: &Executor, load: Option<AbortHandle>) {
     executor.load.stop();
     load.iter().for_each(AbortHandle::abort);
     executor.load.wait_until_recorded().await;
     executor.restore_existing_lab().await;
-    (
-        Convergence::default(),
-        Err(LabError::new(Exit::Interrupted, "interrupted")),
-    )
-}
-
-/// Heals all faults, stops the workload and compares the data trees.
-async fn converge_and_stop_load(
-    case: &Case,
-    executor: &Arc<Executor>,
-    load: Result<LoadTask, LabError>,
-) -> (Convergence, Result<LoadSummary, LabError>) {
-    stop_load_and_compare_trees(case, executor, load, executor.converge().await).await
 }
 
 async fn stop_load_and_compare_trees(
-    case: &Case,
     executor: &Executor,
     load: Result<LoadTask, LabError>,
-    mut convergence: Convergence,
-) -> (Convergence, Result<LoadSummary, LabError>) {
+    convergence: &mut Convergence,
+) -> Result<LoadSummary, LabError> {
     executor.load.stop();
     apps::resolve_link_effects(executor).await;
     let load = match load {
         Ok(load) => join_load(load, executor.lab.scale_timeout(LOAD_STOP_TIMEOUT)).await,
         Err(failure) => Err(failure),
     };
-    if case.plan.check.digest && convergence.trees == TreeComparison::Unknown {
+    if executor.plan.check.digest && convergence.trees == TreeComparison::Unknown {
         convergence.trees = executor.compare_trees(convergence.healed_nodes()).await;
     }
-    (convergence, load)
+    load
 }
 
 type LoadTask = JoinHandle<Result<LoadSummary, LabError>>;
@@ -701,13 +696,18 @@ async fn wait_for_setup(handle: &LoadHandle, load: Result<&LoadTask, &LabError>)
     }
 }
 
-/// Waits until the workload has completed its first writes.
+/// Waits until the workload has completed its first writes, or a light one its first operation.
 async fn wait_for_first_writes(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
-    let deadline = Instant::now() + WARMUP_TIMEOUT;
-    while handle.writes() < WARMUP_WRITES
-        && Instant::now() < deadline
-        && load.is_ok_and(|load| !load.is_finished())
-    {
+    let begin = Instant::now();
+    while handle.writes() < WARMUP_WRITES && load.is_ok_and(|load| !load.is_finished()) {
+        let limit = if handle.has_succeeded() {
+            WARMUP_WRITES_TIMEOUT
+        } else {
+            WARMUP_TIMEOUT
+        };
+        if begin.elapsed() >= limit {
+            return;
+        }
         sleep(Duration::from_millis(2)).await;
     }
 }
@@ -722,32 +722,23 @@ async fn join_load(mut load: LoadTask, limit: Duration) -> Result<LoadSummary, L
     }
 }
 
-fn save_records(
-    executor: &Executor,
-    run_dir: &RunDir,
-    events: &[LabEvent],
-) -> Result<(), LabError> {
-    let mut notes = executor.records();
-    notes.schedule.sort_by_key(|line| line.t_us);
-    run_dir.write_ndjson("schedule.ndjson", &notes.schedule)?;
-    run_dir.write_ndjson("samples.ndjson", &notes.samples)?;
-    run_dir.write_ndjson("events.ndjson", events)
-}
-
-/// Saves a node's server log, and its data directory if the verdict is a bug or an unexpected exit.
-fn save_node_files(
-    executor: &Executor,
-    run_dir: &RunDir,
-    node: NodeId,
-    verdict: Verdict,
-) -> Result<(), LabError> {
-    let from = executor.lab.node_dir(node);
+fn save_server_log(lab: &Lab, run_dir: &RunDir, node: NodeId) -> Result<(), LabError> {
     let to = run_dir.file(&node.to_string());
     std::fs::create_dir_all(&to).doing(|| format!("cannot create {}", to.display()))?;
+
     // Ignore the error: a node that was never started has no log.
-    let _ = std::fs::copy(from.join("server.log"), to.join("log"));
-    if matches!(verdict, Verdict::Bug | Verdict::Died) {
-        copy_tree(&from.join("data"), &to.join("data"))?;
+    let _ = std::fs::copy(lab.node_dir(node).join("server.log"), to.join("log"));
+    Ok(())
+}
+
+fn save_data_dirs(lab: &Lab, run_dir: &RunDir, nodes: &[NodeId]) -> Result<(), LabError> {
+    for node in nodes {
+        let to = run_dir.file(&node.to_string()).join("data");
+        let copied = copy_tree(&lab.node_dir(*node).join("data"), &to);
+        // An existing lab keeps running, so its files can vanish during the copy.
+        if lab.existing.is_none() {
+            copied?;
+        }
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Resolves labels and `owner PATH` in a step, and evaluates the expectation `no_owner_max`.
+//! Resolves labels and `owner PATH` in a step, and measures the gaps between owners.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::fault::owner::{self, OwnerReport};
 use crate::observe::ownership::{changes_by_path, gaps, is_selected};
 use crate::scenario::plan::PlannedStep;
 use crate::scenario::spec::action;
-use crate::scenario::spec::expect::{self, ExpectationResult, NO_OWNER_MAX, render_measured};
+use crate::scenario::spec::expect::render_measured;
 use crate::supervisor::protocol::Request;
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
@@ -142,19 +142,17 @@ impl Executor {
         !self.plan.own.apps.is_empty() || self.lab.existing.is_some()
     }
 
-    /// Evaluates `takeover_max` and `no_owner_max` after the final heal, which began at `heal_us`.
-    pub(super) async fn evaluate_owner_limits(&self, heal_us: u64) -> Vec<ExpectationResult> {
-        let mut results = self.evaluate_takeovers(heal_us).await;
+    /// Records the takeovers and the gaps after the final heal, which began at `heal_us`.
+    pub(super) async fn record_owners(&self, heal_us: u64) {
+        self.record_takeovers(heal_us).await;
         for (pattern, limit_us) in &self.limits.no_owner_max {
-            let got = self.longest_gap_us(pattern, *limit_us, heal_us).await;
-            results.push(expect::evaluate_owner_limit(
-                NO_OWNER_MAX,
-                pattern,
-                *limit_us,
-                &got,
-            ));
+            let gap_us = self.longest_gap_us(pattern, *limit_us, heal_us).await;
+            self.records()
+                .facts
+                .owners
+                .longest_gaps_us
+                .insert(pattern.clone(), gap_us);
         }
-        results
     }
 
     /// Waits until each selected path has an owner or has timed out, so that an open gap never

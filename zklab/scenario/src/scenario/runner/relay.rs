@@ -39,20 +39,35 @@ pub(super) fn is_needed(plan: &Plan) -> bool {
     plan.own.forces_relay || client_faults(plan).next().is_some()
 }
 
+/// Returns true if the case has clients other than the lab's own.
+fn has_programs(case: &Case, info: &LabInfo) -> bool {
+    case.subject.is_some()
+        || !info.apps.is_empty()
+        || case
+            .plan
+            .steps
+            .iter()
+            .any(|step| step.exec_command().is_some())
+}
+
+/// Returns true if a client fault of the plan is meant for the workload.
+pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
+    let is_only_client = !has_programs(case, info);
+    client_faults(&case.plan)
+        .any(|fault| is_only_client || fault.app.as_deref() == Some(WORKLOAD_APP_NAME))
+}
+
 /// Returns the addresses for the workload. It uses the relay only if a step names it or the case
 /// has no other client, so that it cannot use up a fault that is meant for the user's program.
 /// Where the servers' addresses lead to the relay, its own ports set it apart from a test command.
 pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
-    let plan = &case.plan;
-    let has_programs = case.subject.is_some()
-        || !info.apps.is_empty()
-        || plan.steps.iter().any(|step| step.exec_command().is_some());
-    let is_named = client_faults(plan).any(|fault| fault.app.as_deref() == Some(WORKLOAD_APP_NAME));
+    let is_relayed =
+        has_workload_faults(case, info) || case.plan.own.forces_relay && !has_programs(case, info);
     let servers = || info.nodes.iter().map(|node| &node.addr);
     let shares_ports = case.subject.is_some()
         && (info.relay.as_ref()).is_some_and(|relay| relay.hosts.iter().eq(servers()));
     match &info.relay {
-        Some(relay) if is_named || shares_ports || !has_programs && is_needed(plan) => {
+        Some(relay) if is_relayed || shares_ports => {
             let addresses = relay.load.iter().map(|address| address.parse());
             (addresses.collect::<Result<_, _>>())
                 .doing(|| "the lab reported an invalid address".to_owned())

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::{Case, run_within};
 use crate::clock::now_us;
 use crate::error::LabError;
-use crate::scenario::artifacts::record::{RunRecord, Verdict};
+use crate::scenario::artifacts::facts::EarlyEnd;
+use crate::scenario::artifacts::record::RunRecord;
 use crate::supervisor::protocol::UpRequest;
 
 /// Interval at which a running case checks whether it must end.
@@ -81,16 +82,12 @@ impl RoundOptions {
         None
     }
 
-    /// Gives the reason in the record of a case that ended early without a failure.
-    pub(super) fn explain_early_end(&self, record: &mut RunRecord) {
-        if record.verdict != Verdict::Interrupted {
-            return;
-        }
-        let mut cause = "an interrupt";
+    /// Returns the cause for a case that has ended early.
+    pub(super) fn early_end(&self) -> EarlyEnd {
         if self.is_past_deadline() {
-            (record.verdict, cause) = (Verdict::Inconclusive, "--for");
+            EarlyEnd::Deadline
+        } else {
+            EarlyEnd::Interrupt
         }
-        record.unfinished = true;
-        record.message = format!("cut short by {cause}, without a failure until then");
     }
 }

@@ -129,7 +129,7 @@ impl ServiceChecks {
             Err(attempt) => Some(attempt),
             Ok(()) => self.run_verification(&executor.programs).await,
         };
-        (executor.records().programs).extend(result.map(|result| (result, true)));
+        (executor.records().facts.steps.programs).extend(result.map(|result| (result, true)));
     }
 
     /// Runs the verification command once, if there is one.

@@ -111,8 +111,15 @@ pub struct ChaosRounds {
     tick_us: Option<u64>,
 }
 
+/// Default `tickTime` of a round with episodes, in microseconds.
+const EPISODE_TICK_US: u64 = 500_000;
 /// One round in this many injects random faults.
 const RANDOM_ROUND_INTERVAL: u64 = 4;
+/// Time for the lock holders to return to their servers after a heal, in ticks.
+const HOLDER_RETURN_TICKS: u64 = 5;
+/// Length of the long isolation, in ticks. A failover, the expiry of a lock holder and the time for
+/// which its server may still answer it take about 7 ticks each.
+const ISOLATION_TICKS: u64 = 30;
 /// Time for the servers to recover from random faults, in microseconds.
 const RECOVERY_LIMIT_US: u64 = 10_000_000;
 
@@ -164,6 +171,14 @@ impl ChaosRounds {
             }
         }
         self.tick_us = Some(tick_us);
+    }
+
+    /// Returns the values of `tickTime` that the rounds can have, in milliseconds.
+    pub fn ticks_ms(&self) -> Vec<u64> {
+        match self.tick_us {
+            Some(tick_us) => vec![tick_us / 1000],
+            None => vec![self.base.lab.tick.largest() / 1000, EPISODE_TICK_US / 1000],
+        }
     }
 
     /// Says which interruptions remain, if the settings hide the messages between servers.
@@ -226,7 +241,7 @@ impl ChaosRounds {
             },
             ..self.base.clone()
         };
-        scenario.lab.tick = AmountDistribution::fixed(500_000);
+        scenario.lab.tick = AmountDistribution::fixed(EPISODE_TICK_US);
         scenario.lab.own.leader = Some(NodeId(self.spec.nodes));
         let load = &mut scenario.load;
         load.clients = AmountDistribution::fixed(u64::from(self.spec.nodes + self.observers) * 3);
@@ -234,6 +249,18 @@ impl ChaosRounds {
         load.via = vec![ClientKind::Own];
         load.session_timeout = AmountDistribution::fixed(10_000_000);
         scenario
+    }
+
+    /// Cuts off the leader or, in every other such round, a follower, together with its lock holders.
+    fn isolate_lock_holders(&self, script: &mut StepScript) {
+        let tick_us = self.tick_us.unwrap_or(0).max(self.base.lab.tick.largest());
+        let is_second = (self.drawn_rounds / RANDOM_ROUND_INTERVAL).is_multiple_of(2);
+        let target = if is_second { "follower[0]" } else { "leader" };
+
+        script.sleep(HOLDER_RETURN_TICKS * tick_us);
+        let step = script.run(&format!("isolate {target}"));
+        script.sleep(ISOLATION_TICKS * tick_us);
+        script.run(&format!("heal step {step}"));
     }
 
     /// Returns a round of overlapping random faults and slow links. With process faults, all
@@ -269,6 +296,14 @@ impl ChaosRounds {
             }
             script.run(kill);
             script.run("start all");
+        }
+        // This group comes last, so that the steps of a released seed keep their ids and times.
+        if spec.allows("net") && spec.nodes >= 3 {
+            script.begin_group("locks");
+            script.sleep_until(spec.round_us);
+            script.run("heal");
+            script.await_writes(20);
+            self.isolate_lock_holders(&mut script);
         }
         let mut scenario = Scenario {
             steps: script.into_steps(),
@@ -385,6 +420,10 @@ mod tests {
                 let load = (plan.clients, plan.rate, &plan.mix);
                 text += &format!("{:?}", (load, &plan.heal, &plan.own.settings.config));
                 for step in &plan.steps {
+                    // These steps run after all released ones.
+                    if step.id.starts_with("locks-") {
+                        continue;
+                    }
                     text += &format!("{:?}", (step.text(), step.at_us, &step.after, &step.when));
                 }
             }

@@ -3,10 +3,11 @@
 //! An expectation is a limit on a time or a count, and can be missed without any guarantee being
 //! violated. A check verifies a safety guarantee. Only a failed check counts as a bug.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::checks;
 use super::reader::{Section, Value};
 use crate::check::Rule;
 use crate::error::LabError;
@@ -154,12 +155,8 @@ pub struct EnabledChecks {
     pub digest: bool,
     /// Whether to check that the transaction logs agree.
     pub logs: bool,
-    /// Whether to check that a healthy majority serves its clients.
-    pub(crate) availability: bool,
-    /// Whether to check that every error has an explanation.
-    pub(crate) errors: bool,
-    /// Whether to check that no server had to repair its data.
-    pub(crate) repairs: bool,
+    /// The other checks that are off.
+    disabled: BTreeSet<&'static str>,
 }
 
 impl Default for EnabledChecks {
@@ -168,11 +165,35 @@ impl Default for EnabledChecks {
             rules: Rule::ALL.to_vec(),
             digest: true,
             logs: true,
-            availability: true,
-            errors: true,
-            repairs: true,
+            disabled: BTreeSet::new(),
         }
     }
+}
+
+impl EnabledChecks {
+    /// Returns true unless the check with this name is off.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        match Rule::ALL.into_iter().find(|rule| rule.name() == name) {
+            Some(rule) => self.rules.contains(&rule),
+            None if name == checks::DIGEST => self.digest,
+            None if name == checks::LOGS => self.logs,
+            None => !self.disabled.contains(name),
+        }
+    }
+
+    fn turn_off(&mut self, name: &'static str) {
+        match Rule::ALL.into_iter().find(|rule| rule.name() == name) {
+            Some(rule) => self.rules.retain(|other| *other != rule),
+            None if name == checks::DIGEST => self.digest = false,
+            None if name == checks::LOGS => self.logs = false,
+            None => _ = self.disabled.insert(name),
+        }
+    }
+}
+
+/// Returns the keys of the `check` table, including an alias, each with the name of its check.
+pub(super) fn check_keys() -> impl Iterator<Item = (String, &'static str)> {
+    checks::keys().chain([("sessions".to_owned(), Rule::SessionFifo.name())])
 }
 
 /// Returns a rule's key in the `check` table: its name with underscores.
@@ -190,16 +211,9 @@ pub(crate) fn parse_checks(value: Option<Value<'_>>) -> Result<EnabledChecks, La
     let Some(value) = value else {
         return Ok(checks);
     };
-    let names: Vec<String> = Rule::ALL.into_iter().map(rule_key).collect();
-    let others = [
-        "sessions",
-        "digest",
-        "logs",
-        "availability",
-        "errors",
-        "repairs",
-    ];
-    let keys: Vec<&str> = names.iter().map(String::as_str).chain(others).collect();
+
+    let names = Vec::from_iter(check_keys());
+    let keys = Vec::from_iter(names.iter().map(|(key, _)| key.as_str()));
     let section = value.section("check", &keys)?;
     for entry in section.entries() {
         let is_on = match entry.key() {
@@ -209,20 +223,8 @@ pub(crate) fn parse_checks(value: Option<Value<'_>>) -> Result<EnabledChecks, La
             }
             _ => entry.boolean()?,
         };
-        match entry.key() {
-            "digest" => checks.digest = is_on,
-            "logs" => checks.logs = is_on,
-            "availability" => checks.availability = is_on,
-            "errors" => checks.errors = is_on,
-            "repairs" => checks.repairs = is_on,
-            key => {
-                let key = if key == "sessions" {
-                    "session_fifo"
-                } else {
-                    key
-                };
-                checks.rules.retain(|rule| is_on || rule_key(*rule) != key);
-            }
+        if !is_on && let Some((_, name)) = names.iter().find(|(key, _)| key == entry.key()) {
+            checks.turn_off(name);
         }
     }
     Ok(checks)

@@ -3,9 +3,8 @@
 use serde_json::{Value, json};
 
 use super::condition::AWAITABLE_EVENTS;
-use super::expect::rule_key;
+use super::expect::check_keys;
 use super::{KEYS, LOAD_KEYS, STEP_KEYS};
-use crate::check::Rule;
 use crate::fault::registry::random_kinds;
 use crate::load::ClientKind;
 
@@ -56,11 +55,11 @@ pub fn schema() -> Value {
     });
     let mut with_apache = expect.clone();
     with_apache["apache"] = table(expect);
-    let mut check = json!({ "digest": { "enum": [true, false, "every-zxid"] } });
-    let others = ["sessions", "logs", "availability", "errors", "repairs"].map(str::to_owned);
-    for key in Rule::ALL.into_iter().map(rule_key).chain(others) {
+    let mut check = json!({});
+    for (key, _) in check_keys() {
         check[key] = json!({ "type": "boolean" });
     }
+    check["digest"] = json!({ "enum": [true, false, "every-zxid"] });
     let mut top = table(json!({
         "$schema": { "type": "string", "description": "Location of this schema, for editors" },
         "v": { "type": "integer" },

@@ -8,73 +8,125 @@ use std::ops::Range;
 use serde_json::Value;
 use zkd_proto::error::ErrorCode;
 
+use super::allowance::session_config;
 use super::errors::is_session_error;
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome};
+use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
 use crate::id::NodeId;
+use crate::load::session_log::{ClientRole, Contact, SessionRecord};
+use crate::observe::stall::LostTime;
+use crate::relay::HexSessionId;
+use crate::scenario::artifacts::facts::RunFacts;
 
-/// Time during which a client, or all clients, got no response to a write.
+/// Time in which one client got no response to its writes or its reads, or no write of any client
+/// was acknowledged.
 #[derive(Clone, Debug)]
-pub(crate) struct Silence {
+pub(super) struct Silence {
     /// The client's number, or `None` for all clients.
-    pub(crate) client: Option<u32>,
-    pub(crate) during: Range<u64>,
-    /// The servers to which the client was connected in that time, or `None` if they are unknown.
-    pub(crate) servers: Option<BTreeSet<NodeId>>,
+    pub(super) client: Option<u32>,
+    pub(super) during: Range<u64>,
+    /// The parts in which a request was pending or a connection was missing.
+    pub(super) waits: LostTime,
+    /// The servers on which the wait depended, or `None` if they are unknown.
+    pub(super) servers: Option<BTreeSet<NodeId>>,
+}
+
+impl Silence {
+    /// Returns a silence of the writers. One of them waits on each server, so no server explains it.
+    pub(super) fn of_writers(during: Range<u64>) -> Self {
+        Self {
+            client: None,
+            waits: LostTime::new([(during.end, during.end - during.start)]),
+            during,
+            servers: Some(BTreeSet::new()),
+        }
+    }
+}
+
+/// The reads or the writes of one client.
+#[derive(Debug, Default)]
+struct RequestTimes {
+    responses_us: Vec<u64>,
+    /// The end and the length of each wait for a response or a connection.
+    waits_us: Vec<(u64, u64)>,
+    /// When the first request was sent that the end of the connection has left without a response.
+    unanswered_us: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 struct ClientRecord {
     /// The time and the server of each connection. The third-party client hides its server.
     connections: Vec<(u64, Option<NodeId>)>,
-    responses_us: Vec<u64>,
-    write_responses_us: Vec<u64>,
+    /// The reads and the writes. A server can hang on one kind alone.
+    requests: [RequestTimes; 2],
+    /// Since when the client has had no connection.
+    disconnected_us: Option<u64>,
     /// Whether the client itself has given a reason for the end of its connection.
     is_leaving: bool,
     /// When the client last gave up a connection.
     gave_up_us: u64,
+    /// A time before the client requested its current session.
+    session_opened_us: u64,
+    /// The answered requests of the current session.
+    contacts: Vec<Contact>,
     /// When the last successful write of the current session was sent.
-    alive_us: Option<u64>,
+    alive_us: u64,
+}
+
+impl ClientRecord {
+    fn server(&self) -> Option<NodeId> {
+        self.connections.last()?.1
+    }
+
+    fn responses_us(&self) -> impl Iterator<Item = u64> {
+        self.requests
+            .iter()
+            .flat_map(|kind| &kind.responses_us)
+            .copied()
+    }
+
+    fn end_disconnection(&mut self, at_us: u64) {
+        let since_us = self.disconnected_us.take().unwrap_or(at_us);
+        for kind in &mut self.requests {
+            kind.waits_us.push((at_us, at_us.saturating_sub(since_us)));
+            kind.unanswered_us = None;
+        }
+    }
 }
 
 /// Experience of all clients of a workload.
 #[derive(Debug, Default)]
-pub(crate) struct ClientExperience {
-    during: Range<u64>,
+pub(super) struct ClientExperience {
+    /// The time from the first step until the workload was stopped.
+    pub(super) during: Range<u64>,
     clients: BTreeMap<u32, ClientRecord>,
     latencies_us: Vec<u64>,
-    /// The times at which a client sent a write or lost its connection, sorted.
-    demands_us: Vec<u64>,
+    /// The times at which a write succeeded.
+    pub(super) write_acks_us: Vec<u64>,
     /// The time and the description of each connection or session that a client lost.
-    pub(crate) interruptions: Vec<(u64, String)>,
-    /// For each expired session of a built-in client, the time from its last successful write until
-    /// the client learned of the expiry.
-    pub(crate) expiries: Vec<Range<u64>>,
+    pub(super) interruptions: Vec<(u64, String)>,
+    /// The sessions that a server reported as expired, each with the time of its last write.
+    pub(super) expired: Vec<(SessionRecord, u64)>,
 }
 
 impl ClientExperience {
-    /// Reads the history of a workload that ran on `nodes` while the steps and the heal ran.
-    pub(crate) fn read(
-        history: impl BufRead,
-        nodes: &[NodeId],
-        lab_start_us: u64,
-        during: Range<u64>,
-    ) -> Self {
+    /// Reads a history, whose clock has `lab_start_us` at the start of the event timeline.
+    pub(super) fn read(history: impl BufRead, facts: &RunFacts, lab_start_us: u64) -> Self {
+        let stop_us = facts.workload.stop_us.unwrap_or(0).max(facts.begin_us);
         let mut all = Self {
-            during,
+            during: facts.begin_us..stop_us,
             ..Self::default()
         };
+
         let mut lines = history.lines().map_while(Result::ok);
-        let header: Value = lines
-            .next()
-            .and_then(|line| line.parse().ok())
-            .unwrap_or_default();
+        let header = lines.next().and_then(|line| line.parse::<Value>().ok());
+        let header = header.unwrap_or_default();
         let node_at = |address: &str| {
-            let index = header["servers"]
-                .as_array()?
-                .iter()
-                .position(|it| it == address)?;
-            nodes.get(index).copied()
+            let addresses = header["servers"].as_array()?;
+            let index = addresses.iter().position(|known| known == address)?;
+            facts.setup.nodes.get(index).copied()
         };
+        let time_of = |mark: &SessionLine<'_>| mark.at.saturating_sub(lab_start_us);
+
         for line in lines {
             // Client 0 does the setup.
             match HistoryLine::decode(line.as_bytes()).ok().flatten() {
@@ -83,55 +135,71 @@ impl ClientExperience {
                     let client = all.clients.entry(mark.client).or_default();
                     client
                         .connections
-                        .push((mark.at.saturating_sub(lab_start_us), node_at(mark.node)));
+                        .push((time_of(&mark), node_at(mark.node)));
+                    client.end_disconnection(time_of(&mark));
                     client.is_leaving = false;
                 }
-                Some(HistoryLine::Lost(mark)) => {
-                    all.add_disconnect(mark.client, mark.at.saturating_sub(lab_start_us))
-                }
+                Some(HistoryLine::Lost(mark)) => all.add_disconnect(mark.client, time_of(&mark)),
                 Some(HistoryLine::Expired(mark)) if mark.client > 0 => {
-                    let client = all.clients.entry(mark.client).or_default();
-                    let is_builtin = matches!(client.connections.last(), Some((_, Some(_))));
-                    let alive_us = client.alive_us.take().filter(|_| is_builtin);
-                    all.expiries
-                        .extend(alive_us.map(|us| us..mark.at.saturating_sub(lab_start_us)));
-                    let text = format!("the session of client {} expired", mark.client);
-                    all.interruptions
-                        .push((mark.at.saturating_sub(lab_start_us), text));
+                    all.add_expiry(&mark, time_of(&mark), facts);
                 }
                 _ => {}
             }
         }
-        all.demands_us.sort_unstable();
+
+        for client in all.clients.values_mut() {
+            client.end_disconnection(stop_us);
+            for kind in &mut client.requests {
+                kind.waits_us.sort_unstable();
+            }
+        }
         all
     }
 
     fn add_op(&mut self, op: &OpLine<'_>, lab_start_us: u64) {
         let client = self.clients.entry(op.client).or_default();
-        let [sent_us, at_us] = [op.t0, op.t1].map(|us| us.saturating_sub(lab_start_us));
-        self.demands_us
-            .extend(op.kind.is_write().then_some(sent_us));
+        let sent_us = op.t0.saturating_sub(lab_start_us);
+        let answered_us = op.t1.saturating_sub(lab_start_us);
+        let latency_us = answered_us.saturating_sub(sent_us);
+        let node = client.server();
+        let kind = &mut client.requests[usize::from(op.kind.is_write())];
         client.is_leaving |= op.kind == OpKind::Close;
+
         match op.outcome {
-            // A deliberate move leaves a sequential create in flight.
-            Outcome::Unknown => client.is_leaving |= op.sequential,
+            Outcome::Unknown => {
+                kind.unanswered_us.get_or_insert(sent_us);
+                // A deliberate move leaves a sequential create in flight.
+                client.is_leaving |= op.sequential;
+            }
             Outcome::Failed(code) if is_session_error(code) => {
+                kind.waits_us.push((answered_us, latency_us));
                 client.is_leaving |= code == ErrorCode::SessionMoved.code() && op.conn > 1;
                 if !client.is_leaving {
                     let text = format!("client {} got the session error {code}", op.client);
-                    self.interruptions.push((at_us, text));
+                    self.interruptions.push((answered_us, text));
                 }
             }
             _ => {
-                self.latencies_us.push(at_us.saturating_sub(sent_us));
-                client.responses_us.push(at_us);
-                if op.outcome == Outcome::Ok && op.kind.is_write() {
-                    client.alive_us = Some(sent_us);
-                }
-                client
-                    .write_responses_us
-                    .extend(op.kind.is_write().then_some(at_us));
+                kind.waits_us.push((answered_us, latency_us));
+                kind.responses_us.push(answered_us);
+                kind.unanswered_us = None;
+                self.latencies_us.push(latency_us);
             }
+        }
+
+        // A refused request need not renew the session, and is no acknowledged write.
+        if op.outcome != Outcome::Ok {
+            return;
+        }
+        client.contacts.push(Contact {
+            node,
+            sent_us,
+            answered_us,
+            listing: None,
+        });
+        if op.kind.is_write() {
+            client.alive_us = sent_us;
+            self.write_acks_us.push(answered_us);
         }
     }
 
@@ -139,136 +207,124 @@ impl ClientExperience {
         let Some(client) = self.clients.get_mut(&number) else {
             return;
         };
-        self.demands_us.push(at_us);
-        if let Some((_, Some(node))) = client.connections.last() {
+        client.disconnected_us.get_or_insert(at_us);
+        for kind in &mut client.requests {
+            if let Some(sent_us) = kind.unanswered_us.take() {
+                kind.waits_us.push((at_us, at_us.saturating_sub(sent_us)));
+            }
+        }
+
+        if let Some(node) = client.server() {
             client.gave_up_us = at_us;
             if !client.is_leaving {
-                self.interruptions.push((
-                    at_us,
-                    format!("client {number} lost its connection to {node}"),
-                ));
+                let text = format!("client {number} lost its connection to {node}");
+                self.interruptions.push((at_us, text));
             }
         }
     }
 
-    /// Returns the times between two responses to a write of any client.
-    pub(crate) fn common_silences(&self) -> impl Iterator<Item = Silence> {
-        let all = self
-            .clients
-            .values()
-            .flat_map(|it| it.write_responses_us.iter().copied());
-        gaps(all, &self.during).into_iter().map(|during| Silence {
-            client: None,
-            during,
-            servers: None,
-        })
+    fn add_expiry(&mut self, mark: &SessionLine<'_>, at_us: u64, facts: &RunFacts) {
+        let client = self.clients.entry(mark.client).or_default();
+        let requested_us = facts.setup.session_timeout_us;
+        let session = SessionRecord {
+            id: HexSessionId(mark.session.0),
+            role: ClientRole::Workload,
+            requested_us,
+            granted_us: session_config(facts).session_timeout_us(requested_us),
+            opened_us: std::mem::replace(&mut client.session_opened_us, at_us),
+            lock_zxid: None,
+            contacts: std::mem::take(&mut client.contacts),
+            silent_us: None,
+            expired_us: Some(at_us),
+        };
+        self.expired
+            .push((session, std::mem::take(&mut client.alive_us)));
+
+        let text = format!("the session of client {} expired", mark.client);
+        self.interruptions.push((at_us, text));
     }
 
-    /// Returns the times longer than `min_us` between two responses to a write of the same client.
-    pub(crate) fn client_silences(&self, min_us: u64) -> Vec<Silence> {
+    /// Returns the times longer than `min_us` between two responses of one kind to the same client.
+    pub(super) fn client_silences(&self, min_us: u64) -> Vec<Silence> {
         let mut silences = Vec::new();
         for (number, client) in &self.clients {
             // A client keeps waiting for its responses after the workload's end.
             let active = self.during.start..self.during.end.max(client.gave_up_us);
-            let all = gaps(client.write_responses_us.iter().copied(), &active);
-            for during in all.into_iter().filter(|gap| gap.end - gap.start > min_us) {
-                let opened_before = |at_us| client.connections.partition_point(|it| it.0 < at_us);
-                let used = opened_before(during.start).saturating_sub(1)..opened_before(during.end);
-                let servers = client.connections[used].iter().map(|it| it.1).collect();
-                silences.push(Silence {
-                    client: Some(*number),
-                    during,
-                    servers,
-                });
+            let opened_before = |t_us| client.connections.partition_point(|open| open.0 < t_us);
+
+            for kind in &client.requests {
+                let ended_by = |t_us| kind.waits_us.partition_point(|wait| wait.0 <= t_us);
+                for during in gaps(kind.responses_us.iter().copied(), &active) {
+                    if during.end - during.start <= min_us {
+                        continue;
+                    }
+                    // The last silence can end before its wait does.
+                    let until_us = if during.end == active.end {
+                        u64::MAX
+                    } else {
+                        during.end
+                    };
+                    let waits_us = &kind.waits_us[ended_by(during.start)..ended_by(until_us)];
+                    let used =
+                        opened_before(during.start).saturating_sub(1)..opened_before(during.end);
+                    silences.push(Silence {
+                        client: Some(*number),
+                        during,
+                        waits: LostTime::new(waits_us.iter().copied()),
+                        servers: client.connections[used].iter().map(|open| open.1).collect(),
+                    });
+                }
             }
         }
         silences
     }
 
-    /// Returns each built-in client with its last server, and the time for which it stayed connected
-    /// after the workload's end. A client stays only while it waits for a response.
-    pub(crate) fn final_waits(&self) -> impl Iterator<Item = (u32, NodeId, Range<u64>)> {
+    /// Returns the waits of the built-in clients after the workload's end. A client stays connected
+    /// only while it waits for a response.
+    pub(super) fn final_waits(&self) -> impl Iterator<Item = FinalClientWait> {
         self.clients.iter().filter_map(|(number, client)| {
             let (opened_us, node) = *client.connections.last()?;
-            let served_us = client.responses_us.last().copied().unwrap_or(0);
-            let wait = self.during.end.max(opened_us).max(served_us)..client.gave_up_us;
-            (!wait.is_empty()).then_some((*number, node?, wait))
-        })
-    }
-
-    /// Returns the parts of the common silences in which a client was waiting, and not just idle.
-    pub(crate) fn write_waits(&self) -> impl Iterator<Item = Range<u64>> {
-        self.common_silences().filter_map(|Silence { during, .. }| {
-            let first = self.demands_us.partition_point(|us| *us < during.start);
-            let demand_us = *self.demands_us.get(first)?;
-            (demand_us < during.end).then_some(demand_us..during.end)
+            let served_us = client.responses_us().max().unwrap_or(0);
+            let during = self.during.end.max(opened_us).max(served_us)..client.gave_up_us;
+            (!during.is_empty()).then_some(FinalClientWait {
+                client: *number,
+                node: node?,
+                during,
+            })
         })
     }
 
     /// Returns the 99th percentile of the latency, corrected for coordinated omission: each request
     /// that was due while its client got no response counts with the time until the next response.
     /// A client's requests are due every `interval_us`.
-    pub(crate) fn p99_us(&self, interval_us: u64) -> u64 {
-        let (mut all, interval_us) = (self.latencies_us.clone(), interval_us.max(1000));
+    pub(super) fn p99_us(&self, interval_us: u64) -> u64 {
+        let interval_us = interval_us.max(1000);
+        let mut all = self.latencies_us.clone();
         for client in self.clients.values() {
-            for gap in gaps(client.responses_us.iter().copied(), &self.during) {
+            for gap in gaps(client.responses_us(), &self.during) {
                 let length_us = gap.end - gap.start;
                 all.extend((1..length_us / interval_us).map(|due| length_us - due * interval_us));
             }
         }
+
         all.sort_unstable();
-        all.get(all.len().saturating_sub(1) * 99 / 100)
-            .copied()
-            .unwrap_or(0)
+        let rank = all.len().saturating_sub(1) * 99 / 100;
+        all.get(rank).copied().unwrap_or(0)
     }
 }
 
+/// Time for which a server kept a client connected after the workload's end.
+#[derive(Debug)]
+pub(super) struct FinalClientWait {
+    pub(super) client: u32,
+    pub(super) node: NodeId,
+    pub(super) during: Range<u64>,
+}
+
 /// Divides `during` at the given times.
-fn gaps(times_us: impl Iterator<Item = u64>, during: &Range<u64>) -> Vec<Range<u64>> {
+pub(super) fn gaps(times_us: impl Iterator<Item = u64>, during: &Range<u64>) -> Vec<Range<u64>> {
     let inside = times_us.filter(|us| during.contains(us));
     let mut times_us = Vec::from_iter(inside.chain([during.start, during.end]));
     times_us.sort_unstable();
     times_us.windows(2).map(|pair| pair[0]..pair[1]).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns 10 s in which two clients write every 10 ms, until the second one hangs.
-    fn experience(hang_us: u64) -> ClientExperience {
-        let mut all = ClientExperience {
-            during: 0..10_000_000,
-            ..ClientExperience::default()
-        };
-        for (client, end_us) in [(1, 10_000_000), (2, hang_us)] {
-            for t0 in (0..end_us).step_by(10_000) {
-                let op = OpLine {
-                    client,
-                    t0,
-                    t1: t0 + 500,
-                    outcome: Outcome::Ok,
-                    ..OpLine::new(OpKind::Set)
-                };
-                all.add_op(&op, 0);
-            }
-        }
-        all.demands_us.sort_unstable();
-        all
-    }
-
-    #[test]
-    fn silence_of_one_client_counts() {
-        for (hang_us, p99_ms, silences) in
-            [(10_000_000, 0, 0), (9_900_000, 0, 0), (5_000_000, 4799, 1)]
-        {
-            let all = experience(hang_us);
-            assert_eq!(all.p99_us(10_000) / 1000, p99_ms);
-            assert_eq!(all.client_silences(1_000_000).len(), silences);
-            assert_eq!(
-                all.write_waits().map(|it| it.end - it.start).max(),
-                Some(500)
-            );
-        }
-    }
 }

@@ -5,12 +5,11 @@ use std::collections::HashMap;
 
 use zkd_proto::error::ErrorCode;
 
-use super::server_config::ServerConfig;
+use super::allowance::REQUEST_BYTES_MAX;
 use crate::history::{History, Op, OpKind, Outcome};
 use crate::probe::session::SessionError;
+use crate::scenario::artifacts::facts::RunFacts;
 
-/// Name of the check.
-pub(crate) const RULE: &str = "errors";
 /// The code that Apache ZooKeeper returns for a request on a connection that it is closing.
 const CONNECTION_LOSS: i32 = -4;
 
@@ -25,19 +24,29 @@ pub(crate) fn is_session_error(code: i32) -> bool {
         )
 }
 
-/// Returns true if a setting makes the servers reject valid requests with this error.
-pub(crate) fn is_configured(code: i32, config: &ServerConfig) -> bool {
-    config.is_on(match ErrorCode::from_code(code) {
-        Some(ErrorCode::ThrottledOp) => "throttled_op_wait_time",
-        Some(ErrorCode::QuotaExceeded) => "enforceQuota",
-        Some(ErrorCode::EphemeralOnLocalSession) => "localSessionsEnabled",
-        Some(ErrorCode::BadArguments) => "jute.maxbuffer",
-        _ => return false,
-    })
+/// Returns true if a setting makes a server reject a valid request with this error after `waited_us`.
+pub(super) fn is_configured(code: i32, waited_us: u64, facts: &RunFacts) -> bool {
+    facts
+        .configs()
+        .any(|config| match ErrorCode::from_code(code) {
+            // The server counts whole milliseconds.
+            Some(ErrorCode::ThrottledOp) => {
+                (1..waited_us.saturating_add(1000)).contains(&config.throttled_wait_us)
+            }
+            // The lab sets no quota.
+            Some(ErrorCode::QuotaExceeded) => {
+                config.enforces_quota && !facts.setup.has_only_workload()
+            }
+            Some(ErrorCode::EphemeralOnLocalSession) => {
+                config.has_local_sessions && !config.upgrades_sessions
+            }
+            Some(ErrorCode::BadArguments) => config.request_bytes_max < REQUEST_BYTES_MAX,
+            _ => false,
+        })
 }
 
 /// Returns true if the request can fail in this way. The other checks compare that with the state.
-fn is_possible(history: &History, op: &Op, code: i32, config: &ServerConfig) -> bool {
+fn is_possible(history: &History, op: &Op, code: i32, facts: &RunFacts) -> bool {
     let is_persistent_watch = matches!(
         op.kind,
         OpKind::Persistent | OpKind::Recursive | OpKind::Rewatch
@@ -52,20 +61,21 @@ fn is_possible(history: &History, op: &Op, code: i32, config: &ServerConfig) -> 
         Some(ErrorCode::Unimplemented) => is_persistent_watch,
         // Apache ZooKeeper's other watch manager has no persistent watches.
         Some(ErrorCode::MarshallingError) => {
-            is_persistent_watch && config.is_on("watchManagerName")
+            is_persistent_watch
+                && facts
+                    .configs()
+                    .any(|config| config.lacks_persistent_watches)
         }
         _ => is_session_error(code),
     }
 }
 
 /// Describes the first unexplained error, and returns the ids of the operations that show it.
-pub(super) fn first_unexplained(
-    history: &History,
-    config: &ServerConfig,
-) -> Option<(String, Vec<u32>)> {
+pub(super) fn first_unexplained(history: &History, facts: &RunFacts) -> Option<(String, Vec<u32>)> {
     let mut wrong = history.ops.iter().filter_map(|op| match op.outcome {
         Outcome::Failed(code)
-            if !is_possible(history, op, code, config) && !is_configured(code, config) =>
+            if !is_possible(history, op, code, facts)
+                && !is_configured(code, op.t1.saturating_sub(op.t0), facts) =>
         {
             Some((op, code))
         }
@@ -116,6 +126,7 @@ fn first_skipped(history: &History) -> Option<(String, Vec<u32>)> {
 mod tests {
     use super::*;
     use crate::history::{HistoryLine, OpLine};
+    use crate::scenario::verdict::tests::run_builder::RunBuilder;
 
     fn fails(outcomes: &[(u32, Outcome)], expected: i32, settings: &str) -> bool {
         let mut history = History::default();
@@ -131,7 +142,7 @@ mod tests {
             };
             history.push(&HistoryLine::Op(op)).unwrap();
         }
-        first_unexplained(&history, &ServerConfig::parse(settings)).is_some()
+        first_unexplained(&history, &RunBuilder::new(1, settings).facts).is_some()
     }
 
     #[test]
@@ -143,10 +154,36 @@ mod tests {
         };
         assert_eq!(allowed(-1, "enforceQuota=false"), [4, 12, 101, 112, 118]);
         assert_eq!(allowed(-1, "watchManagerName=x"), [4, 12, 101, 112, 118]);
-        assert_eq!(
-            allowed(3, "enforceQuota=true"),
-            [4, 12, 101, 103, 112, 118, 125]
-        );
+        assert_eq!(allowed(3, "enforceQuota=true"), [4, 12, 101, 103, 112, 118]);
+    }
+
+    #[test]
+    fn setting_excuses_only_a_request_that_exceeds_it() {
+        let is_excused = |code: ErrorCode, waited_us, settings: &str, has_applications| {
+            let mut facts = RunBuilder::new(1, settings).facts;
+            facts.setup.has_applications = has_applications;
+            is_configured(code.code(), waited_us, &facts)
+        };
+        for exceeds in [false, true] {
+            let step = u64::from(exceeds);
+            let buffer = format!("jute.maxbuffer={}", 4096 - step);
+            let local = format!(
+                "localSessionsEnabled=true\nlocalSessionsUpgradingEnabled={}",
+                !exceeds
+            );
+            let excused = [
+                is_excused(ErrorCode::BadArguments, 0, &buffer, false),
+                is_excused(
+                    ErrorCode::ThrottledOp,
+                    49_000 + step,
+                    "throttled_op_wait_time=50",
+                    false,
+                ),
+                is_excused(ErrorCode::QuotaExceeded, 0, "enforceQuota=true", exceeds),
+                is_excused(ErrorCode::EphemeralOnLocalSession, 0, &local, false),
+            ];
+            assert_eq!(excused, [exceeds; 4]);
+        }
     }
 
     #[test]
@@ -159,7 +196,7 @@ mod tests {
         };
         history.push(&HistoryLine::Op(op)).unwrap();
         let fails =
-            |settings| first_unexplained(&history, &ServerConfig::parse(settings)).is_some();
+            |settings| first_unexplained(&history, &RunBuilder::new(1, settings).facts).is_some();
         assert!(fails("") && !fails("watchManagerName=x"));
     }
 

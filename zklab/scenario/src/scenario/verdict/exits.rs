@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::disk::DiskEffect;
 use crate::id::NodeId;
+use crate::scenario::artifacts::facts::RunSetup;
 
 /// Text of EIO, which a failing fsync returns.
 pub(crate) const EIO_TEXT: &str = "Input/output error";
@@ -28,6 +29,7 @@ struct NodeHistory<'e> {
     /// For each failing or full disk, by fault id: its errors, and when it was healed.
     disk_faults: BTreeMap<&'e str, (Vec<&'static str>, Option<u64>)>,
     is_corrupted: bool,
+    /// Whether the current process has an event feed.
     has_feed: bool,
     /// Whether the current process has served clients.
     has_served: bool,
@@ -69,6 +71,7 @@ impl<'e> NodeHistory<'e> {
                     self.refused_corrupted_data,
                 ) = (false, None, false);
                 self.has_exited_by_itself = false;
+                self.has_feed = false;
             }
             LabEventKind::NodeServing { .. } => self.has_served = true,
             LabEventKind::NodeStopping { why, .. } => self.stop_reason = Some(why),
@@ -145,6 +148,19 @@ pub(crate) fn crashed_nodes(
         let own = events.iter().filter(|event| event.node == Some(*node));
         unexpected_exit(&Vec::from_iter(own.cloned()), server_log).is_some()
     });
+    nodes
+}
+
+/// Returns the nodes that need not serve: those that were faulty before the run, those that refuse
+/// data that a fault has corrupted, and those whose exit fails the case.
+pub(crate) fn excused_nodes(
+    setup: &RunSetup,
+    events: &[LabEvent],
+    server_log: &dyn Fn(NodeId) -> String,
+) -> Vec<NodeId> {
+    let mut nodes = nodes_refusing_corrupt_data(events);
+    nodes.extend(setup.impaired_nodes());
+    nodes.extend(crashed_nodes(events, server_log));
     nodes
 }
 
@@ -232,6 +248,7 @@ mod tests {
             nodes: vec![NodeId(1)],
             links: Vec::new(),
             effective_us: 0,
+            outcome: None,
         }
     }
 

@@ -1,45 +1,41 @@
 //! Divides a run into periods by the faults that were active, and decides in which of them the
 //! ensemble had to serve.
 //!
-//! That needs a *healthy majority*: voters that run, have no fault, and have at most a short delay
+//! That needs a *healthy majority*: voters that run, have no fault, and have sound links
 //! between them. Every other server is either *absent* (down, paused or completely cut off), or
 //! *degraded*. ZooKeeper need not replace a degraded leader, and a degraded voter can disturb
 //! elections. With such a voter, the ensemble must serve only while its leader is healthy.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::exits;
+use super::links::{LinkCondition, LinkDemand, UnsoundLinks};
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::id::{NodeId, VotingRole};
-
-/// Effect of a network fault on all of its links. Any other effect degrades them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LinkImpact {
-    /// No packet passes.
-    Cut,
-    /// All packets pass, after a delay that causes no timeout.
-    ShortDelay,
-}
+use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
+use crate::scenario::artifacts::facts::RunFacts;
 
 /// Condition of the ensemble, as the faults determine it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Health {
+pub(super) struct Health {
     /// The healthy majority with its healthy observers. Empty if there is no such majority.
-    pub(crate) healthy: Vec<NodeId>,
+    pub(super) healthy: Vec<NodeId>,
     /// The servers that may keep their clients waiting.
-    pub(crate) degraded: Vec<NodeId>,
+    pub(super) degraded: Vec<NodeId>,
     /// Whether the writes of all other clients must succeed.
-    pub(crate) must_serve: bool,
-    /// Whether any fault is active, or any server is down.
-    pub(crate) has_faults: bool,
+    pub(super) must_serve: bool,
+    /// Whether any fault is active, any server is down, or any link is not sound.
+    pub(super) has_faults: bool,
+    /// Number of voters that form a quorum.
+    pub(super) quorum_size: usize,
 }
 
 /// Time in microseconds on the event timeline during which the [`Health`] did not change.
 #[derive(Clone, Debug)]
-pub(crate) struct HealthPeriod {
-    pub(crate) during: Range<u64>,
-    pub(crate) health: Health,
+pub(super) struct HealthPeriod {
+    pub(super) during: Range<u64>,
+    pub(super) health: Health,
 }
 
 /// The members and faults at one time.
@@ -47,47 +43,63 @@ struct FaultState<'a> {
     members: BTreeMap<NodeId, VotingRole>,
     /// The nodes whose addresses the workload has.
     initial: Vec<NodeId>,
-    impacts: &'a HashMap<String, LinkImpact>,
+    links: UnsoundLinks,
     corrupted: Vec<NodeId>,
     down: BTreeSet<NodeId>,
     faults: BTreeMap<&'a str, &'a FaultDetails>,
     leader: Option<NodeId>,
 }
 
-/// Returns the periods since `begin_us`, of which the last has no end. `impacts` is by fault id.
-pub(crate) fn periods(
-    members: &BTreeMap<NodeId, VotingRole>,
-    events: &[LabEvent],
-    impacts: &HashMap<String, LinkImpact>,
-    begin_us: u64,
-) -> Vec<HealthPeriod> {
+/// Returns the periods since the first step, of which the last has no end.
+pub(super) fn periods(facts: &RunFacts, events: &[LabEvent]) -> Vec<HealthPeriod> {
+    let membership_of = |node: &NodeId| {
+        let start = facts.lab.starts.iter().find(|start| start.node == *node);
+        (
+            *node,
+            start.map_or(VotingRole::Voter, |start| start.membership),
+        )
+    };
     let mut state = FaultState {
-        members: members.clone(),
-        initial: members.keys().copied().collect(),
-        impacts,
+        members: facts.setup.nodes.iter().map(membership_of).collect(),
+        initial: facts.setup.nodes.clone(),
+        links: UnsoundLinks::new(),
         corrupted: exits::corrupted_nodes(events),
         down: BTreeSet::new(),
         faults: BTreeMap::new(),
         leader: None,
     };
-    let (mut periods, mut start_us, mut health) = (Vec::new(), begin_us, state.health());
-    for event in events {
-        let next = state.observe(event).then(|| state.health());
-        let Some(next) = next.filter(|next| *next != health) else {
-            continue;
-        };
-        let health = std::mem::replace(&mut health, next);
-        if event.t_us > begin_us {
-            let during = start_us..event.t_us.max(start_us);
-            start_us = during.end;
-            periods.push(HealthPeriod { during, health });
+    let mut periods = vec![HealthPeriod {
+        during: facts.begin_us..u64::MAX,
+        health: state.health(),
+    }];
+
+    // The final `None` lets the changes of the links after the last event apply too.
+    let demand = LinkDemand::of_run(facts);
+    let mut link_states = facts.lab.links.iter().peekable();
+    for event in events.iter().map(Some).chain([None]) {
+        let t_us = event.map_or(u64::MAX, |event| event.t_us);
+        while let Some(links) = link_states.next_if(|links| links.t_us <= t_us) {
+            state.links = demand.unsound_links(links);
+            start_period(&mut periods, links.t_us, state.health());
+        }
+        if event.is_some_and(|event| state.observe(event)) {
+            start_period(&mut periods, t_us, state.health());
         }
     }
-    periods.push(HealthPeriod {
-        during: start_us..u64::MAX,
-        health,
-    });
     periods
+}
+
+/// Makes `health` apply from `t_us` on. Events arrive only roughly in the order of their times.
+fn start_period(periods: &mut Vec<HealthPeriod>, t_us: u64, health: Health) {
+    let is_first = periods.len() == 1;
+    let last = periods.last_mut().expect("the first period always exists");
+    if is_first && t_us <= last.during.start {
+        last.health = health;
+    } else if last.health != health {
+        last.during.end = t_us.max(last.during.start);
+        let during = last.during.end..u64::MAX;
+        periods.push(HealthPeriod { during, health });
+    }
 }
 
 impl<'a> FaultState<'a> {
@@ -128,23 +140,37 @@ impl<'a> FaultState<'a> {
         self.members.get(&node) == Some(&VotingRole::Voter)
     }
 
-    /// Returns the impacts of the faults on each directed link that has any, by its name.
-    fn faulty_links(&self) -> HashMap<&str, Vec<Option<LinkImpact>>> {
-        let mut links: HashMap<&str, Vec<_>> = HashMap::new();
-        for fault in self.faults.values() {
-            for link in &fault.links {
-                links
-                    .entry(link)
-                    .or_default()
-                    .push(self.impacts.get(&fault.id).copied());
-            }
-        }
-        links
+    fn voter_count(&self) -> usize {
+        self.members
+            .keys()
+            .filter(|node| self.is_voter(**node))
+            .count()
+    }
+
+    /// Returns the conditions of the two links between two endpoints.
+    fn links_between(&self, first: usize, second: usize) -> [LinkCondition; 2] {
+        [(first, second), (second, first)].map(|ends| {
+            self.links
+                .get(&ends)
+                .copied()
+                .unwrap_or(LinkCondition::Sound)
+        })
+    }
+
+    /// Returns true if both links between two servers are sound, and no fault withholds a message.
+    fn are_linked(&self, first: NodeId, second: NodeId) -> bool {
+        let withholds = |fault: &&FaultDetails| {
+            matches!(fault.what, FaultKind::Drop | FaultKind::Hold)
+                && (fault.links.contains(&format!("{first}>{second}"))
+                    || fault.links.contains(&format!("{second}>{first}")))
+        };
+        self.links_between(first.index(), second.index()) == [LinkCondition::Sound; 2]
+            && !self.faults.values().any(withholds)
     }
 
     /// Returns a majority of servers without faults, all of which are linked, or else nothing. The
     /// search prefers the leader. It is greedy: a majority that it misses only demands less.
-    fn find_majority(&self, are_linked: impl Fn(NodeId, NodeId) -> bool) -> Vec<NodeId> {
+    fn find_majority(&self) -> Vec<NodeId> {
         let all = || self.members.keys().copied();
         let is_local = |kind| matches!(kind, FaultKind::Disk | FaultKind::Clock);
         let mut sound = Vec::from_iter(all().filter(|id| {
@@ -153,15 +179,16 @@ impl<'a> FaultState<'a> {
         sound.sort_by_cached_key(|id| {
             (
                 !self.is_voter(*id),
-                all().filter(|other| !are_linked(*id, *other)).count(),
+                all().filter(|other| !self.are_linked(*id, *other)).count(),
             )
         });
-        let voter_count = all().filter(|id| self.is_voter(*id)).count();
+
+        let voter_count = self.voter_count();
         let leader = self.leader.iter().filter(|id| sound.contains(id));
         for first in leader.chain(&sound) {
             let mut group = vec![*first];
             for id in sound.iter().filter(|id| *id != first) {
-                if group.iter().all(|other| are_linked(*id, *other)) {
+                if group.iter().all(|other| self.are_linked(*id, *other)) {
                     group.push(*id);
                 }
             }
@@ -174,36 +201,36 @@ impl<'a> FaultState<'a> {
     }
 
     fn health(&self) -> Health {
-        let links = self.faulty_links();
-        let between = |a: &dyn std::fmt::Display, b: NodeId| {
-            let names = [format!("{a}>{b}"), format!("{b}>{a}")];
-            names.map(|name| links.get(&*name).map_or(&[][..], Vec::as_slice))
+        let healthy = self.find_majority();
+
+        let mut degraded = Vec::new();
+        for &node in self.members.keys().filter(|node| !healthy.contains(node)) {
+            let is_cut_from = |other: &NodeId| {
+                self.links_between(node.index(), other.index()) == [LinkCondition::Cut; 2]
+            };
+            if self.is_running(node) && !healthy.iter().all(is_cut_from) {
+                degraded.push(node);
+            }
+        }
+        let has_usable_leader = self.leader.is_some_and(|node| healthy.contains(&node))
+            || !degraded.iter().any(|node| self.is_voter(*node));
+
+        let has_clients = |node: &NodeId| {
+            self.links_between(HOST_CLIENTS_ENDPOINT, node.index()) == [LinkCondition::Sound; 2]
         };
-        let is_short = |impact| impact == Some(LinkImpact::ShortDelay);
-        let healthy = self.find_majority(|a, b| between(&a, b).concat().into_iter().all(is_short));
-        let is_cut = |a, b| {
-            between(&a, b)
-                .iter()
-                .all(|it| it.contains(&Some(LinkImpact::Cut)))
-        };
-        let degraded = Vec::from_iter(self.members.keys().copied().filter(|id| {
-            let is_absent = !self.is_running(*id) || healthy.iter().all(|it| is_cut(*id, *it));
-            !is_absent && !healthy.contains(id)
-        }));
-        let has_usable_leader = self.leader.is_some_and(|id| healthy.contains(&id))
-            || !degraded.iter().any(|id| self.is_voter(*id));
-        let mut client_links = healthy
-            .iter()
-            .flat_map(|id| between(&"clients", *id).concat());
-        let is_reachable = healthy.iter().any(|id| self.initial.contains(id))
-            && client_links.all(is_short)
+        let is_reachable = healthy.iter().any(|node| self.initial.contains(node))
+            && healthy.iter().all(has_clients)
             && self
                 .faults
                 .values()
                 .all(|fault| fault.what != FaultKind::Client);
+
         Health {
             must_serve: is_reachable && has_usable_leader,
-            has_faults: !self.faults.is_empty() || healthy.len() < self.members.len(),
+            has_faults: !self.faults.is_empty()
+                || !is_reachable
+                || healthy.len() < self.members.len(),
+            quorum_size: self.voter_count() / 2 + 1,
             healthy,
             degraded,
         }
@@ -212,42 +239,21 @@ impl<'a> FaultState<'a> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
+    use crate::scenario::verdict::tests::run_builder::RunBuilder;
 
     /// Returns the health of `count` voters with the leader n1, after faults on nodes or links.
     fn health(count: u8, faults: &[(&str, &str)]) -> Health {
-        let mut events = vec![
-            json!({"kind": "node.serving", "node": "n1", "role": "leader", "epoch": 1, "zxid": "0x0"}),
-        ];
-        let mut impacts = HashMap::new();
-        for (id, (kind, targets)) in faults.iter().enumerate() {
-            let (what, impact) = match *kind {
-                "cut" => ("partition", Some(LinkImpact::Cut)),
-                "delay" => ("link", Some(LinkImpact::ShortDelay)),
-                other => (other, None),
-            };
-            impacts.extend(impact.map(|impact| (id.to_string(), impact)));
-            let (links, nodes): (Vec<_>, Vec<_>) =
-                targets.split_whitespace().partition(|it| it.contains('>'));
-            events.push(
-                json!({"kind": "fault.on", "id": id.to_string(), "fault": "", "what": what,
-                "nodes": nodes, "links": links, "effective_us": 1}),
-            );
+        let mut run = RunBuilder::new(count, "");
+        for (kind, targets) in faults {
+            match *kind {
+                "cut" => run.set_links(1, r#"{"cut": true}"#, targets),
+                "delay" => run.set_links(1, r#"{"delay_us": 1000}"#, targets),
+                "link" => run.set_links(1, r#"{"loss": 0.1}"#, targets),
+                other => run.fault(1..u64::MAX, other, targets),
+            }
         }
-        let events = events.into_iter().map(|mut event| {
-            (event["v"], event["seq"], event["t_us"]) = (1.into(), 1.into(), 1.into());
-            (event["lab"], event["src"]) = ("".into(), "lab".into());
-            serde_json::from_value(event).unwrap()
-        });
-        let members = (1..=count)
-            .map(|id| (NodeId(id), VotingRole::Voter))
-            .collect();
-        periods(&members, &Vec::from_iter(events), &impacts, 0)
-            .pop()
-            .unwrap()
-            .health
+        periods(&run.facts, &run.events).pop().unwrap().health
     }
 
     #[test]

@@ -5,38 +5,39 @@
 
 use std::ops::Range;
 
-use super::client_experience::Silence;
-use super::health::HealthPeriod;
-use super::server_config::Allowance;
-use crate::id::NodeId;
+use super::allowance::Allowance;
+use super::client_experience::{FinalClientWait, Silence};
+use super::health::{self, HealthPeriod};
+use crate::event::{LabEvent, LabEventKind};
 use crate::observe::stall::LostTime;
 use crate::observe::waterfall::join_names;
+use crate::scenario::artifacts::facts::RunFacts;
 
 /// Limit of the exponential backoff of elections (`maxNotificationInterval`), in microseconds.
 const BACKOFF_MAX_US: u64 = 60_000_000;
 
 /// What is known about a run, apart from its clients.
-pub(crate) struct OutageRules {
-    pub(crate) periods: Vec<HealthPeriod>,
-    pub(crate) allowed: Allowance,
+pub(super) struct OutageRules {
+    pub(super) periods: Vec<HealthPeriod>,
+    pub(super) allowed: Allowance,
     /// The lost time according to each way of measuring it. The highest figure applies.
-    pub(crate) lost: Vec<LostTime>,
+    pub(super) lost: Vec<LostTime>,
 }
 
 /// Part of a silence during which the ensemble had to serve.
 #[derive(Clone, Debug)]
-pub(crate) struct Outage {
-    pub(crate) during: Range<u64>,
+pub(super) struct Outage {
+    pub(super) during: Range<u64>,
     /// The length without the time that the host took.
-    pub(crate) net_us: u64,
-    pub(crate) limit_us: u64,
+    pub(super) net_us: u64,
+    pub(super) limit_us: u64,
     /// Whether a change of the faults ended it, so that the lab saw no recovery.
-    pub(crate) is_truncated: bool,
-    pub(crate) description: String,
+    pub(super) is_truncated: bool,
+    pub(super) description: String,
 }
 
 /// Formats a time with one decimal, such as `2.5 s`.
-pub(crate) fn seconds(us: u64) -> String {
+pub(super) fn seconds(us: u64) -> String {
     format!("{:.1} s", us as f64 / 1e6)
 }
 
@@ -47,65 +48,102 @@ fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
 
 impl Outage {
     /// Returns true if the servers have had all the time that their configuration allows.
-    pub(crate) fn is_too_long(&self) -> bool {
+    pub(super) fn is_too_long(&self) -> bool {
         self.net_us > self.limit_us
     }
 }
 
 impl OutageRules {
-    /// Returns the parts of a silence that are longer than a failover may take.
-    pub(crate) fn outages_in(&self, silence: &Silence) -> Vec<Outage> {
-        let outage = |period: &HealthPeriod| {
-            let (during, health) = (overlap(&silence.during, &period.during), &period.health);
-            let length_us = during.end - during.start;
-            let may_use = |id| {
-                silence
-                    .servers
-                    .as_ref()
-                    .is_none_or(|used| used.contains(id))
-            };
-            if length_us <= self.allowed.failover_us
+    pub(super) fn new(facts: &RunFacts, events: &[LabEvent]) -> Self {
+        let of_supervisor = events.iter().filter_map(|event| match event.kind {
+            LabEventKind::HostStall { ms } => Some((event.t_us, ms * 1000)),
+            _ => None,
+        });
+        Self {
+            periods: health::periods(facts, events),
+            allowed: Allowance::of_run(facts),
+            lost: vec![
+                facts.host.stalls.clone(),
+                LostTime::new(facts.host.cpu_waits_us.iter().copied()),
+                LostTime::new(of_supervisor),
+            ],
+        }
+    }
+
+    /// Returns the time that the host took during a period.
+    pub(super) fn lost_us(&self, during: &Range<u64>) -> u64 {
+        let totals_us = self.lost.iter().map(|lost| lost.total_us(during));
+        totals_us.max().unwrap_or(0)
+    }
+
+    /// Returns the period that contains `t_us`, or the first one for an earlier time.
+    pub(super) fn period_at(&self, t_us: u64) -> &HealthPeriod {
+        let index = self
+            .periods
+            .partition_point(|period| period.during.end <= t_us);
+        &self.periods[index.min(self.periods.len() - 1)]
+    }
+
+    fn periods_in(&self, during: &Range<u64>) -> &[HealthPeriod] {
+        let first = self
+            .periods
+            .partition_point(|period| period.during.end <= during.start);
+        let later = &self.periods[first..];
+        &later[..later.partition_point(|period| period.during.start < during.end)]
+    }
+
+    /// Returns the parts of a silence in which the clients waited for longer than a failover may take.
+    pub(super) fn outages_in(&self, silence: &Silence) -> Vec<Outage> {
+        let may_use = |node| {
+            silence
+                .servers
+                .as_ref()
+                .is_none_or(|used| used.contains(node))
+        };
+        let who = match (silence.client, &silence.servers) {
+            (Some(number), Some(used)) => {
+                let names = join_names(&Vec::from_iter(used.iter().copied()));
+                format!("client {number} on {names}")
+            }
+            (Some(number), None) => format!("client {number}"),
+            (None, _) => "all clients".to_owned(),
+        };
+
+        let mut outages = Vec::new();
+        for period in self.periods_in(&silence.during) {
+            let health = &period.health;
+            let during = overlap(&silence.during, &period.during);
+            let waited_us = silence.waits.total_us(&during);
+            if waited_us <= self.allowed.failover_us
                 || !health.must_serve
                 || health.degraded.iter().any(may_use)
             {
-                return None;
+                continue;
             }
-            let lost_us = self.lost.iter().map(|lost| lost.total_us(&during)).max();
-            let who = match (silence.client, &silence.servers) {
-                (Some(number), Some(used)) => format!(
-                    "client {number} on {}",
-                    join_names(&Vec::from_iter(used.iter().copied()))
-                ),
-                (Some(number), None) => format!("client {number}"),
-                (None, _) => "all clients".to_owned(),
-            };
-            Some(Outage {
-                net_us: length_us - lost_us.unwrap_or(0),
-                limit_us: self.allowed.outage_us
-                    + self.retries_end_us(period).saturating_sub(during.start),
+
+            let retries_us = self.retries_end_us(period).saturating_sub(during.start);
+            outages.push(Outage {
+                net_us: waited_us.saturating_sub(self.lost_us(&during)),
+                limit_us: self.allowed.outage_us + retries_us,
                 is_truncated: during.end < silence.during.end,
                 description: format!(
                     "stopped for {who} for {} (from {}) although {} had no fault",
-                    seconds(length_us),
+                    seconds(waited_us),
                     seconds(during.start),
                     join_names(&health.healthy)
                 ),
                 during,
-            })
-        };
-        self.periods.iter().filter_map(outage).collect()
+            });
+        }
+        outages
     }
 
     /// Describes a long part of a silence for which the faults leave open whether it is a defect.
-    pub(crate) fn describe_unchecked(&self, silence: &Silence) -> Option<String> {
-        let open = self
-            .periods
-            .iter()
-            .filter(|it| !it.health.must_serve || !it.health.degraded.is_empty());
-        let mut lengths = open
-            .map(|it| overlap(&it.during, &silence.during))
-            .map(|it| it.end - it.start);
-        let length = seconds(lengths.find(|us| *us > self.allowed.outage_us)?);
+    pub(super) fn describe_unchecked(&self, silence: &Silence) -> Option<String> {
+        let periods = self.periods_in(&silence.during).iter();
+        let open = periods.filter(|period| !period.health.must_serve);
+        let mut lengths_us = open.map(|period| silence.waits.total_us(&period.during));
+        let length = seconds(lengths_us.find(|us| *us > self.allowed.outage_us)?);
         Some(format!(
             "writes stopped for {length} under faults that can explain it"
         ))
@@ -113,7 +151,7 @@ impl OutageRules {
 
     /// Returns true if the lab saw no recovery from an outage that only retries or a slow host
     /// can excuse.
-    pub(crate) fn is_undecided(&self, outage: &Outage) -> bool {
+    pub(super) fn is_undecided(&self, outage: &Outage) -> bool {
         let length_us = outage.during.end - outage.during.start;
         outage.is_truncated
             && (outage.net_us > self.allowed.outage_us || length_us > outage.limit_us)
@@ -127,32 +165,34 @@ impl OutageRules {
             return 0;
         }
         let before = start_us.saturating_sub(BACKOFF_MAX_US)..start_us;
-        let faulty = self.periods.iter().filter(|it| it.health.has_faults);
-        let faulty = faulty.map(|it| overlap(&it.during, &before));
-        start_us + self.allowed.retries_us + faulty.map(|it| it.end - it.start).sum::<u64>()
+        let faulty = self
+            .periods_in(&before)
+            .iter()
+            .filter(|earlier| earlier.health.has_faults);
+        let faulty = faulty.map(|earlier| overlap(&earlier.during, &before));
+        start_us + self.allowed.retries_us + faulty.map(|part| part.end - part.start).sum::<u64>()
     }
 
     /// Returns true if a fault, or the recovery from one, can have interrupted a client at `at_us`.
     /// A client can notice a fault before its event, so the start of its step counts too.
-    pub(crate) fn is_near_fault(&self, at_us: u64, steps_us: &[u64]) -> bool {
-        let Allowance {
-            outage_us,
-            retries_us,
-            ..
-        } = self.allowed;
-        let period = self.periods.iter().find(|it| it.during.contains(&at_us));
-        steps_us
+    pub(super) fn is_near_fault(&self, at_us: u64, steps_us: &[u64]) -> bool {
+        let recovery_us = self.allowed.outage_us + self.allowed.retries_us;
+        if steps_us
             .iter()
-            .any(|us| (*us..us + outage_us + retries_us).contains(&at_us))
-            || period.is_none_or(|it| {
-                let end_us = self.retries_end_us(it);
-                it.health.has_faults || end_us > 0 && at_us < end_us + outage_us
-            })
+            .any(|us| (*us..us + recovery_us).contains(&at_us))
+        {
+            return true;
+        }
+
+        let period = self.period_at(at_us);
+        let retries_end_us = self.retries_end_us(period);
+        period.health.has_faults
+            || retries_end_us > 0 && at_us < retries_end_us + self.allowed.outage_us
     }
 
     /// Returns true if the host took enough time to trigger a timeout that interrupted a client at
     /// `at_us`. The margin is a third of the timeout, as for a missed expectation.
-    pub(crate) fn is_near_stall(&self, at_us: u64) -> bool {
+    pub(super) fn is_near_stall(&self, at_us: u64) -> bool {
         let timeout_us = self.allowed.shortest_timeout_us;
         let around = at_us.saturating_sub(self.allowed.outage_us)..at_us + timeout_us;
         self.lost
@@ -160,48 +200,29 @@ impl OutageRules {
             .any(|lost| lost.worst_window_us(&around, timeout_us) >= timeout_us / 3)
     }
 
-    /// Returns true if a session that wrote at the start of `lived` cannot have timed out by its end.
-    /// A degraded server or a slow host can delay the report of that write's session.
-    pub(crate) fn is_expiry_early(&self, lived: &Range<u64>) -> bool {
-        let grace_us = self.allowed.session_grace_us;
-        let before = lived.start.saturating_sub(grace_us)..lived.start + 1;
-        let mut periods = self
-            .periods
-            .iter()
-            .filter(|it| !overlap(&it.during, &before).is_empty());
-        let lost_us = self.lost.iter().map(|lost| lost.total_us(&before)).max();
-        lived.end - lived.start + lost_us.unwrap_or(0) < grace_us
-            && periods.all(|it| it.health.must_serve && it.health.degraded.is_empty())
-    }
-
     /// Returns true if a server that has recovered kept a client waiting throughout `wait`, for
     /// longer than the client needs to leave a silent server. It then responds only to pings.
-    pub(crate) fn is_client_stuck(&self, node: NodeId, wait: &Range<u64>) -> bool {
-        let lost_us = self.lost.iter().map(|lost| lost.total_us(wait)).max();
-        let limit_us = self.allowed.outage_us - self.allowed.failover_us + lost_us.unwrap_or(0);
-        wait.end - wait.start > limit_us && self.was_healthy(node, wait)
-    }
+    pub(super) fn is_client_stuck(&self, wait: &FinalClientWait) -> bool {
+        let FinalClientWait { node, during, .. } = wait;
+        let was_healthy = self.periods_in(during).iter().all(|period| {
+            let health = &period.health;
+            health.must_serve && health.degraded.is_empty() && health.healthy.contains(node)
+        });
 
-    /// Returns true if `node` belonged to a majority that had to serve throughout `during`, while
-    /// no server was degraded.
-    pub(crate) fn was_healthy(&self, node: NodeId, during: &Range<u64>) -> bool {
-        let periods = self
-            .periods
-            .iter()
-            .filter(|it| !overlap(&it.during, during).is_empty());
-        periods
-            .map(|it| &it.health)
-            .all(|it| it.must_serve && it.degraded.is_empty() && it.healthy.contains(&node))
+        let limit_us = self.allowed.outage_us - self.allowed.failover_us + self.lost_us(during);
+        was_healthy && during.end - during.start > limit_us
     }
 
     /// Returns the longest part of `wait` throughout which there was a healthy majority that the
     /// clients could use.
-    pub(crate) fn longest_with_majority_us(&self, wait: &Range<u64>) -> u64 {
-        let runs = self.periods.split(|it| !it.health.must_serve);
+    pub(super) fn longest_with_majority_us(&self, wait: &Range<u64>) -> u64 {
+        let runs = self
+            .periods_in(wait)
+            .split(|period| !period.health.must_serve);
         let spans = runs.filter_map(|run| Some(run.first()?.during.start..run.last()?.during.end));
         spans
             .map(|span| overlap(&span, wait))
-            .map(|it| it.end - it.start)
+            .map(|part| part.end - part.start)
             .max()
             .unwrap_or(0)
     }
@@ -232,12 +253,11 @@ mod tests {
                 period(fault.end..u64::MAX, false),
             ],
             allowed: Allowance {
-                min_session_us: 0,
+                leader_timeout_us: 12,
                 failover_us: 30,
                 outage_us: 90,
                 retries_us: 50,
                 shortest_timeout_us: 12,
-                session_grace_us: 40,
             },
             lost: vec![LostTime::new([stall])],
         }
@@ -246,8 +266,8 @@ mod tests {
     fn fails(rules: &OutageRules, during: Range<u64>, server: u8) -> bool {
         let silence = Silence {
             client: Some(1),
-            during,
             servers: Some([NodeId(server)].into()),
+            ..Silence::of_writers(during)
         };
         rules.outages_in(&silence).iter().any(Outage::is_too_long)
     }
@@ -273,38 +293,29 @@ mod tests {
     fn long_outage_that_the_next_fault_ends_is_undecided() {
         let run = rules(100..120, (60, 40));
         for (during, is_undecided) in [(9..110, true), (10..110, false), (0..99, false)] {
-            let outages = run.outages_in(&Silence {
-                client: None,
-                during,
-                servers: None,
-            });
+            let outages = run.outages_in(&Silence::of_writers(during));
             assert!(!outages[0].is_too_long());
             assert_eq!(run.is_undecided(&outages[0]), is_undecided);
         }
     }
 
     #[test]
-    fn session_outlives_its_last_write_by_its_grace() {
-        let run = rules(100..120, (300, 5));
-        let lived = [90..129, 90..130, 150..160, 300..334, 300..335];
-        assert_eq!(
-            lived.map(|it| run.is_expiry_early(&it)),
-            [true, false, false, true, false]
-        );
-    }
-
-    #[test]
     fn only_a_healthy_server_can_keep_a_client_waiting_too_long() {
         let mut run = rules(100..120, (300, 5));
         run.periods[2].health.healthy.push(NodeId(1));
+        let wait = |node, during| FinalClientWait {
+            client: 1,
+            node: NodeId(node),
+            during,
+        };
         let waits = [120..180, 120..181, 119..200, 250..315, 250..316];
         assert_eq!(
-            waits.map(|it| run.is_client_stuck(NodeId(1), &it)),
+            waits.map(|it| run.is_client_stuck(&wait(1, it))),
             [false, true, false, false, true]
         );
-        assert!(!run.is_client_stuck(NodeId(2), &(120..200)));
+        assert!(!run.is_client_stuck(&wait(2, 120..200)));
         run.periods[2].health.degraded.push(NodeId(3));
-        assert!(!run.is_client_stuck(NodeId(1), &(120..200)));
+        assert!(!run.is_client_stuck(&wait(1, 120..200)));
     }
 
     #[test]

@@ -4,25 +4,71 @@
 
 use zkd_proto::event::SyncMode;
 
-use crate::event::{LabEvent, LabEventKind};
+use super::evidence::RunEvidence;
+use super::exits;
+use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::fault::disk::DiskEffect;
 use crate::observe::txn_trace::ServerProgress;
+use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::artifacts::record::CheckResult;
+use crate::scenario::spec::checks;
 
-/// Name of the check.
-pub(crate) const RULE: &str = "repairs";
+/// Checks the zkd servers whose data nothing but the server has changed. Returns `None` if there
+/// is no such server. Apache ZooKeeper repairs nothing.
+pub(super) fn check(run: &RunEvidence) -> Option<CheckResult> {
+    let facts = &run.facts;
+    if has_unsafe_power_cut(facts, &run.events) {
+        return None;
+    }
 
-/// Returns the first report in zkd's server log that its data is not intact.
-pub(crate) fn reported_damage(log: &str) -> Option<&str> {
-    let reports = log
-        .lines()
-        .filter_map(|line| Some(&line[line.find("data state: ")?..]));
-    let mut findings = reports.filter_map(|report| report.split(". ").next());
-    // A server that waits for a member list has lost nothing.
-    findings.find(|it| !it.starts_with("data state: ok") && !it.contains("(other-member-list)"))
+    let mut excused = run.excused_nodes();
+    excused.extend(exits::corrupted_nodes(&run.events));
+    if facts.setup.runs_commands() {
+        // A user's program can change the files of a server, which notices that when it restarts.
+        let later = run
+            .events
+            .iter()
+            .filter(|event| event.t_us > facts.begin_us);
+        let exits = later.filter(|event| matches!(event.kind, LabEventKind::NodeExited { .. }));
+        excused.extend(exits.filter_map(|event| event.node));
+    }
+
+    let mut nodes = facts.setup.nodes.clone();
+    nodes.retain(|node| {
+        let is_from_feed =
+            |event: &LabEvent| event.node == Some(*node) && event.src == EventSource::Zkd;
+        !excused.contains(node) && run.events.iter().any(is_from_feed)
+    });
+    if nodes.is_empty() {
+        return None;
+    }
+
+    let reported = nodes.iter().find_map(|node| {
+        let report = facts.data.damage_reports.get(node)?;
+        Some(format!("{node} reported \"{report}\""))
+    });
+    let mut exits = facts
+        .data
+        .progress_at_exits
+        .iter()
+        .filter(|exit| nodes.contains(&exit.node));
+    let found = reported.or_else(|| exits.find_map(|exit| lost_at_restart(exit, &run.events)));
+    let found = found.map(|text| format!("{text}, which no fault or setting explains"));
+    Some(CheckResult::performed(checks::REPAIRS, nodes.len(), found))
+}
+
+/// Returns true if the power was cut although the servers acknowledge writes without an fsync.
+pub(super) fn has_unsafe_power_cut(facts: &RunFacts, events: &[LabEvent]) -> bool {
+    let is_power_cut = |event: &LabEvent| match &event.kind {
+        LabEventKind::FaultOn(fault) => DiskEffect::of(fault) == Some(DiskEffect::PowerCut),
+        _ => false,
+    };
+    facts.configs().any(|config| !config.forces_sync) && events.iter().any(is_power_cut)
 }
 
 /// Describes the loss if a follower restarted without a transaction that it had acknowledged
 /// before `exit`, and that no leader had made it discard.
-pub(crate) fn lost_at_restart(exit: &ServerProgress, events: &[LabEvent]) -> Option<String> {
+fn lost_at_restart(exit: &ServerProgress, events: &[LabEvent]) -> Option<String> {
     let (node, acked) = (exit.node, exit.acked?);
     let mut later = events
         .iter()
@@ -48,17 +94,6 @@ mod tests {
     use super::*;
     use crate::event::HexZxid;
     use crate::id::NodeId;
-
-    #[test]
-    fn only_damage_is_reported() {
-        let intact = "INFO data state: ok\nWARN data state: incomplete (other-member-list). Give";
-        assert_eq!(reported_damage(intact), None);
-        let damaged = format!("{intact}\nWARN data state: incomplete (unreadable). This server");
-        assert_eq!(
-            reported_damage(&damaged),
-            Some("data state: incomplete (unreadable)")
-        );
-    }
 
     #[test]
     fn acknowledged_txn_survives_a_restart_unless_it_was_truncated() {

@@ -26,12 +26,14 @@ use crate::clock::now_us;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::id::NodeId;
+use crate::load::monitors::{MonitorConfig, Monitors};
+use crate::load::session_log::SessionRecorder;
 use crate::load::{self, ClientKind, LoadConfig, LoadHandle, OpMix, SubtreeClient};
 use crate::net::UnconnectedSocket;
 use crate::probe::{self, four_letter};
+use crate::scenario::artifacts::facts::TreeComparison;
 use crate::scenario::runner::host_monitor::HostMonitor;
 use crate::scenario::runner::{LOAD_MAX, converge};
-use crate::scenario::verdict::tree_diff::TreeComparison;
 
 /// Hidden subcommand of the agent. Its argument is `serve`, or `wait` for the Job's main process.
 pub const AGENT: &str = "__kubernetes-agent";
@@ -300,6 +302,16 @@ impl Agent {
             history: HISTORY_FILE.into(),
             seed: spec.seed,
         };
+
+        let nodes = (0..config.addresses.len()).map(NodeId::from_index);
+        let writers = MonitorConfig {
+            servers: nodes.zip(config.addresses.clone()).collect(),
+            writer_timeout: config.mix.has_writes().then_some(config.session_timeout),
+            holder_timeout: None,
+        };
+        let recorder = SessionRecorder::new(spec.origin_us);
+        let _writers = Monitors::start(writers, &self.workload, &recorder).await;
+
         let monitor = HostMonitor::start();
         let (start, access, mut cancel) = (
             monitor.start_interval(),
@@ -316,6 +328,7 @@ impl Agent {
         let host = monitor.reading_since(start);
         Ok(WorkloadResult {
             summary,
+            sessions: recorder.log(),
             history_bytes: history.len(),
             stall_us: host.stall_us,
             stall_end_us: host.stall_end_us,

@@ -19,20 +19,20 @@ use crate::ensemble::status::NodeState;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::LabEvent;
 use crate::fault::amount::Unit;
-use crate::load::LoadSummary;
+use crate::load::session_log::SessionLog;
 use crate::node::Settings;
 use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::facts::{LabPlace, RunFacts};
 use crate::scenario::artifacts::record::{
-    KUBERNETES_NETWORK, LOGS_STAY_IN_CLUSTER, RunRecord, Verdict,
+    CheckResult, KUBERNETES_NETWORK, LOGS_STAY_IN_CLUSTER, RunRecord, Verdict,
 };
-use crate::scenario::runner::converge::Convergence;
 use crate::scenario::runner::executor::Executor;
 use crate::scenario::runner::host_monitor::HostReading;
 use crate::scenario::runner::lab::Lab;
 use crate::scenario::runner::program::ProgramRunner;
 use crate::scenario::runner::user_command::shell_join;
-use crate::scenario::runner::{self, Case, Execution, evaluate, shell_path};
-use crate::scenario::spec::builtin;
+use crate::scenario::runner::{self, Case, recording, shell_path};
+use crate::scenario::spec::{builtin, checks};
 use crate::scenario::verdict;
 
 /// Maximum time for all servers to serve before the first step.
@@ -51,12 +51,9 @@ struct CaseProgress {
     executor: Option<Arc<Executor>>,
     /// The workload's root znode, once it is known.
     workload_root: Option<String>,
-    /// Stalls of the Job, which affect the measured times.
-    host: Arc<OnceLock<HostReading>>,
+    /// The stalls of the Job, which affect the measured times, and the sessions of its writers.
+    job: Arc<OnceLock<(HostReading, SessionLog)>>,
 }
-
-/// Results of a plan that ran to its end.
-type CompletedPlan = (Convergence, Result<LoadSummary, LabError>);
 
 impl ClusterTarget {
     /// Runs a case and writes its run directory.
@@ -84,19 +81,27 @@ impl ClusterTarget {
             let cleanup = clean_up(&scope, &progress).await;
             Ok::<_, LabError>((outcome, events.unwrap_or_default(), cleanup))
         })?;
-        record_outcome(case, &run_dir, &mut record, &progress, outcome, &events);
+
+        if let Some(lab) = &progress.lab {
+            // Reports subtract this time from those in the history, which are on the Job's clock.
+            record.lab_start_us = lab.agent.to_agent_time(lab.start_us);
+        }
+        let facts = outcome.map(|()| collect_facts(case, &progress, &events, &mut record));
         if let Some(executor) = &progress.executor {
-            runner::save_records(executor, &run_dir, &events)?;
+            recording::save_timeline(executor, &run_dir, &events)?;
         }
         for node in self.nodes().map(|node| run_dir.file(&node.to_string())) {
             // A node whose container never ran has no log.
             let _ = fs::rename(node.join("server.log"), node.join("log"));
         }
-        if let Err(error) = cleanup {
-            append_note(&mut record, &format!("the cleanup is incomplete: {error}"));
-            if matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive) {
-                record.verdict = Verdict::Environment;
+
+        let cleanup_error = cleanup.err().map(|error| error.to_string());
+        match facts {
+            Ok(mut facts) => {
+                facts.host.cleanup_error = cleanup_error;
+                recording::conclude(&run_dir, facts, &mut record)?;
             }
+            Err(error) => record_error(&mut record, error, cleanup_error),
         }
         record.exit = record.verdict.exit().code();
         record.ms = ms(now_us() - start_us);
@@ -142,7 +147,7 @@ impl ClusterTarget {
         scope: &RunScope,
         run_dir: &RunDir,
         progress: &mut CaseProgress,
-    ) -> Result<CompletedPlan, LabError> {
+    ) -> Result<(), LabError> {
         self.check_unchanged().await?;
         let job = job::start(self, scope).await?;
         let lab = ClusterLab::start(self, scope, &case.plan, job, case.folder.clone()).await?;
@@ -163,7 +168,7 @@ async fn execute_plan(
     lab: &Arc<ClusterLab>,
     run_dir: &RunDir,
     progress: &mut CaseProgress,
-) -> Result<CompletedPlan, LabError> {
+) -> Result<(), LabError> {
     await_healthy(lab).await?;
     let roots: Vec<String> = lab.agent.call(AgentRequest::ListWorkloadRoots).await?;
     if !roots.is_empty() {
@@ -178,13 +183,15 @@ async fn execute_plan(
         lab.update(|state| state.note_difference(note.to_owned()));
     }
     lab.apply_profile().await?;
-    let (history, host) = (run_dir.file("history.ndjson"), Arc::clone(&progress.host));
+
+    let history = run_dir.file("history.ndjson");
+    let job = Arc::clone(&progress.job);
     let of_workload = Arc::clone(lab);
     let workload = tokio::spawn(async move {
         let result = run_workload(&of_workload, &history).await;
-        let (summary, reading) = result.map_err(|error| of_workload.record_error(error))?;
-        host.get_or_init(|| reading);
-        Ok(summary)
+        let (result, reading) = result.map_err(|error| of_workload.record_error(error))?;
+        job.get_or_init(|| (reading, result.sessions));
+        Ok(result.summary)
     });
     runner::wait_for_setup(&lab.workload, Ok(&workload)).await;
     // The agent of an older image reports only its writes, not the end of its setup.
@@ -203,20 +210,25 @@ async fn execute_plan(
         )));
     }
     let nodes = lab.target.nodes().collect();
+    let pods = Lab::in_cluster(lab, lab.target.name(), nodes)?;
+    let facts = recording::initial_facts(case, &pods);
     let executor = Arc::new(Executor::new(
-        Lab::in_cluster(lab, lab.target.name(), nodes)?,
+        pods,
         case.plan.clone(),
         lab.workload.clone(),
         ProgramRunner::without_lab(run_dir.path()),
+        facts,
     ));
     progress.executor = Some(Arc::clone(&executor));
     // Dropping the set ends the sampling, also when the case ends early.
     let mut sampler = tokio::task::JoinSet::new();
     sampler.spawn(Arc::clone(&executor).sample_periodically());
     executor.run_plan().await;
-    let completed = runner::converge_and_stop_load(case, &executor, Ok(workload)).await;
-    lab.target.check_unchanged().await?;
-    Ok(completed)
+
+    let mut convergence = executor.converge().await;
+    let load = runner::stop_load_and_compare_trees(&executor, Ok(workload), &mut convergence).await;
+    executor.record_end(convergence, load);
+    lab.target.check_unchanged().await
 }
 
 /// Waits until all servers serve under one leader, because faults must not hit a degraded ensemble.
@@ -250,7 +262,7 @@ async fn await_healthy(lab: &ClusterLab) -> Result<(), LabError> {
 async fn run_workload(
     lab: &ClusterLab,
     history: &Path,
-) -> Result<(LoadSummary, HostReading), LabError> {
+) -> Result<(WorkloadResult, HostReading), LabError> {
     let plan = &lab.plan;
     let request = AgentRequest::RunWorkload(WorkloadSpec {
         ensemble: lab.target.name(),
@@ -260,6 +272,7 @@ async fn run_workload(
         mix: plan.mix.clone(),
         session_timeout_us: plan.session_timeout_us,
         seed: plan.load_seed(),
+        origin_us: lab.agent.to_agent_time(lab.start_us),
     });
     let forward_stop = async {
         while !lab.workload.is_stopped() {
@@ -295,7 +308,7 @@ async fn run_workload(
         stall_end_us: lab.agent.to_host_time(result.stall_end_us),
         busy_percent: result.busy_percent,
     };
-    Ok((result.summary, host))
+    Ok((result, host))
 }
 
 /// Removes everything that the case has created. Attempts every part, and reports all failures.
@@ -332,61 +345,52 @@ async fn clean_up(scope: &RunScope, progress: &CaseProgress) -> Result<(), LabEr
     }
 }
 
-/// Fills in the verdict: that of the checks, or that of the error which ended the case.
-fn record_outcome(
+/// Returns the facts of a plan that ran to its end, and records its steps and the Job's stalls.
+fn collect_facts(
     case: &Case,
-    run_dir: &RunDir,
-    record: &mut RunRecord,
     progress: &CaseProgress,
-    outcome: Result<CompletedPlan, LabError>,
     events: &[LabEvent],
-) {
-    if let Some(lab) = &progress.lab {
-        // Reports subtract this time from those in the history, which are on the Job's clock.
-        record.lab_start_us = lab.agent.to_agent_time(lab.start_us);
-    }
-    let (convergence, load) = match outcome {
-        Ok(completed) => completed,
-        Err(error) => {
-            record.verdict = match error.exit {
-                Exit::Inconclusive => Verdict::Inconclusive,
-                Exit::Interrupted => Verdict::Interrupted,
-                _ => Verdict::Environment,
-            };
-            record.message = error.cause;
-            return;
-        }
-    };
-    let executor = progress.executor.clone();
-    let execution = Execution {
-        executor: executor.expect("a completed plan has an executor"),
-        convergence,
-        load,
-        is_interrupted: false,
-    };
-    let host = progress.host.get().copied().unwrap_or_default();
-    let logs = (case.plan.check.logs).then(|| verdict::skipped("logs", LOGS_STAY_IN_CLUSTER));
-    // Kubernetes reports OOM kills per container, so this host's count is irrelevant.
-    evaluate::evaluate(
-        case,
-        run_dir,
-        record,
-        &execution,
-        Vec::from_iter(logs),
-        events,
-        (host, u64::MAX),
-    );
+    record: &mut RunRecord,
+) -> RunFacts {
+    let executor = progress
+        .executor
+        .as_ref()
+        .expect("a completed plan has an executor");
+    let mut facts = executor.own_facts();
+    recording::record_effects(case, executor, events, &mut facts, record);
+
+    let (host, sessions) = progress.job.get().cloned().unwrap_or_default();
     runner::record_host_load(record, host);
+    facts.setup.has_writers = !sessions.sessions.is_empty();
+    facts.sessions = sessions;
+    facts.data.logs = Some(CheckResult::skipped(checks::LOGS, LOGS_STAY_IN_CLUSTER));
+
+    // Kubernetes reports OOM kills per container, so this host's count is irrelevant.
+    let dirs = record
+        .servers
+        .keys()
+        .map(|node| (*node, executor.lab.node_dir(*node)));
+    facts.host.exhaustion = runner::resource_exhaustion::detect(dirs, events, u64::MAX);
+
     if let Some(lab) = &progress.lab {
-        for difference in &lab.state.borrow().differences {
-            append_note(record, difference);
-        }
+        let state = lab.state.borrow();
+        facts.setup.place = LabPlace::Kubernetes {
+            awaited_pods: state.has_quorum_awaited_pods,
+        };
+        facts.notes.extend(state.differences.iter().cloned());
     }
+    facts
 }
 
-fn append_note(record: &mut RunRecord, note: &str) {
-    if !record.message.is_empty() {
-        record.message.push_str("; ");
+/// Records the error that ended a case while its history was still in the Job.
+fn record_error(record: &mut RunRecord, error: LabError, cleanup_error: Option<String>) {
+    record.verdict = match error.exit {
+        Exit::Inconclusive => Verdict::Inconclusive,
+        Exit::Interrupted => Verdict::Interrupted,
+        _ => Verdict::Environment,
+    };
+    record.message = error.cause;
+    if let Some(error) = cleanup_error {
+        verdict::mark_cleanup_failed(record, &error);
     }
-    record.message.push_str(note);
 }

@@ -27,13 +27,12 @@ use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{FaultKind, LabEventKind};
 use crate::fault::amount::Unit;
 use crate::load::LoadHandle;
+use crate::scenario::artifacts::facts::TreeComparison;
 use crate::scenario::plan::{Anchor, Plan, PlannedStep};
 use crate::scenario::runner::effect::ObservedEffect;
 use crate::scenario::runner::existing_lab::heal_kind_filter;
 use crate::scenario::runner::lab::ReceivedEvents;
 use crate::scenario::spec::condition::Condition;
-use crate::scenario::spec::expect::ExpectationResult;
-use crate::scenario::verdict::tree_diff::TreeComparison;
 use crate::supervisor::protocol::{Fault, HealReport, NetworkRequest, Request};
 
 /// Interval at which the agent's connection is checked.
@@ -44,8 +43,6 @@ const WATCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const WATCH_FAILURES_MAX: u32 = 5;
 /// Smallest factor for the runner's timeouts, because pods and DNS are slow at any `tickTime`.
 const TIMEOUT_FACTOR_MIN: u32 = 10;
-/// The expectations that a slow start of pods can violate.
-const OUTAGE_EXPECTATIONS: [&str; 3] = ["no_writes_max", "sessions_lost", "p99_max"];
 
 /// The ensemble of one case in a cluster.
 #[derive(Debug)]
@@ -140,14 +137,6 @@ impl ClusterLab {
     /// Extends a timeout of the runner to the pace of the cluster.
     pub(crate) fn scale_timeout(&self, timeout: Duration) -> Duration {
         timeout.saturating_mul(self.target.tick_factor().max(TIMEOUT_FACTOR_MIN))
-    }
-
-    /// Returns why the missed expectations cannot be blamed on the servers, if they cannot.
-    pub(crate) fn excuse(&self, expects: &[ExpectationResult]) -> Option<String> {
-        let mut missed = expects.iter().filter(|expectation| !expectation.ok);
-        let is_explained = missed.all(|one| OUTAGE_EXPECTATIONS.contains(&one.what.as_str()));
-        (is_explained && self.state.borrow().has_quorum_awaited_pods)
-            .then(|| "the quorum had to wait for Kubernetes to start pods".to_owned())
     }
 
     /// Reports the delay of a step that is aimed at an event or a state, and returns its effect.

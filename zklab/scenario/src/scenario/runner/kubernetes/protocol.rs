@@ -11,6 +11,7 @@ use crate::ensemble::status::Status;
 use crate::error::LabError;
 use crate::id::NodeId;
 use crate::load::LoadSummary;
+use crate::load::session_log::SessionLog;
 use crate::probe::ProbeResult;
 
 /// Version of zklab, which must be the same on both ends.
@@ -38,12 +39,18 @@ pub(super) struct WorkloadSpec {
     pub(super) mix: String,
     pub(super) session_timeout_us: u64,
     pub(super) seed: u64,
+    /// The start of the event timeline on the agent's clock.
+    #[serde(default)]
+    pub(super) origin_us: u64,
 }
 
 /// Response to [`AgentRequest::RunWorkload`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WorkloadResult {
     pub(super) summary: LoadSummary,
+    /// The sessions of the writers. The agent of an older image has none.
+    #[serde(default)]
+    pub(super) sessions: SessionLog,
     /// Size of [`HISTORY_FILE`], by which a truncated download is detected.
     pub(super) history_bytes: u64,
     /// The longest stall of the Job, in microseconds.

@@ -455,6 +455,7 @@ impl ClusterState {
             nodes,
             links: Vec::new(),
             at_us: 0,
+            outcome: None,
         }
     }
 
@@ -481,6 +482,7 @@ impl ClusterState {
             nodes: fault.nodes.clone(),
             links: fault.links.clone(),
             effective_us: at_us.saturating_sub(self.start_us),
+            outcome: fault.outcome,
         };
         let node = fault.nodes.first().filter(|_| fault.nodes.len() == 1);
         self.push_event(at_us, node.copied(), EventSource::Fault, kind(details));

@@ -5,32 +5,18 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::check::trees::{Difference, TreeCopy};
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
 use crate::observe::tree_readers::TreeReaders;
+use crate::scenario::artifacts::facts::TreeComparison;
 
 /// Timeout for each request to a server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of attempts to read all trees while no client writes.
 const READ_ATTEMPTS: usize = 5;
-
-/// Result of comparing the servers' data trees.
-#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TreeComparison {
-    /// The servers never all served at the same zxid.
-    #[default]
-    Unknown,
-    /// A tree could not be read, with this error.
-    Unreadable(String),
-    /// The trees of this many nodes are equal at this zxid.
-    Equal(HexZxid, usize),
-    /// The trees differ at this zxid. Holds each node's digest and the first differing znodes.
-    Different(HexZxid, Vec<String>, Vec<Value>),
-}
 
 /// Returns one witness line for each deviating server: the first znode in which its tree differs
 /// from the most common tree. Empty if the trees cannot be read without concurrent writes, which

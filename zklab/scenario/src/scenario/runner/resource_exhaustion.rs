@@ -112,6 +112,7 @@ mod tests {
             nodes: vec![node],
             links: Vec::new(),
             effective_us: 0,
+            outcome: None,
         };
         let event = LabEvent {
             v: 1,

@@ -1,0 +1,175 @@
+//! The session of a monitor, with one request in flight. Records every answered request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use zkd_proto::client::SessionState;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::xid;
+
+use super::MonitorContext;
+use crate::clock::now_us;
+use crate::id::NodeId;
+use crate::load::access::ConnectionSettings;
+use crate::load::client::CONNECT_TIMEOUT;
+use crate::load::connection::{Connection, Response};
+use crate::load::request::LoadRequest;
+use crate::load::session_log::{ClientRole, SessionIndex};
+use crate::probe::session::SessionError;
+
+/// Client that connects only when it is asked to.
+#[derive(Debug)]
+pub(super) struct MonitorClient {
+    pub(super) context: Arc<MonitorContext>,
+    /// Purpose of the client.
+    pub(super) role: ClientRole,
+    /// Index of the server on which the client starts.
+    pub(super) home: usize,
+    /// Index of the current server, or of the next one to try.
+    pub(super) server: usize,
+    /// The record of the current session, once there is one.
+    pub(super) record: SessionIndex,
+    /// The timeout that the server granted.
+    pub(super) granted: Duration,
+    requested: Duration,
+    session: SessionState,
+    connection: Option<Connection>,
+    last_xid: i32,
+}
+
+impl MonitorClient {
+    pub(super) fn new(
+        context: &Arc<MonitorContext>,
+        role: ClientRole,
+        home: usize,
+        session_timeout: Duration,
+    ) -> Self {
+        Self {
+            context: Arc::clone(context),
+            role,
+            home,
+            server: home,
+            record: SessionIndex::default(),
+            granted: session_timeout,
+            requested: session_timeout,
+            session: SessionState::default(),
+            connection: None,
+            last_xid: 0,
+        }
+    }
+
+    /// Resumes the session on the current server, or opens one if there is none.
+    pub(super) async fn connect(&mut self) -> Result<(), SessionError> {
+        let is_new = self.session_id().is_none();
+        let asked_us = now_us();
+        let opened = Connection::open(
+            self.context.servers[self.server].1,
+            &ConnectionSettings::default(),
+            &mut self.session,
+            self.requested,
+            CONNECT_TIMEOUT,
+        )
+        .await;
+        if matches!(opened, Err(SessionError::Expired)) && !is_new {
+            self.on_expired();
+        }
+        let connection = opened?;
+
+        if is_new {
+            let id = self.session.id;
+            let recorder = &self.context.recorder;
+            self.granted = connection.negotiated_timeout;
+            self.record = recorder.open(id, self.role, self.requested, self.granted, asked_us);
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
+    /// Sends a request, or a ping for `None`. A response with the code 0 or `expected` is a contact.
+    /// Like the Java client, gives up the connection after 2/3 of the session timeout.
+    pub(super) async fn call(
+        &mut self,
+        request: Option<&LoadRequest>,
+        expected: Option<ErrorCode>,
+    ) -> Result<Response, SessionError> {
+        let mut connection = self.connection.take().ok_or(SessionError::Silent)?;
+        self.last_xid = self.last_xid % i32::MAX + 1;
+        let (xid, opcode) = match request {
+            Some(request) => (Xid(self.last_xid), request.opcode()),
+            None => (xid::PING, OpCode::Ping),
+        };
+
+        let sent_us = now_us();
+        let exchange = connection.exchange(xid, opcode, |out| {
+            if let Some(request) = request {
+                request.encode(0, out);
+            }
+        });
+        let exchanged = timeout(self.granted * 2 / 3, exchange).await;
+        let response = exchanged.unwrap_or(Err(SessionError::Silent))?;
+        self.session.last_zxid = self.session.last_zxid.max(response.header.zxid);
+
+        // The next handshake shows whether the session has expired.
+        let code = response.header.err;
+        let ends_connection = [ErrorCode::SessionExpired, ErrorCode::SessionMoved];
+        if !ends_connection.map(ErrorCode::code).contains(&code) {
+            self.connection = Some(connection);
+        }
+        if code != 0 && Some(code) != expected.map(ErrorCode::code) {
+            return Err(SessionError::Refused(code));
+        }
+
+        let recorder = &self.context.recorder;
+        recorder.add_contact(self.record, self.node(), sent_us, response.at_us);
+        Ok(response)
+    }
+
+    /// Waits for `duration`, or until the server closes the connection.
+    pub(super) async fn wait_while_connected(&mut self, duration: Duration) {
+        let Some(connection) = &mut self.connection else {
+            return;
+        };
+        if let Ok(None) = timeout(duration, connection.frames.recv()).await {
+            self.disconnect();
+        }
+    }
+
+    /// Closes the session. If the request is lost, the session expires instead.
+    pub(super) async fn close(self) {
+        if let Some(mut connection) = self.connection {
+            let xid = Xid(self.last_xid % i32::MAX + 1);
+            let close = connection.call(xid, OpCode::CloseSession, |_| ());
+            let _ = timeout(CONNECT_TIMEOUT, close).await;
+        }
+    }
+
+    /// Leaves the session to its expiry, so that the next connection opens a new one.
+    pub(super) fn forget_session(&mut self) {
+        self.disconnect();
+        self.session = SessionState::default();
+    }
+
+    fn on_expired(&mut self) {
+        self.context.recorder.mark_expired(self.record, now_us());
+        self.forget_session();
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    pub(super) fn session_id(&self) -> Option<SessionId> {
+        Some(self.session.id).filter(|id| *id != SessionId::NONE)
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.context.servers[self.server].0
+    }
+}

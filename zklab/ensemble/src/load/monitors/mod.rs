@@ -1,0 +1,133 @@
+//! Monitors: the clients with which a scenario measures, whatever the workload's rate and mix.
+//!
+//! One `writer` stays on each server, and times the write pauses. Each `holder` keeps a lock through
+//! the faults. They use the workload's addresses, so the same faults hit them. They only record
+//! what they observe, in a `SessionLog`.
+
+mod client;
+mod holder;
+mod writer;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+
+use self::client::MonitorClient;
+use super::LoadHandle;
+use super::client::CONNECT_TIMEOUT;
+use super::session_log::{ClientRole, SessionRecorder};
+use crate::id::NodeId;
+
+/// Interval between two writes of all writers together. It is the resolution of a write pause.
+pub const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+/// Parent of the locks. Each lock is an ephemeral znode that is named after its session.
+pub const LOCKS_PATH: &str = "/zklab-locks";
+
+/// Selection of the monitors to run.
+#[derive(Clone, Debug)]
+pub struct MonitorConfig {
+    /// The servers, with the addresses at which the workload reaches them.
+    pub servers: Vec<(NodeId, SocketAddr)>,
+    /// The session timeout of the writers. Without writers, the holders leave the ensemble idle
+    /// too: they move only if they must, and only one session is abandoned, at the start.
+    pub writer_timeout: Option<Duration>,
+    /// The session timeout of the lock holders, if there are any.
+    pub holder_timeout: Option<Duration>,
+}
+
+/// State that all monitors share.
+#[derive(Debug)]
+struct MonitorContext {
+    servers: Vec<(NodeId, SocketAddr)>,
+    recorder: SessionRecorder,
+    /// No monitor writes or opens a session after this workload has stopped.
+    workload: LoadHandle,
+    /// The writers queue for its ticks, so that the others take the turns of one that waits.
+    write_turns: Mutex<Interval>,
+    /// When each server last acknowledged a write, on the monotonic clock.
+    last_acks_us: Vec<AtomicU64>,
+}
+
+impl MonitorContext {
+    fn last_ack_us(&self) -> u64 {
+        let times = self
+            .last_acks_us
+            .iter()
+            .map(|us| us.load(Ordering::Relaxed));
+        times.max().unwrap_or(0)
+    }
+}
+
+/// Token that a monitor drops after its first attempt to do its job.
+type StartToken = Option<watch::Receiver<()>>;
+
+/// The running monitors of a lab. Dropping this value aborts them.
+#[derive(Debug)]
+pub struct Monitors {
+    context: Arc<MonitorContext>,
+    _tasks: JoinSet<()>,
+}
+
+impl Monitors {
+    /// Starts the monitors, and waits until each has made its first attempt.
+    pub async fn start(
+        config: MonitorConfig,
+        workload: &LoadHandle,
+        recorder: &SessionRecorder,
+    ) -> Self {
+        let count = config.servers.len();
+        let mut turns = interval(WRITE_INTERVAL);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let context = Arc::new(MonitorContext {
+            servers: config.servers,
+            recorder: recorder.clone(),
+            workload: workload.clone(),
+            write_turns: Mutex::new(turns),
+            last_acks_us: (0..count).map(|_| AtomicU64::new(0)).collect(),
+        });
+
+        let starting = watch::Sender::new(());
+        let token = || Some(starting.subscribe());
+        let mut tasks = JoinSet::new();
+        if let Some(session_timeout) = config.writer_timeout {
+            for home in 0..count {
+                let client =
+                    MonitorClient::new(&context, ClientRole::Writer, home, session_timeout);
+                tasks.spawn(writer::write_until_stopped(client, token()));
+            }
+        }
+        if let Some(session_timeout) = config.holder_timeout {
+            for home in 0..count {
+                for role in [ClientRole::IdleHolder, ClientRole::ReadingHolder] {
+                    let client = MonitorClient::new(&context, role, home, session_timeout);
+                    tasks.spawn(holder::hold_locks(client, token()));
+                }
+            }
+
+            // The shortest timeout that the server grants ends even within a short run.
+            let shortest = Duration::from_millis(1);
+            let client = MonitorClient::new(&context, ClientRole::CrashedHolder, 0, shortest);
+            tasks.spawn(holder::abandon_lock(client, token()));
+            if config.writer_timeout.is_some() {
+                tasks.spawn(holder::abandon_locks(Arc::clone(&context), session_timeout));
+            }
+        }
+
+        // A running lab can have a server that is paused or cut off.
+        let _ = timeout(CONNECT_TIMEOUT, starting.closed()).await;
+        Self {
+            context,
+            _tasks: tasks,
+        }
+    }
+
+    /// Returns when a writer's write was last acknowledged, on the monotonic clock, or 0.
+    pub fn last_ack_us(&self) -> u64 {
+        self.context.last_ack_us()
+    }
+}

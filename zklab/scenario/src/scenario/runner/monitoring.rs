@@ -1,0 +1,110 @@
+//! Starts the monitors of a case, and waits while the verdict's rules need more time to decide.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::executor::Executor;
+use crate::load::OpMix;
+use crate::load::monitors::{MonitorConfig, Monitors};
+use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::spec::checks;
+use crate::scenario::verdict::allowance::{session_config, setting_that_limits_own_clients};
+use crate::scenario::verdict::availability::{PauseState, classify_pause, is_release_pending};
+
+/// Interval between two questions to the verdict's rules.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Session timeout of a lock holder, in ticks. A short one ends within a short run, and this one
+/// leaves time to report each ping to the leader.
+const HOLDER_TIMEOUT_TICKS: u64 = 5;
+/// Shortest session timeout that a lock holder requests, which limits the rate of its requests.
+const HOLDER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Time after which a pause stays undecided because the host never lets the servers run.
+const PAUSE_WAIT_MAX_US: u64 = 600_000_000;
+
+impl Executor {
+    /// Starts the writers and the lock holders, as far as they leave the scenario as it is. The relay's
+    /// faults count requests, so with `shares_request_faults` a writer would use them up.
+    pub(super) async fn start_monitors(&mut self, shares_request_faults: bool) {
+        let mut facts = self.current_facts().await;
+        let has_writes = OpMix::parse(&self.plan.mix).is_ok_and(|mix| mix.has_writes());
+        facts.setup.has_writers = has_writes && !shares_request_faults;
+        facts.setup.has_holders = facts.setup.tests_only_servers()
+            && self.plan.check.is_on(checks::AVAILABILITY)
+            && !facts.configs().any(|config| config.has_local_sessions);
+
+        // Under a limit on connections, the workload comes first, and then the writers.
+        facts.setup.has_holders &= setting_that_limits_own_clients(&facts).is_none();
+        facts.setup.has_writers &= setting_that_limits_own_clients(&facts).is_none();
+
+        let writer_timeout = Duration::from_micros(self.plan.session_timeout_us);
+        let config = MonitorConfig {
+            servers: self.addresses.clone(),
+            writer_timeout: facts.setup.has_writers.then_some(writer_timeout),
+            holder_timeout: facts.setup.has_holders.then(|| holder_timeout(&facts)),
+        };
+        self.records().facts.setup = facts.setup;
+        self.monitors = Some(Monitors::start(config, &self.load, &self.sessions).await);
+    }
+
+    /// Returns true if a healthy majority has not written for longer than a failover, and may still
+    /// do so in time. A wait must not end then, because the next step could hide the outage.
+    pub(super) async fn is_outage_undecided(&self) -> bool {
+        let Some(monitors) = &self.monitors else {
+            return false;
+        };
+        let is_watched = self.records().facts.setup.has_writers
+            && self.plan.check.is_on(checks::AVAILABILITY)
+            && !self.load.is_stopped();
+        if !is_watched || self.records().have_writes_failed {
+            return false;
+        }
+
+        let since_us = self.lab.to_timeline_us(monitors.last_ack_us());
+        let pause_us = self.lab.timeline_now_us() - since_us;
+        if !(self.allowed().failover_us..PAUSE_WAIT_MAX_US).contains(&pause_us) {
+            return false;
+        }
+
+        let facts = self.current_facts().await;
+        let state = self
+            .lab
+            .events
+            .with(|events| classify_pause(&facts, events, since_us));
+        self.records().have_writes_failed |= state == PauseState::TooLong;
+        state == PauseState::Undecided
+    }
+
+    /// Waits until the writes resume, or until it is certain that they should have.
+    pub(super) async fn decide_outage(&self) {
+        while self.is_outage_undecided().await {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until each lock that has outlived its timeout is released, or certainly late.
+    pub(super) async fn decide_releases(&self) {
+        let begin_us = self.lab.timeline_now_us();
+        let timeout = Duration::from_micros(self.allowed().outage_us);
+        loop {
+            let facts = self.current_facts().await;
+            if !self
+                .lab
+                .events
+                .with(|events| is_release_pending(&facts, events))
+            {
+                return;
+            }
+            if self.has_timed_out(begin_us, timeout) {
+                let note = "the release of an abandoned lock was not observed";
+                return self.records().facts.notes.push(note.to_owned());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn holder_timeout(facts: &RunFacts) -> Duration {
+    let ticks = Duration::from_micros(session_config(facts).tick_us * HOLDER_TIMEOUT_TICKS);
+    ticks.max(HOLDER_TIMEOUT_MIN)
+}

@@ -1,0 +1,296 @@
+//! The model of a session, and the three statements that it must satisfy:
+//!
+//! 1. A session does not end while its client is heard in time, by any kind of request.
+//! 2. A silent session ends within the time that the configuration allows, and its lock goes with it.
+//! 3. A client whose session has ended is no longer answered after that time.
+//!
+//! The lab never sees the moment at which a leader ends a session. It knows a time at which the
+//! session was still alive, and one by which it had ended, and reports only what holds for every
+//! moment between the two. The bounds are those of Apache ZooKeeper.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+
+use super::allowance::session_config;
+use super::leadership::Leadership;
+use super::links::LinkDemand;
+use super::missed;
+use super::outages::{OutageRules, seconds};
+use crate::event::LabEvent;
+use crate::id::NodeId;
+use crate::load::monitors::LOCKS_PATH;
+use crate::load::session_log::{ClientRole, Contact, SessionLog, SessionRecord};
+use crate::node::EffectiveConfig;
+use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::spec::expect::ExpectationResult;
+
+/// Name of the expectation that a violation misses.
+const EXPECTATION: &str = "expiry";
+
+/// A session with what the ensemble showed of it. Times are in microseconds.
+#[derive(Debug)]
+pub(super) struct SessionLife<'a> {
+    pub(super) record: &'a SessionRecord,
+    /// The last time at which the session certainly existed.
+    pub(super) alive_us: u64,
+    /// The first time at which a server had deleted the session's lock.
+    pub(super) released_us: Option<u64>,
+    /// The first listing that had the lock although statement 2 demanded its release.
+    pub(super) late_listing: Option<Contact>,
+}
+
+impl<'a> SessionLife<'a> {
+    pub(super) fn new(record: &'a SessionRecord, alive_us: u64) -> Self {
+        Self {
+            record,
+            alive_us,
+            released_us: None,
+            late_listing: None,
+        }
+    }
+
+    /// Returns since when the client has sent nothing. It leaves a session that is reported as expired.
+    fn silent_us(&self) -> Option<u64> {
+        self.record.silent_us.or(self.record.expired_us)
+    }
+}
+
+/// The three statements, for the settings and the faults of one run.
+pub(super) struct SessionModel<'a> {
+    rules: &'a OutageRules,
+    leadership: Leadership,
+    config: EffectiveConfig,
+    /// Time for the leader to learn of a request. It asks its followers twice per tick, and these ask
+    /// their observers.
+    report_us: u64,
+}
+
+impl<'a> SessionModel<'a> {
+    pub(super) fn new(facts: &RunFacts, events: &[LabEvent], rules: &'a OutageRules) -> Self {
+        let config = session_config(facts);
+        let delay_us = LinkDemand::of_run(facts).longest_sound_delay_us(&facts.lab.links);
+        Self {
+            rules,
+            leadership: Leadership::new(&rules.periods, events, config.sync_limit_us),
+            report_us: config.tick_us + 2 * delay_us,
+            config,
+        }
+    }
+
+    /// Returns the sessions of a log, with what the listings of the locks show of each.
+    pub(super) fn lives<'l>(&self, log: &'l SessionLog) -> Vec<SessionLife<'l>> {
+        let mut lives = Vec::new();
+        let mut index_by_id = HashMap::new();
+        let mut unreleased = BTreeMap::new();
+        for (index, record) in log.sessions.iter().enumerate() {
+            // The leader validates the session of every write.
+            let last_write = record
+                .contacts
+                .last()
+                .filter(|_| record.role == ClientRole::Writer);
+            lives.push(SessionLife::new(
+                record,
+                last_write.map_or(0, |write| write.sent_us),
+            ));
+            index_by_id.insert(record.id, index);
+            unreleased.extend(record.lock_zxid.map(|zxid| (zxid, index)));
+        }
+
+        let contacts = log.sessions.iter().flat_map(|session| &session.contacts);
+        let listings = contacts.filter_map(|read| Some((read, log.listings.get(read.listing?)?)));
+        let mut listings = Vec::from_iter(listings);
+        listings.sort_by_key(|(read, _)| read.answered_us);
+
+        for (read, listing) in listings {
+            // Any server returns only committed data, so a missing lock has been released.
+            let is_missing = |index: usize| !listing.holders.contains(&log.sessions[index].id);
+            for (_, index) in unreleased.extract_if(..=listing.zxid, |_, index| is_missing(*index))
+            {
+                lives[index].released_us = Some(read.answered_us);
+            }
+
+            // A listed lock may be stale, unless the server was in touch.
+            if !self
+                .leadership
+                .was_in_touch(read.node, &(read.sent_us..read.answered_us))
+            {
+                continue;
+            }
+            for index in listing.holders.iter().filter_map(|id| index_by_id.get(id)) {
+                let life = &mut lives[*index];
+                life.alive_us = life.alive_us.max(read.sent_us);
+                if life.late_listing.is_none() && self.is_release_late(life, read.sent_us) {
+                    life.late_listing = Some(*read);
+                }
+            }
+        }
+        lives
+    }
+
+    /// Returns the first violation of any statement.
+    pub(super) fn first_violation(&self, lives: &[SessionLife<'_>]) -> Option<ExpectationResult> {
+        let statements = [Self::ends_early, Self::ends_late, Self::is_answered_late];
+        statements
+            .into_iter()
+            .find_map(|statement| lives.iter().find_map(|life| statement(self, life)))
+    }
+
+    /// Returns true if a lock has outlived its silent holder's timeout at `now_us`, and a longer run
+    /// would show whether it is released in time.
+    pub(super) fn is_release_pending(&self, life: &SessionLife<'_>, now_us: u64) -> bool {
+        let Some(silent_us) = life.silent_us() else {
+            return false;
+        };
+        life.record.lock_zxid.is_some()
+            && life.released_us.is_none()
+            && now_us > silent_us + self.timeout_us(life.record)
+            && self.leadership.ends_in_touch()
+    }
+
+    /// Statement 1.
+    fn ends_early(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
+        let record = life.record;
+
+        // A leader that has been replaced rejects sessions that its successor keeps.
+        let reported_us = record.expired_us.filter(|at_us| {
+            let before = at_us.saturating_sub(self.config.sync_limit_us)..*at_us;
+            !self.leadership.had_doubtful_leader(&before)
+        });
+        let ended_us = reported_us.into_iter().chain(life.released_us).min()?;
+
+        // A request renews the session if the leader learns of it while the session certainly exists.
+        let mut heard_us = record.opened_us;
+        for contact in &record.contacts {
+            let reported = contact.sent_us..contact.answered_us + self.report_us;
+            let alive_us = life
+                .alive_us
+                .max(heard_us + record.granted_us)
+                .min(ended_us);
+            let deadline_us = alive_us.min(contact.sent_us + record.granted_us);
+            let lost_us = self.rules.lost_us(&(contact.sent_us..deadline_us));
+            if reported.end + lost_us < deadline_us
+                && self
+                    .leadership
+                    .was_in_touch(contact.node, &(reported.start..reported.end + lost_us))
+            {
+                heard_us = heard_us.max(contact.sent_us);
+            }
+        }
+        if ended_us >= heard_us + record.granted_us {
+            return None;
+        }
+
+        let client = describe_client(record.role);
+        let harm = match life.released_us {
+            Some(_) => format!("took the lock {} from {client}", lock_path(record)),
+            None => format!("ended the session {} of {client}", record.id),
+        };
+        let got = format!(
+            "{harm} at {}, only {} ms after the ensemble had heard from it",
+            seconds(ended_us),
+            ended_us.saturating_sub(heard_us) / 1000
+        );
+        let wanted = format!("none within its timeout of {} ms", record.granted_us / 1000);
+        Some(missed(EXPECTATION, got, wanted))
+    }
+
+    /// Statement 2.
+    fn ends_late(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
+        let listing = life.late_listing?;
+        let got = format!(
+            "had not deleted the ephemeral {} on {} at {}, so {} kept its lock after {} of silence",
+            lock_path(life.record),
+            describe_server(listing.node),
+            seconds(listing.sent_us),
+            describe_client(life.record.role),
+            seconds(listing.sent_us - life.silent_us()?)
+        );
+        let wanted = format!(
+            "a release within the {} that a timeout of {} allows each leader",
+            seconds(self.release_limit_us(life.record)),
+            seconds(self.timeout_us(life.record))
+        );
+        Some(missed(EXPECTATION, got, wanted))
+    }
+
+    fn is_release_late(&self, life: &SessionLife<'_>, listed_us: u64) -> bool {
+        let Some(silent_us) = life.silent_us() else {
+            return false;
+        };
+
+        // A new leader starts every timeout again, and a server that returns can report an old request.
+        let start_us = silent_us.max(self.leadership.last_join_us(listed_us));
+        self.exceeds(&(start_us..listed_us), self.release_limit_us(life.record))
+    }
+
+    /// Returns the timeout, the time to report the last request, the two ticks by which a leader may
+    /// round up and extend it, and the time by which a follower may lag.
+    fn release_limit_us(&self, record: &SessionRecord) -> u64 {
+        self.timeout_us(record)
+            + self.report_us
+            + 2 * self.config.tick_us
+            + self.config.sync_limit_us
+    }
+
+    /// Returns the granted timeout, or the configured one if a server has granted more.
+    fn timeout_us(&self, record: &SessionRecord) -> u64 {
+        record
+            .granted_us
+            .min(self.config.session_timeout_us(record.requested_us))
+    }
+
+    /// Statement 3. A server that is cut off notices that after `syncLimit`, at its next tick.
+    fn is_answered_late(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
+        let released_us = life.released_us?;
+        let config = &self.config;
+        let limit_us = config.sync_limit_us + 2 * config.tick_us + config.unleased_gap_us;
+
+        // A degraded server can lag without limit, and a paused one does not notice the time.
+        let late = life.record.contacts.iter().rfind(|contact| {
+            let period = self.rules.period_at(contact.sent_us);
+            let start_us = released_us.max(period.during.start);
+            !period.health.healthy.is_empty()
+                && period.health.degraded.is_empty()
+                && period.during.contains(&contact.answered_us)
+                && self.exceeds(&(start_us..contact.sent_us), limit_us)
+        })?;
+
+        let got = format!(
+            "released the lock {} at {}, but {} still answered {} as its owner {} later",
+            lock_path(life.record),
+            seconds(released_us),
+            describe_server(late.node),
+            describe_client(life.record.role),
+            seconds(late.sent_us - released_us)
+        );
+        let wanted = format!("a closed connection within {}", seconds(limit_us));
+        Some(missed(EXPECTATION, got, wanted))
+    }
+
+    /// Returns true if `during` is longer than the limit, without the time that the host took.
+    fn exceeds(&self, during: &Range<u64>, limit_us: u64) -> bool {
+        let length_us = during.end.saturating_sub(during.start);
+        length_us > limit_us && length_us - self.rules.lost_us(during) > limit_us
+    }
+}
+
+fn lock_path(record: &SessionRecord) -> String {
+    format!("{LOCKS_PATH}/{:x}", record.id.0)
+}
+
+fn describe_server(node: Option<NodeId>) -> String {
+    node.map_or_else(|| "a server".to_owned(), |node| node.to_string())
+}
+
+/// Names a client by its purpose, with an article.
+pub(super) fn describe_client(role: ClientRole) -> &'static str {
+    match role {
+        ClientRole::Workload => "a client of the workload",
+        ClientRole::Canary => "a canary",
+        ClientRole::Writer => "the lab's writer",
+        ClientRole::IdleHolder => "an idle client",
+        ClientRole::ReadingHolder => "a client that only reads",
+        ClientRole::CrashedHolder => "a crashed client",
+        ClientRole::PausedHolder => "a paused client",
+    }
+}
