@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Uid, setresgid, setresuid};
+use nix::unistd::{AccessFlags, Gid, Uid, access, setresgid, setresuid};
 
 use super::CommandError;
 use super::data_dirs::{DataDirs, VERSION_DIR};
@@ -64,6 +64,15 @@ impl DataOwner {
         self.set_ids(user, self.metadata.gid().into(), user)
     }
 
+    /// Returns true if root is the caller, and the path leads through a directory of root's that the
+    /// owner cannot enter. A container's volume can have such a path on its host.
+    pub(super) fn is_path_only_for_root(&self) -> Result<bool, CommandError> {
+        if !self.is_switch_needed() {
+            return Ok(false);
+        }
+        self.run(|| Ok(self.dir.ancestors().any(is_closed_dir_of_root)))
+    }
+
     /// Runs `action` as the owner if root is the caller, and then continues as root.
     pub(super) fn run<T>(
         &self,
@@ -77,6 +86,7 @@ impl DataOwner {
         let root_group = Gid::effective();
         self.set_ids(self.metadata.uid().into(), self.metadata.gid().into(), root)?;
         let result = action();
+        let closed_dir = self.dir.ancestors().find(|dir| is_closed_dir_of_root(dir));
         setresuid(root, root, root).map_err(|errno| self.switch_error(errno))?;
         self.set_ids(root, root_group, root)?;
 
@@ -87,6 +97,12 @@ impl DataOwner {
                 self.metadata.uid(),
                 self.dir.display()
             );
+            if let Some(dir) = closed_dir {
+                error.problems += &format!(
+                    "\nthat user cannot enter {}; change to the data directory, and use relative paths",
+                    dir.display()
+                );
+            }
             error
         })
     }
@@ -105,4 +121,9 @@ impl DataOwner {
         let dir = self.dir.display();
         CommandError::invalid(format!("{dir}: failed to switch to its owner: {errno}"))
     }
+}
+
+/// Returns true if `dir` belongs to root, and the current user cannot enter it.
+fn is_closed_dir_of_root(dir: &Path) -> bool {
+    dir.metadata().is_ok_and(|stat| stat.uid() == 0) && access(dir, AccessFlags::X_OK).is_err()
 }

@@ -49,13 +49,20 @@ fn purge(args: &PurgeArgs) -> Result<ExitStatus, CommandError> {
         let list = list_purgeable(&dirs.open_read_only(), keep, "Would remove")?;
         return Ok(print(&list, ExitStatus::Success));
     }
+
+    // A purge creates no file, so root can run it where the owner cannot.
+    let can_switch = !target.owner.is_path_only_for_root()?;
     if args.online {
-        target.owner.switch_permanently()?;
+        if can_switch {
+            target.owner.switch_permanently()?;
+        }
         let list = purge_unlocked(&dirs.open_read_only(), keep)?;
         return Ok(print(&list, ExitStatus::Success));
     }
 
-    target.check_and_become_owner()?;
+    if can_switch {
+        target.check_and_become_owner()?;
+    }
     let disk = dirs.open_writable()?;
     let status = print(
         &list_purgeable(&disk, keep, "Removing")?,

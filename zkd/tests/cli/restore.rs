@@ -303,3 +303,19 @@ fn a_repeated_restore_names_the_directories_with_the_old_data() {
         }
     }
 }
+
+#[test]
+fn a_volume_below_a_private_directory_can_be_purged_and_restored() {
+    let dir = backed_up_server();
+    let setup = "mkdir -m 700 host; mkdir host/new; mv data host; chmod 755 .";
+    assert!(shell(&dir, setup).status.success());
+    if Uid::effective().is_root() {
+        assert!(shell(&dir, "chown -R 4242:4242 host/*").status.success());
+        assert_refused(&dir, "zkd restore copy host/new", "cannot enter host;");
+    }
+
+    succeed(&dir, "purge host/data");
+    succeed(&dir, "purge --online host/data");
+    let restore = shell(&dir, "cd host/new; zkd restore ../../copy .");
+    assert!(restore.status.success(), "{}", text(&restore.stderr));
+}
