@@ -286,7 +286,15 @@ impl ElectionRecord {
             Criterion::Zxid => format!("its zxid {zxid} was the newest"),
             Criterion::Id => "its id was the highest in a tie".to_owned(),
         };
-        let mut losers = vec![describe_defeat(second, best)];
+
+        // The runner-up has the highest id among its equals, so their names precede its own.
+        let mut equals = Vec::from_iter(others());
+        equals.retain(|other| (other.0, other.1) == (epoch, zxid) && *other != second);
+        equals.sort_unstable();
+        let mut parts = Vec::from_iter(equals.iter().map(|(.., id)| id.to_string()));
+        parts.push(describe_defeat(second, best));
+
+        let mut losers = vec![parts.join(" ")];
         // Readers expect the highest id to win, so say why it did not.
         let favorite = others().max_by_key(|(.., id)| *id);
         let favorite = favorite.filter(|one| one.2 > leader && *one != second);

@@ -73,6 +73,17 @@ fn names_the_value_that_decided() {
 }
 
 #[test]
+fn names_every_server_of_a_tie() {
+    let same = (1, "0x100000009");
+    let own = [vote(1, 1, same), vote(2, 2, same), vote(3, 3, same)];
+    let last = [vote(1, 3, same), vote(2, 3, same), elected(3)];
+    assert_eq!(
+        record(EventSource::Zkd, [own, last].concat()).explain(),
+        "n3 won: its id was the highest in a tie (n1 n2 had the same epoch and zxid)"
+    );
+}
+
+#[test]
 fn says_why_a_higher_id_lost() {
     let (newest, behind) = ((1, "0x100000009"), (1, "0x100000004"));
     let own = [vote(1, 1, newest), vote(2, 2, newest), vote(3, 3, behind)];
