@@ -119,7 +119,9 @@ pub struct IdentityFiles {
 impl IdentityFiles {
     /// Reads the files. Call this before recovery, which may create a database.
     pub fn read<D: Disk>(dirs: &DataDirs<D>, settings: &StartSettings) -> Self {
-        let (disk, is_separate) = (&dirs.disk, dirs.separate_log_dir.is_some());
+        let disk = &dirs.disk;
+        let is_separate = dirs.separate_log_dir.is_some();
+
         // Files that have outlived their database describe nothing.
         let has_logs = has_file(disk, Dir::Log, "log.");
         let has_data = has_logs || has_file(disk, Dir::Snap, "snapshot.");
@@ -130,15 +132,17 @@ impl IdentityFiles {
             .then(|| read(disk, Dir::Log))
             .flatten()
             .unwrap_or_default();
+
         let lacks_logs =
             has_data && !has_logs && !(is_separate && has_file(disk, Dir::Log, IDENTITY_FILE));
         let stored = inner.clone().unwrap_or_else(|| outer.clone());
         let inner = inner.unwrap_or_default();
         let is_new_log_dir = lacks_logs && inner.log_dir.is_some()
             || find_replaced_logs(&log_copy, [&inner, &outer]).is_some();
+
         let server = settings.my_id.map(|id| id.0);
         let copies = [&inner, &outer, &log_copy];
-        let mut ids = copies.iter().flat_map(|it| &it.ensemble);
+        let mut ids = copies.iter().flat_map(|copy| &copy.ensemble);
         let record = IdentityRecord {
             server,
             ensemble: ids
@@ -154,6 +158,7 @@ impl IdentityFiles {
             restore: inner.restore.clone(),
             ..stored
         };
+
         Self {
             record,
             inner,
@@ -206,6 +211,7 @@ impl IdentityFiles {
         let Some((zxid, name)) = spare_snapshot::find(disk) else {
             return Ok(());
         };
+
         if spare_snapshot::hides_older_files(disk, zxid) {
             let path = disk.path(Dir::Snap, &name);
             let finding = format!("the transaction logs end before {}", path.display());
@@ -216,12 +222,13 @@ impl IdentityFiles {
                 );
             } else {
                 aside.move_file(disk, Dir::Snap, &name)?;
-                let place = aside.describe().unwrap_or_default();
+                let moved_to = aside.describe().unwrap_or_default();
                 warn!(
-                    "{finding}, because a backup was restored; starting from the backup; {place}"
+                    "{finding}, because a backup was restored; starting from the backup; {moved_to}"
                 );
             }
         }
+
         spare_snapshot::unmark(disk, zxid)
     }
 
@@ -251,6 +258,7 @@ impl IdentityFiles {
                 (self.record.conflict_at == Some(last.0)).then(|| conflict.to_owned()),
             ),
         ];
+
         let data_dir = dirs.parents.path(Dir::Snap, "");
         let located = |(reason, what): (_, Option<String>)| {
             Some((
@@ -282,6 +290,7 @@ impl IdentityFiles {
         if !self.lacks_logs || self.inner.stopped_at.is_some_and(|zxid| zxid <= last.0) {
             return None;
         }
+
         let paths = [Dir::Snap, Dir::Log].map(|dir| disk.path(dir, ""));
         let [snap_dir, log_dir] = paths.each_ref().map(|path| path.components().as_path());
         let Some(earlier) = &self.inner.log_dir else {
@@ -298,6 +307,7 @@ impl IdentityFiles {
             }
             return None;
         };
+
         Some(format!(
             "the transaction logs of this database were in dataLogDir {earlier}, but {} is empty; \
              mount that volume or correct dataLogDir",

@@ -110,12 +110,14 @@ impl<D: Disk> Database<D> {
         settings: &StartSettings,
         aside: &mut impl SetAside<D>,
     ) -> Result<Self, StartError> {
-        let (disk, is_member) = (&dirs.disk, settings.storage.distributed);
+        let disk = &dirs.disk;
+        let is_member = settings.storage.distributed;
         let mut files = IdentityFiles::read(dirs, settings);
         files.record.stateful_set = settings.stateful_set.clone();
         files.settle_spare_snapshot(disk, aside)?;
         files.remove_spare_log_after_restore(disk);
         files.with_spare_log(disk).put_back(disk)?;
+
         let stored_epoch = salvage::stored_epochs(disk).1;
         let mut findings = Vec::new();
         let (storage, mut recovered) = recover(disk, settings, aside).or_else(|error| {
@@ -124,6 +126,7 @@ impl<D: Disk> Database<D> {
             Ok::<_, StorageError>(Storage::open_without_database(disk.clone(), options))
         })?;
         let upkeep = Upkeep::new(settings, !findings.is_empty());
+
         recovered.notes.retain(|note| {
             findings.push(match note {
                 RecoveryNote::Untrusted { why, told: false } => why.finding(),
@@ -132,6 +135,7 @@ impl<D: Disk> Database<D> {
             });
             false
         });
+
         let is_unused = findings.is_empty() && has_no_client_changes(&recovered.tree);
         let mut report = assess(
             dirs,
@@ -141,11 +145,12 @@ impl<D: Disk> Database<D> {
             findings,
             is_unused,
         );
-        let synced = storage.fsync_salvaged_files(!report.is_fatal);
+        let fsync_result = storage.fsync_salvaged_files(!report.is_fatal);
         if report.is_fatal {
             return Err(StartError::Refused(report));
         }
-        synced?;
+        fsync_result?;
+
         if is_unused && report.reason == DataReason::Intact {
             (files.record.ensemble, report.ensemble_id) = (None, None);
         }
@@ -191,10 +196,14 @@ impl<D: Disk> Database<D> {
     /// Determines what a member must not lose to its first leader. Standalone operation without any
     /// write is undone, because its sessions have used zxids that could win an election.
     fn protect_writes(&mut self) -> Result<(), StorageError> {
-        let (tree, record) = (&self.recovered.tree, &mut self.files.record);
-        let (last, reason) = (self.recovered.last_zxid, self.report.reason);
+        let tree = &self.recovered.tree;
+        let record = &mut self.files.record;
+        let last = self.recovered.last_zxid;
+        let reason = self.report.reason;
         let standalone = record.standalone_since.filter(|(zxid, _)| *zxid < last.0);
-        let (is_unused, is_intact) = (has_no_client_changes(tree), reason == DataReason::Intact);
+        let is_unused = has_no_client_changes(tree);
+        let is_intact = reason == DataReason::Intact;
+
         if is_intact && !is_unused && record.ensemble.is_some() {
             self.protected = ProtectedData::AnyWrite;
         }
@@ -202,9 +211,12 @@ impl<D: Disk> Database<D> {
             record.standalone_since = None;
             return Ok(());
         }
-        let since = Zxid(standalone.map_or(0, |it| it.0));
-        let writes = ClientWrites::collect(tree, since, standalone.map(|it| it.1));
-        let is_unchanged = standalone.is_some_and(|it| it.1 == ClientWrites::fingerprint(tree));
+
+        let since = Zxid(standalone.map_or(0, |(zxid, _)| zxid));
+        let writes =
+            ClientWrites::collect(tree, since, standalone.map(|(_, fingerprint)| fingerprint));
+        let is_unchanged = standalone
+            .is_some_and(|(_, fingerprint)| fingerprint == ClientWrites::fingerprint(tree));
         if is_intact && writes.is_empty() && (is_unused || is_unchanged) {
             let notes = std::mem::take(&mut self.recovered.notes);
             self.recovered.tree = DataTree::new();
@@ -220,6 +232,7 @@ impl<D: Disk> Database<D> {
                 return Ok(());
             }
         }
+
         self.upkeep.preserves_files = true;
         if !is_unused {
             self.protected = ProtectedData::Writes(writes);
@@ -301,6 +314,7 @@ pub fn assess<D: Disk>(
     let record = &files.record;
     let has_joined = salvage::stored_epochs(&dirs.disk).1 > Epoch(0) || record.ensemble.is_some();
     findings.extend(files.findings(dirs, settings, last, has_joined));
+
     let facts = StartFacts {
         findings,
         is_member: settings.storage.distributed,
@@ -311,6 +325,7 @@ pub fn assess<D: Disk>(
         trusts_damaged: settings.trusts_damaged,
     };
     let verdict = facts.assess();
+
     DataReport {
         reason: verdict.reason,
         ensemble_id: record.ensemble.clone(),

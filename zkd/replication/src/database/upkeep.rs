@@ -138,9 +138,11 @@ impl Upkeep {
         state: ServerState,
         epoch: Epoch,
     ) -> Option<SnapshotPlan<D>> {
-        let (last, zxid) = (storage.last_logged_zxid(), Zxid::new(epoch, 0));
+        let last = storage.last_logged_zxid();
+        let zxid = Zxid::new(epoch, 0);
         let replayed_logs = storage.take_replayed_log_count();
         let previous_txn = last.min(zxid).max(Zxid::ZERO);
+
         self.preserves_files = false;
         self.epoch_start = Some(EpochStart { zxid, previous_txn });
         self.leader_base = if state == ServerState::Leading {
@@ -148,15 +150,18 @@ impl Upkeep {
         } else {
             Zxid::ZERO
         };
+
         if replayed_logs == 0 {
             self.touch_snapshot(storage.disk());
             return None;
         }
+
         storage.restart_schedule();
         if !matches!(state, ServerState::Standalone | ServerState::Leading) {
             self.is_learner_starting = true;
             return None;
         }
+
         Some(SnapshotPlan {
             // The server keeps being killed before its snapshot is complete. With one more log, the
             // usual purge would destroy the only copy of the data, so writes wait this time.
@@ -245,13 +250,16 @@ impl Upkeep {
     ) {
         let last = storage.last_logged_zxid();
         let tree = server.tree().read();
-        let (zxid, bytes) = (tree.last_processed_zxid(), snapshot_bytes(&tree));
+        let zxid = tree.last_processed_zxid();
+        let bytes = snapshot_bytes(&tree);
         drop(tree);
+
         let last_applied = self.epoch_start.map(|start| start.last_txn_at(zxid));
         let reason = server.data_status().facts().reason;
         if reason.state() == DataState::Incomplete || server.is_diverged() {
             return;
         }
+
         let is_small = bytes <= OPTIONAL_WORK_BYTES_MAX;
         let mut is_spare = false;
         if last_applied == Some(last) && reason == DataReason::Intact {
@@ -272,6 +280,7 @@ impl Upkeep {
                 });
             }
         }
+
         if self.has_disposable_logs
             && last != Zxid::NONE
             && let Some(base) = spare_log::clear(storage.disk())

@@ -323,6 +323,7 @@ impl Election {
         self.phase = ElectionPhase::Looking;
         self.state = ServerState::Looking;
         self.round = self.round.wrapping_add(1);
+
         self.initial = NO_VOTE;
         self.initial.election_epoch = self.round;
         self.own_epoch_and_zxid = (NO_VOTE.peer_epoch, NO_VOTE.zxid);
@@ -333,20 +334,24 @@ impl Election {
                 self.own_epoch_and_zxid = history;
             }
         }
+
         self.received.clear();
         self.out_of_election.clear();
         self.last_replies_to_non_voters.clear();
         self.ready.decided = None;
+
         self.timers.clear();
         self.interval_ms = self.config.notification_interval_min_ms.max(1);
         self.timers
             .set(ElectionTimer::Resend, now + self.interval_ms);
         self.received_count = 0;
+
         let is_candidate = self.initial.has_candidate();
         if let Some(duration_ms) = self.next_stand_back_ms.take().filter(|_| is_candidate) {
             self.timers.set(ElectionTimer::StandBack, now + duration_ms);
         }
         self.adopt_and_broadcast_vote(self.opening_vote());
+
         let peers = self.peers.iter_mut();
         let earlier = peers.filter_map(|(&sid, peer)| Some((sid, peer.last.take()?)));
         for (from, last) in earlier.collect::<Vec<_>>() {
@@ -358,6 +363,7 @@ impl Election {
                 self.on_notification(now, from, last.notification);
             }
         }
+
         self.try_decide(now);
     }
 
@@ -462,6 +468,7 @@ impl Election {
             self.on_non_voter(now, from, &notification);
             return;
         }
+
         self.on_reachable(from);
         self.track_voters_with_data(from, &notification);
         self.track_fitness(from, &notification);
@@ -472,6 +479,7 @@ impl Election {
             notification: notification.clone(),
             arrived_after_decision: self.phase == ElectionPhase::Decided,
         });
+
         let sender_is_looking = notification.state == ServerState::Looking;
         match self.phase {
             ElectionPhase::New => {}
@@ -580,12 +588,14 @@ impl Election {
         if !self.may_join(notification.vote.leader) {
             return;
         }
+
         let vote = notification.vote;
         let candidate = Ballot {
             vote,
             state: notification.state,
             has_post_3_4_format: notification.version > 0,
         };
+
         let verifier = &self.config.verifier;
         if vote.election_epoch == self.round {
             // Stored as unversioned, as Apache does, so that only the leader id is compared among
@@ -605,6 +615,7 @@ impl Election {
             // The vote that the sender cast while LOOKING is obsolete.
             self.received.remove(from);
         }
+
         self.out_of_election.insert(from, candidate);
         if !self.is_leader_confirmed(&self.out_of_election, &vote) {
             return;
@@ -615,6 +626,7 @@ impl Election {
             }
             self.joined_to_complete_quorum_at = Some(self.now);
         }
+
         self.round = vote.election_epoch;
         self.decide(vote, true);
     }

@@ -157,6 +157,7 @@ impl Notification {
         let leader = ServerId(reader.long("vote leader")?);
         let zxid = Zxid(reader.long("vote zxid")?);
         let election_epoch = reader.long("vote election epoch")?;
+
         let (peer_epoch, version) = match payload.len() {
             28 => (zxid.epoch(), 0),
             40 => (Epoch(reader.long("vote peer epoch")?), 0),
@@ -170,6 +171,7 @@ impl Notification {
         } else {
             None
         };
+
         let state = match state {
             0 => ServerState::Looking,
             1 => ServerState::Following,
@@ -182,6 +184,7 @@ impl Notification {
                 });
             }
         };
+
         Ok(Self {
             state,
             vote: Vote {

@@ -147,12 +147,13 @@ impl Election {
             && self
                 .last_of(leader)
                 .is_some_and(|last| last.is_looking() && !last.notification.vote.is_abstention());
+
         silence.is_suspicious()
             && !self.is_early_election_unsafe(silence)
             && rule.is_quorum(|sid| {
                 let fresh = self
                     .last_of(sid)
-                    .filter(|it| now - it.received_at <= SUSPICION_VALID_MS);
+                    .filter(|last| now - last.received_at <= SUSPICION_VALID_MS);
                 let opposes = fresh.is_some_and(|last| {
                     let Notification { state, vote, .. } = last.notification;
                     match state {

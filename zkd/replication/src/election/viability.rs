@@ -78,6 +78,7 @@ impl Election {
         if self.phase != ElectionPhase::Decided || self.state == ServerState::Leading {
             return false;
         }
+
         let Some(last) = &peer.last else {
             return peer.reach == Reachability::Unreachable;
         };

@@ -124,6 +124,7 @@ impl IdentityExchange {
         let Some((message, theirs)) = packet.data.as_deref().and_then(Identity::split_from) else {
             return true;
         };
+
         let own = self.own.get();
         if own.conflicts_with(&theirs) {
             log::warn!(
@@ -136,13 +137,18 @@ impl IdentityExchange {
             self.actions.push(IdentityAction::Close(link));
             return false;
         }
+
         // A learner's first packet precedes its synchronization, so its id is not adopted yet.
         if packet.kind != packet::REVALIDATE {
-            if let Some(sid) = wire::read_learner_info(packet).ok().and_then(|it| it.sid) {
+            if let Some(sid) = wire::read_learner_info(packet)
+                .ok()
+                .and_then(|info| info.sid)
+            {
                 (self.own.status).record_id_presence(sid, theirs.ensemble.is_some());
             }
             return !message.is_empty();
         }
+
         if !is_from_leader {
             self.reporters.insert(link, theirs.ensemble.clone());
         }
@@ -153,6 +159,7 @@ impl IdentityExchange {
             (Some(_), None) => self.send_identity(link),
             _ => {}
         }
+
         if is_from_leader && !message.is_empty() {
             self.send_identity(link);
         }
@@ -179,6 +186,7 @@ impl IdentityExchange {
         if self.has_ensemble_id {
             return;
         }
+
         self.is_voter = voters.contains(&server.options().server_id);
         let may_lack_voters = self.began_unused;
         let is_any_id_reported = self.reporters.values().any(Option::is_some);
@@ -188,21 +196,25 @@ impl IdentityExchange {
         {
             return;
         }
+
         let Some(leader) = peer.zab_leader() else {
             return;
         };
         if is_any_id_reported && let Some(id) = self.id_of_a_follower(&leader.learners()) {
             return self.adopt_ensemble_id(id);
         }
+
         if has_no_client_changes(&server.tree().read()) {
             return;
         }
         self.began_unused = false;
-        let (learners, me) = (leader.learners(), server.options().server_id);
+
+        let learners = leader.learners();
+        let me = server.options().server_id;
         let is_connected = |sid| sid == me || learners.iter().any(|learner| learner.sid == sid);
         if learners
             .iter()
-            .all(|it| self.reporters.contains_key(&it.link))
+            .all(|learner| self.reporters.contains_key(&learner.link))
             && (may_lack_voters || voters.iter().all(|sid| is_connected(*sid)))
             && let Some(id) = random()
         {

@@ -174,11 +174,13 @@ impl SharedIdentity {
             self.status.record_id_presence(sid, false);
             return false;
         };
+
         let own = self.get();
         if !own.conflicts_with(&theirs) {
             (self.status).record_id_presence(sid, theirs.ensemble.is_some());
             return false;
         }
+
         // A notification starts with the sender's state, and 0 is LOOKING.
         let outcome = if message.starts_with(&[0; 4]) {
             format!("keeping server {sid} out")
@@ -197,6 +199,7 @@ impl SharedIdentity {
             "{outcome}: it belongs to another ensemble ({theirs}) than this server \
              ({own}){explanation}"
         );
+
         self.status.record_other_ensemble(mismatch);
         true
     }

@@ -84,6 +84,7 @@ impl PeerCore {
         let Some(view) = self.parse_view_if_newer(text) else {
             return false;
         };
+
         // A server of another ensemble reaches this port if an address was reused.
         let is_member = |view: &View| view.server(from).is_some();
         let is_related = is_member(&self.config.view)
@@ -93,6 +94,7 @@ impl PeerCore {
             self.on_differing_list(from, text);
             return false;
         }
+
         if is_looking {
             return self.activate(view);
         }
@@ -178,16 +180,19 @@ impl PeerCore {
             version > self.config.view.version(),
             "configuration versions only rise"
         );
+
         let before = std::mem::replace(&mut self.config.view, view);
         let view = &self.config.view;
         if let Some(difference) = describe_voting_difference(before.members(), view.members()) {
             log::info!("the ensemble was reconfigured (version {version:x}): {difference}");
         }
+
         if let Some(election) = &mut self.election {
             election.reconfigure(view);
         }
         self.server
             .set_config_node(view.text().to_string(), version, self.now.wall_ms);
+
         let was_waiting = !std::mem::take(&mut self.conflicts.member_list_conflicts).is_empty();
         let needs_new_round = was_waiting || view.verifier() != before.verifier();
         self.config
@@ -254,30 +259,35 @@ pub(super) fn version_of(text: &str) -> Option<i64> {
 /// Describes the differences in `theirs` that affect how votes are counted, or returns `None` if
 /// there are none.
 fn describe_voting_difference(ours: &Membership, theirs: &Membership) -> Option<String> {
-    let mut found = Vec::new();
+    let mut differences = Vec::new();
     for (id, server) in &ours.servers {
         match theirs.servers.get(id) {
-            None => found.push(format!("server {id} is missing")),
+            None => differences.push(format!("server {id} is missing")),
             Some(other) if other.role != server.role => {
-                let (there, here) = (with_article(other.role), with_article(server.role));
-                found.push(format!("server {id} is {there}, not {here}"));
+                let there = with_article(other.role);
+                let here = with_article(server.role);
+                differences.push(format!("server {id} is {there}, not {here}"));
             }
             Some(_) => {}
         }
     }
+
     let extra = theirs.servers.keys();
     let extra = extra.filter(|id| !ours.servers.contains_key(*id));
-    found.extend(extra.map(|id| format!("server {id} is added")));
+    differences.extend(extra.map(|id| format!("server {id} is added")));
+
     if ours.groups != theirs.groups {
-        found.push("the groups differ".to_owned());
+        differences.push("the groups differ".to_owned());
     }
     for id in ours.voters().intersection(&theirs.voters()) {
-        let (here, there) = (ours.weight(*id), theirs.weight(*id));
+        let here = ours.weight(*id);
+        let there = theirs.weight(*id);
         if here != there {
-            found.push(format!("the weight of server {id} is {there}, not {here}"));
+            differences.push(format!("the weight of server {id} is {there}, not {here}"));
         }
     }
-    (!found.is_empty()).then(|| found.join(", "))
+
+    (!differences.is_empty()).then(|| differences.join(", "))
 }
 
 fn with_article(role: impl ToString) -> String {

@@ -197,6 +197,7 @@ impl PeerCore {
         let epoch = leader.epoch();
         self.record_voter_ahead(sid, leader);
         let may_join = accepted <= EPOCH_TO_EXCEED_MAX && self.is_not_ahead_of_quorum(sid, leader);
+
         // Any voter can win the election, not only the one that asks for it.
         let mut voters = self.config.view.verifier().voters().iter().copied();
         let possibly_ahead = voters.find(|&voter| {
@@ -206,6 +207,7 @@ impl PeerCore {
         if is_election_safe {
             self.conflicts.epoch_to_exceed = self.conflicts.epoch_to_exceed.max(accepted);
         }
+
         if leader.is_over() {
             return;
         }
@@ -214,6 +216,7 @@ impl PeerCore {
                 "server {sid} has accepted epoch {accepted}, which is later than {epoch}"
             ));
         }
+
         // A voter that has adopted another server's vote reports that server's history.
         let candidate = self.looking_vote_of(sid).map(|vote| vote.leader);
         let other = possibly_ahead.filter(|_| may_join).or(candidate);
@@ -234,17 +237,20 @@ impl PeerCore {
         let epoch = leader.epoch();
         let voters = election.voters_beyond_epoch(epoch, |sid| leader.has_later_epoch(sid));
         let Some(sid) = voters.first() else { return };
+
         let is_recent_follower =
             |sid| leader.is_recent_follower(sid) || planted::is(Planted::YieldsToAnyEpoch);
         let is_election_safe = voters
             .iter()
             .all(|&sid| is_recent_follower(sid) || self.is_not_ahead_of_quorum(sid, leader));
+
         // Only a recent follower shows that the later epoch is new. Without one, the silent
         // followers may merely be paused, and count until their connections close.
         let limit_ms = match self.server.options().modes.leader_timeout_ms {
             ms @ 1.. if voters.iter().any(|&sid| is_recent_follower(sid)) => ms.into(),
             _ => u64::MAX,
         };
+
         if is_election_safe
             && !leader.is_over()
             && !leader.has_responsive_quorum(self.now.instant, limit_ms)
@@ -319,6 +325,7 @@ impl PeerCore {
         if let Some(verdict) = self.conflicts.tree_verdict.take() {
             return self.on_tree_rejected(leader, verdict, history);
         }
+
         let me = self.server.options().server_id;
         let conflicts = &mut self.conflicts;
         let is_observer = self.config.view.is_observer(me);
@@ -326,12 +333,14 @@ impl PeerCore {
             conflicts.rejections = 0;
             return;
         }
+
         conflicts.rejections = conflicts.rejections.saturating_add(1);
         if conflicts.rejections >= REJECTIONS_BEFORE_PAUSE
             && let Some(election) = &mut self.election
         {
             election.avoid_leader(self.now.instant);
         }
+
         let Some(epoch) = offered else { return };
         let tree = self.server.tree().read();
         let is_unused =
@@ -341,6 +350,7 @@ impl PeerCore {
             true => assess_leader_epoch(epoch, history.current_epoch, is_unused),
             false => LeaderVerdict::Compatible,
         };
+
         // One rejection may come from an Apache leader that has just been deposed.
         if verdict == LeaderVerdict::YieldToLeader
             && conflicts.rejections >= REJECTIONS_BEFORE_PAUSE
@@ -389,6 +399,7 @@ impl PeerCore {
             self.store_epochs([Write::AcceptedEpoch(epoch), Write::CurrentEpoch(epoch)]);
             return self.conflicts.end_quarantine();
         }
+
         self.conflicts.quarantined_at = Some(history.last_zxid);
         let advice = match self.config.view.is_observer(me) {
             true => OBSERVER_REMEDY.to_owned(),

@@ -66,6 +66,7 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         events,
         exit,
     } = ready;
+
     if let Some(views) = view {
         driver.adopt_and_store_views(*views);
     }
@@ -73,6 +74,7 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         driver.control(control);
     }
     driver.send_all(send);
+
     for batch in batches {
         let WriteBatch {
             write,
@@ -87,11 +89,13 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         awaiting.push_back((mark, send_after_write));
         driver.store(write, mark);
     }
+
     driver.deliver(&deliver);
     driver.replay(&replay);
     if let Some(serving) = serve {
         driver.serve(serving);
     }
+
     for event in events {
         driver.report(event);
     }

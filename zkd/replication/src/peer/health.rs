@@ -111,17 +111,21 @@ impl PeerCore {
 
     /// Runs the checks if they are due. `leader` is this server's leadership, if it has one.
     pub(super) fn on_health_timeout(&mut self, leader: Option<&mut Leader>) {
-        let (now, health) = (self.now.instant, &mut self.health);
+        let now = self.now.instant;
+        let health = &mut self.health;
         if health.check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
+
         let age_ms = health.batches.front().map_or(0, |&(_, since)| now - since);
         health.disk_wait_ms = (health.disk_wait_ms + CHECK_INTERVAL_MS).min(age_ms);
         if leader.is_some() || !health.batches.is_empty() {
             health.schedule_check(now);
         }
+
         let wait_ms = self.health.disk_wait_ms;
         self.report_own(Problem::DiskStalled, wait_ms >= DISK_STALL_MS);
+
         if let Some(leader) = leader {
             self.check_learners(leader);
             if age_ms == 0 || leader.are_all_disks_busy() {
@@ -130,6 +134,7 @@ impl PeerCore {
             if wait_ms >= DISK_SLOW_MS && !leader.is_in_discovery() {
                 leader.sync_waiting_learners_from_memory();
             }
+
             if leader.is_established() {
                 self.transfer_if_disk_is_stalled(leader);
             } else {
@@ -145,15 +150,18 @@ impl PeerCore {
     }
 
     fn check_learners(&mut self, leader: &mut Leader) {
-        let (now, me) = (self.now.instant, self.server.options().server_id);
+        let now = self.now.instant;
+        let me = self.server.options().server_id;
         let learners: Vec<_> = leader.learner_health().collect();
         let is_probe_due = self.health.probe_at <= now;
         if is_probe_due {
             self.health.probe_at = now + PORT_PROBE_INTERVAL_MS;
         }
+
         for learner in &learners {
-            let (sid, heartbeat) = (learner.sid, learner.heartbeat);
-            let is_disk_stalled = heartbeat.is_some_and(|it| it.is_disk_stalled);
+            let sid = learner.sid;
+            let heartbeat = learner.heartbeat;
+            let is_disk_stalled = heartbeat.is_some_and(|heartbeat| heartbeat.is_disk_stalled);
             self.report(Problem::DiskStalled, sid, is_disk_stalled, None);
             self.report(Problem::Lagging, sid, learner.is_lagging, None);
             if is_probe_due && heartbeat.is_some() && self.config.view.may_lead(sid) {
@@ -161,11 +169,13 @@ impl PeerCore {
                 self.out.control.push(DriverCommand::ProbePorts(sid));
             }
         }
+
         self.settle_probes(|sid| {
             let mut learners = learners.iter();
-            learners.any(|it| it.sid == sid && it.silence_ms <= SUSPICION_VALID_MS)
+            learners.any(|learner| learner.sid == sid && learner.silence_ms <= SUSPICION_VALID_MS)
         });
-        self.forget_problems(|sid| sid != me && learners.iter().all(|it| it.sid != sid));
+        self.forget_problems(|sid| sid != me && learners.iter().all(|learner| learner.sid != sid));
+
         self.server
             .leases()
             .set_grace_ms(leader.common_grace().ms().into());
@@ -207,13 +217,20 @@ impl PeerCore {
         if self.is_outdated() {
             return Some("the ensemble was reconfigured");
         }
-        let (limit_ms, is_restoring) = (self.attempt_limit_ms(), self.is_restore_pending());
+
+        let limit_ms = self.attempt_limit_ms();
+        let is_restoring = self.is_restore_pending();
         // Voters with equally slow disks respond late, but shortly after each other.
         // Half of the limit leaves time for the next attempt.
         let is_stuck = self.now.instant - leader.progress_at >= limit_ms / 2;
         let election = self.election.as_mut()?;
         election.forget_unfit_voters(|sid| leader.is_learner_synced(sid));
-        let joined = leader.learners().iter().map(|it| it.sid).collect();
+        let joined = leader
+            .learners()
+            .iter()
+            .map(|learner| learner.sid)
+            .collect();
+
         if election.cannot_gather_quorum(&joined) {
             return Some("too many voters follow or vote for another server");
         }
@@ -223,6 +240,7 @@ impl PeerCore {
         if is_stuck && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid)) {
             return Some("no quorum has joined in time, and other voters are waiting");
         }
+
         // An epoch takes two fsyncs. One of them may exceed the limit, or only their sum.
         let is_too_slow = leader.waits_only_for_own_disk()
             && (is_stuck && self.health.disk_wait_ms >= limit_ms
@@ -275,19 +293,23 @@ impl PeerCore {
         if problems.contains(&(problem, sid)) == is_present {
             return;
         }
+
         problems.retain(|known| *known != (problem, sid));
         problems.extend(is_present.then_some((problem, sid)));
         self.server.metrics().problems.set(problem, sid, is_present);
+
         let subject = match sid == self.server.options().server_id {
             true => "this server".to_owned(),
             false => format!("server {sid}"),
         };
         let cause = error.or_else(|| {
-            let at = self.config.view.server(sid)?.addresses.first()?;
-            let (quorum, election) = (at.quorum_port, at.election_port);
-            Some(format!("{}, ports {quorum} and {election}", at.host))
+            let address = self.config.view.server(sid)?.addresses.first()?;
+            let quorum = address.quorum_port;
+            let election = address.election_port;
+            Some(format!("{}, ports {quorum} and {election}", address.host))
         });
         let cause = cause.map_or(String::new(), |cause| format!(" ({cause})"));
+
         match problem {
             _ if !is_present => info!("{subject} has recovered ({})", problem.metric_name()),
             Problem::DiskStalled => warn!(

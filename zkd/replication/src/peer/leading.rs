@@ -62,8 +62,9 @@ impl Leading {
     pub(super) fn new(core: &mut PeerCore, history: History, waiting: EarlyLearners) -> Self {
         core.drop_unlogged_view(&history);
         core.apply_tail();
+
         let config = &core.config;
-        let leader = LeaderConfig {
+        let zab_config = LeaderConfig {
             my_id: config.my_id.expect("a leader is a member of an ensemble"),
             tick_time_ms: config.tick_time_ms,
             init_limit: config.init_limit,
@@ -77,21 +78,24 @@ impl Leading {
             epoch_txns_max: config.epoch_txns_max,
             observer_syncs_max: [config.load.diff_syncs_max, config.load.snap_syncs_max],
         };
+
         let now = core.now.instant;
-        let mut zab = Leader::new(leader, history, core.next_batch, now);
+        let mut zab = Leader::new(zab_config, history, core.next_batch, now);
         zab.limits = core.limits;
         zab.grace = core.grace();
         core.health.schedule_check(now);
         (core.health.attempt_began_at, core.health.own_disk_delay_ms) = (now, 0);
         zab.admit_learners_up_to_version(core.static_list_peer_version());
         zab.propose_epoch_above(core.conflicts.epoch_to_exceed);
-        for (link, first) in waiting {
+
+        for (link, first_packet) in waiting {
             zab.step(now, LeaderInput::Connected(link));
-            if let Some(packet) = first {
+            if let Some(packet) = first_packet {
                 zab.step(now, LeaderInput::Packet(link, packet));
             }
         }
         zab.step(now, LeaderInput::Oracle(core.has_oracle_grant));
+
         Self {
             zab,
             source: TxnSource::new(core, core.grace().ms()),
@@ -196,19 +200,23 @@ impl Leading {
         {
             self.zab.resign(reason);
         }
+
         // The outcome depends on the tree, which must have the whole history.
         if core.out.replay.is_empty() {
             core.resolve_conflicts(&mut self.zab);
         }
+
         loop {
             self.drain_backlog(core);
             self.send_responses(core);
+
             let ready = self.zab.ready();
             core.log_zab_output(&ready.notes, &ready.warnings, ready.events);
             core.close_learners(ready.close);
             if let Some(reason) = ready.failed {
                 return (self.end_leadership(core, &reason), true);
             }
+
             for read in ready.read {
                 core.read_txns(read, self.diff_bytes_max(core, read.link));
             }
@@ -218,6 +226,7 @@ impl Leading {
             core.send_and_write(ready.send, batch, |(link, out)| {
                 Envelope::Learner(link, out)
             });
+
             // Interleave `sync` completions with commits, so that a session's `sync` gets its
             // response before the session's next write.
             core.out.deliver.reserve(ready.committed.len());
@@ -230,6 +239,7 @@ impl Leading {
                     self.commit(core, proposal);
                 }
             }
+
             let can_propose = ready.established || ready.activated.is_some();
             if let Some(view) = ready.activated {
                 core.activate(view);
@@ -242,6 +252,7 @@ impl Leading {
                     .sessions
                     .touch(session, timeout_ms, core.now.instant);
             }
+
             if !can_propose {
                 return (Role::Leading(self), false);
             }
@@ -307,20 +318,24 @@ impl Leading {
     /// Ends the leadership and returns the next role. The next leader commits or truncates the
     /// uncommitted proposals.
     fn end_leadership(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
-        let (zab, serving) = (self.zab, self.serving);
+        let zab = self.zab;
+        let serving = self.serving;
         if core.server.is_diverged() {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
+
         let planned = zab.step_down_reason();
         core.health.has_failed_to_lead = !serving && core.record_failed_attempt();
         // Without leases, nothing would disconnect a client before its session expires elsewhere.
         let can_hold = planned.is_some() || core.server.options().modes.session_leases;
-        let resumable = (can_hold && !self.has_timed_out).then(|| zab.epoch());
-        core.leave_role(ServerState::Leading, serving, resumable, reason);
+        let resumable_epoch = (can_hold && !self.has_timed_out).then(|| zab.epoch());
+        core.leave_role(ServerState::Leading, serving, resumable_epoch, reason);
+
         let applied = zab.last_applied();
         let (history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
         core.keep_tail(applied, uncommitted);
+
         match (planned, &mut core.election) {
             (Some(StepDownReason::Deposed(Some(successor))), _)
                 if core.config.next_view.is_none() =>

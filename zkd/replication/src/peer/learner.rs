@@ -109,12 +109,13 @@ impl LearnerRole {
     ) -> Self {
         core.protect_writes_from(leader);
         let requires_snap = core.requires_snap_from(leader, history.last_zxid);
+
         let config = &core.config;
         let kind = match state {
             ServerState::Observing => LearnerKind::Observer,
             _ => LearnerKind::Participant,
         };
-        let learner = LearnerConfig {
+        let zab_config = LearnerConfig {
             my_id: config.my_id.expect("a learner is a member of an ensemble"),
             kind,
             tick_time_ms: config.tick_time_ms,
@@ -124,7 +125,8 @@ impl LearnerRole {
             sync_limit: config.sync_limit,
             config_version: config.view.version(),
         };
-        let mut zab = Learner::new(learner, history, core.next_batch, core.now.instant);
+
+        let mut zab = Learner::new(zab_config, history, core.next_batch, core.now.instant);
         if let Some(tail) = core.tail.take() {
             zab.resume(tail);
         }
@@ -141,6 +143,7 @@ impl LearnerRole {
         {
             zab.accept_only_snap();
         }
+
         core.health.attempt_began_at = core.now.instant;
         let link = core.allocate_link_id();
         let master = core.next_master(state, leader);
@@ -148,6 +151,7 @@ impl LearnerRole {
             Some(master) => DriverCommand::ConnectMaster(link, master),
             None => DriverCommand::ConnectLeader(link, leader),
         });
+
         Self {
             state,
             leader,
@@ -205,6 +209,7 @@ impl LearnerRole {
         {
             self.silence_while_joining = (now, LeaderSilence::default());
         }
+
         match input {
             Input::LeaderConnected(link) if link == self.link => {
                 self.connected = true;
@@ -377,12 +382,14 @@ impl LearnerRole {
         {
             heartbeat.silence.shorten_to(0);
         }
+
         let link = self.link;
         let address = |packet| Envelope::Leader(link, packet);
         let batch = ready
             .mark
             .map(|id| (id, ready.write, ready.send_after_write));
         core.send_and_write(ready.send, batch, address);
+
         // Interleave `sync` completions with commits, so that a session's `sync` gets its response
         // before the session's next write.
         core.out.deliver.reserve(ready.committed.len());
@@ -395,6 +402,7 @@ impl LearnerRole {
                 self.commit(core, proposal, ready.designated)?;
             }
         }
+
         for (session, valid) in ready.revalidated {
             self.on_revalidated(core, session, valid);
         }
@@ -407,6 +415,7 @@ impl LearnerRole {
                 self.on_lease_response(core, rejected);
             }
         }
+
         if ready.ping {
             self.observers.expire_and_ping_observers(&self.zab);
             let mut touched = std::mem::take(&mut self.observers.touched);
@@ -417,10 +426,12 @@ impl LearnerRole {
             }
             self.zab.send_ping_reply(&touched);
         }
+
         if ready.up_to_date {
             self.start_serving(core);
             self.probe_leader_features(core);
         }
+
         if ready.ping || ready.up_to_date {
             core.send_and_write(self.zab.ready().send, None, address);
         }
@@ -486,35 +497,44 @@ impl LearnerRole {
     /// If memory and disk differ, the database is reloaded first, so that this server never votes
     /// with a history that a restart would lose.
     fn leave_leader(self: Box<Self>, core: &mut PeerCore, reason: &str) -> Role {
-        let (state, leader, zab, unsettled) =
-            (self.state, self.leader, self.zab, self.disk_mismatch);
+        let state = self.state;
+        let leader = self.leader;
+        let zab = self.zab;
+        let disk_mismatch = self.disk_mismatch;
+
         let links = [self.link]
             .into_iter()
-            .chain(self.heartbeat.map(|it| it.link));
+            .chain(self.heartbeat.map(|heartbeat| heartbeat.link));
         core.out
             .control
             .extend(links.map(DriverCommand::CloseLeader));
         core.close_learners(self.observers.links());
+
         // The leader's snapshot and epoch are durable or queued, and replace the diverged tree. If
         // the server stayed marked as diverged, its newer epoch could leave it without any
         // acceptable candidate.
         let is_copied =
-            zab.received_snapshot() && unsettled != Some(DiskMismatch::SnapshotUnwritten(None));
+            zab.received_snapshot() && disk_mismatch != Some(DiskMismatch::SnapshotUnwritten(None));
         if is_copied && core.defect == HistoryDefect::Content {
             core.defect = HistoryDefect::None;
         }
         if core.server.is_diverged() && core.digest_repair_epoch != Some(zab.epoch()) {
             core.defect = core.defect.max(HistoryDefect::Content);
         }
+
         let can_hold = self.features.records_session_moves && !self.has_timed_out;
-        let resumable = can_hold.then(|| zab.epoch());
-        core.leave_role(state, self.serving, resumable, reason);
+        let resumable_epoch = can_hold.then(|| zab.epoch());
+        core.leave_role(state, self.serving, resumable_epoch, reason);
+
         let must_reload = zab.must_reload();
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
         if !self.connected && core.record_failed_attempt() {
             let now = core.now.instant;
-            core.election.iter_mut().for_each(|it| it.avoid_leader(now));
+            core.election
+                .iter_mut()
+                .for_each(|election| election.avoid_leader(now));
         }
+
         let next_role = if let Some(leader) = self.designated {
             NextRole::Designated(leader)
         } else if zab.should_reconnect() {
@@ -522,13 +542,16 @@ impl LearnerRole {
         } else {
             NextRole::Election(reason.to_owned())
         };
-        let (offered_epoch, applied) = (zab.offered_epoch(), zab.last_applied());
+
+        let offered_epoch = zab.offered_epoch();
+        let applied = zab.last_applied();
         let (mut history, uncommitted, next_batch) = zab.into_history();
         core.next_batch = next_batch;
         if self.connected {
             core.on_leader_connection_ended(leader, offered_epoch, &mut history);
         }
-        match unsettled {
+
+        match disk_mismatch {
             // Go on only if the disk matches memory. Transactions applied after a TRUNC or SNAP
             // are not durable until NEWLEADER is acknowledged.
             None if !must_reload => {

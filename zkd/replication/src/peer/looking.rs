@@ -196,17 +196,21 @@ impl PeerCore {
             history.current_epoch <= history.accepted_epoch,
             "an epoch is accepted before it is current"
         );
+
         self.forget_newer_versions();
         let history = self.history_to_advertise(history);
         self.set_finalize_wait_for_history(&history);
         self.stand_back_if_unfit();
+
         let participation = self.conflicts.participation();
         let election = self.election.as_mut();
         let election = election.expect("only members of an ensemble look for a leader");
         election.set_oracle_grant(&self.config.view, self.has_oracle_grant);
         election.set_next_view(self.config.next_view.as_ref());
         election.set_excluded(participation == Participation::Excluded);
-        let (mut last_zxid, epoch) = (history.last_zxid, history.current_epoch);
+
+        let mut last_zxid = history.last_zxid;
+        let epoch = history.current_epoch;
         if participation != Participation::Full {
             last_zxid = Zxid::NONE;
         }
@@ -219,6 +223,7 @@ impl PeerCore {
             state: ServerState::Looking,
             reason,
         });
+
         let may_read = self.server.options().modes.read_only
             && self.defect == HistoryDefect::None
             && last_zxid != Zxid::NONE;
@@ -244,14 +249,16 @@ impl PeerCore {
             reason: reason.to_owned(),
         });
         (self.out.serve, self.awaits_first_commit) = (None, false);
+
         let me = self.server.options().server_id;
         self.forget_problems(|sid| sid != me);
         self.report_own(Problem::Lagging, false);
+
         if was_serving {
             self.health.failed_attempts = 0;
             self.election
                 .iter_mut()
-                .for_each(|it| it.forget_unfit_voters(|_| true));
+                .for_each(|election| election.forget_unfit_voters(|_| true));
             self.stop_serving(resumable_epoch);
             self.out.events.push(PeerEvent::NotServing {
                 reason: reason.to_owned(),

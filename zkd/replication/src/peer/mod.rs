@@ -604,6 +604,7 @@ impl QuorumPeer {
         if let Input::Wrote(batch) = input {
             self.core.health.on_durable(batch);
         }
+
         match input {
             Input::Election(input) => self.on_election(input),
             Input::Timeout => self.on_timeout(),
@@ -681,7 +682,8 @@ impl QuorumPeer {
     /// Passes an input to the election. A notification's configuration is handled first, so that
     /// its vote is counted under the newest member list.
     fn on_election(&mut self, input: election::Input) {
-        let (now, mut suspecting) = (self.core.now.instant, None);
+        let now = self.core.now.instant;
+        let mut suspecting = None;
         if let election::Input::Notification { from, notification } = &input {
             suspecting = notification.is_suspicion().then_some(*from);
             if let Some(text) = &notification.config {
@@ -695,16 +697,19 @@ impl QuorumPeer {
                 return;
             }
         }
+
         let Some(election) = &mut self.core.election else {
             return;
         };
         election.step(now, input);
+
         if let Role::Learner(role) = &mut self.role {
             if election.is_elected_leader_gone() {
                 role.abandon_if_elected_leader_gone(now);
             }
             role.leave_if_leader_is_opposed(&mut self.core, suspecting);
         }
+
         self.end_quarantine_if_peers_empty();
     }
 

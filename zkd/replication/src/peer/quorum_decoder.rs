@@ -163,6 +163,7 @@ impl LinkDecoder {
         let Some(loading) = &mut self.snapshot else {
             return Ok(None);
         };
+
         if loading.tree.is_none() {
             let progress = loading.loader.feed(&self.buffer)?;
             self.buffer.advance(progress.consumed);
@@ -172,6 +173,7 @@ impl LinkDecoder {
             let loader = std::mem::take(&mut loading.loader);
             loading.tree = Some(Box::new(loader.finish()?));
         }
+
         let length = 4 + SNAPSHOT_SIGNATURE.len();
         if self.buffer.len() < length {
             return Ok(None);
@@ -184,6 +186,7 @@ impl LinkDecoder {
             });
         }
         self.buffer.advance(length);
+
         let IncomingSnapshot { zxid, tree, .. } =
             self.snapshot.take().expect("a snapshot is being read");
         let tree = tree.expect("the body was complete before the signature was read");

@@ -37,8 +37,10 @@ impl QuorumPeer {
         core.now = now;
         let (tree, state) = RecoveredState::split(recovered);
         let history = state.into_history(core.config.commit_log_count);
+
         // Txns that wait to be applied belong to the old tree.
         core.out.deliver.clear();
+
         core.restore = Some(RestoreState::Pending);
         self.role = match std::mem::replace(&mut self.role, Role::Changing) {
             Role::Standalone(_) => {

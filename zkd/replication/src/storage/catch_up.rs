@@ -54,11 +54,18 @@ impl CatchUpReader {
         bytes_max: u64,
     ) -> Result<Option<Vec<(Zxid, Bytes)>>, StorageError> {
         let mut logs = LogReader::new(disk, after)?;
-        if let Some(index) = self.resume_points.iter().position(|at| at.zxid == after) {
-            let at = self.resume_points.remove(index).expect("it was found");
-            logs.skip_to(&at.file, at.offset)?;
+        if let Some(index) = self
+            .resume_points
+            .iter()
+            .position(|point| point.zxid == after)
+        {
+            let point = self.resume_points.remove(index).expect("it was found");
+            logs.skip_to(&point.file, point.offset)?;
         }
-        let (mut chunk, mut bytes, mut last) = (Vec::new(), 0, after);
+
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+        let mut last = after;
         // The file that holds `last`; `None` if `after` was not found.
         let mut file_of_last = None::<String>;
         while last < until && (bytes < self.chunk_bytes || bytes_max < u64::MAX) {
@@ -66,7 +73,9 @@ impl CatchUpReader {
                 // An observer master may not have logged the end of the range yet.
                 return Ok(Some(chunk).filter(|chunk| bytes_max == u64::MAX && !chunk.is_empty()));
             };
-            let (zxid, file) = (record.zxid, logs.file());
+
+            let zxid = record.zxid;
+            let file = logs.file();
             let is_same_file = file_of_last.as_deref() == Some(file);
             if zxid == last && !is_same_file {
                 file_of_last = Some(file.to_owned());
@@ -74,6 +83,7 @@ impl CatchUpReader {
             if zxid <= last {
                 continue;
             }
+
             let is_proven = match logs.current_marker().map(|marker| marker.prev_zxid) {
                 _ if zxid.epoch() == last.epoch() => true,
                 Some(before) => {
@@ -86,6 +96,7 @@ impl CatchUpReader {
             if !is_proven || !continues_history(zxid, last) || zxid > until || bytes > bytes_max {
                 return Ok(None);
             }
+
             last = zxid;
             if !is_same_file {
                 file_of_last = Some(file.to_owned());

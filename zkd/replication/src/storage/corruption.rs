@@ -84,6 +84,7 @@ pub(super) fn classify_tail(
     else {
         return classify_by_content(file, size, offset, length);
     };
+
     if offset < end {
         return Ok(if offset >= batch && is_zero(file, end - 1, end)? {
             TailKind::Torn
@@ -95,6 +96,7 @@ pub(super) fn classify_tail(
             ))
         });
     }
+
     let kind = classify_by_content(file, size, offset, length)?;
     if kind == TailKind::Torn
         && let Some(next) = find_next_valid_record(file, offset + BATCH_MAX, size)?
@@ -128,6 +130,7 @@ fn classify_by_content(
             "a record length of {length}; expected 1 or more, or 0 at the end"
         )));
     };
+
     if has_single_bit_flip(file, size, offset, length)? {
         return Ok(TailKind::Corrupt(
             "a record with a single flipped bit".to_owned(),
@@ -136,6 +139,7 @@ fn classify_by_content(
     if count == 0 {
         return classify_zero_length(file, size, offset);
     }
+
     let end = offset + count + RECORD_FRAMING_LEN as u64;
     let next = find_next_valid_record(file, offset + 1, size)?;
     // Records never overlap, so a valid record inside this one means that the length is corrupt. A
@@ -144,6 +148,7 @@ fn classify_by_content(
     if !overlaps && has_all_zero_sector(file, size, offset, end)? {
         return Ok(TailKind::Torn);
     }
+
     if let Some(next) = next {
         let what = if end > size {
             format!("a record of {count} bytes, which would extend past the end of the file")
@@ -154,6 +159,7 @@ fn classify_by_content(
             "{what}, followed by valid records from offset {next}"
         )));
     }
+
     if end <= size && byte_at(file, end - 1)? == END_OF_RECORD {
         return Ok(TailKind::Corrupt(
             "a record that is complete but has a wrong checksum".to_owned(),
@@ -171,11 +177,13 @@ fn has_single_bit_flip(
     offset: u64,
     length: i32,
 ) -> io::Result<bool> {
+    // Try each bit of the length field, except the sign.
     for bit in 0..31 {
         if valid_record_zxid_at(file, size, offset, length ^ 1 << bit)?.is_some() {
             return Ok(true);
         }
     }
+
     let count = usize::try_from(length).unwrap_or(0);
     if !(TXN_MIN..=BIT_FLIP_SEARCH_TXN_BYTES_MAX).contains(&count) {
         return Ok(false);
@@ -184,6 +192,7 @@ fn has_single_bit_flip(
     if read_full(file, offset, &mut record)? < record.len() {
         return Ok(false);
     }
+
     let sum = u64::from_be_bytes(record[..8].try_into().expect("the slice has 8 bytes"));
     let txn = &record[12..12 + count];
     let found = simd_adler32::adler32(&txn);
@@ -289,6 +298,7 @@ pub(super) fn find_next_valid_record(
         let Some(last) = count.checked_sub(RECORD_FRAMING_LEN) else {
             return Ok(None);
         };
+
         let mut at = 0;
         while at <= last {
             // Skip runs of zeros, which are common after a torn write: a record's length field is
@@ -300,6 +310,7 @@ pub(super) fn find_next_valid_record(
             if at > last {
                 break;
             }
+
             let head = &window[at..at + 12];
             let length = i32::from_be_bytes(head[8..12].try_into().expect("the slice has 4 bytes"));
             let plausible = head[..4] == [0; 4]

@@ -236,6 +236,7 @@ impl RealDisk {
         autocreate: bool,
     ) -> Result<Self, StorageError> {
         let snap = OpenDir::open(&data_dir.join(VERSION_DIR), autocreate)?;
+
         let log_path = data_log_dir.join(VERSION_DIR);
         if autocreate {
             create_dir(&log_path)?;
@@ -248,6 +249,7 @@ impl RealDisk {
         if let Some(log) = &log {
             Self::reject_misplaced_files(&snap.path, &log.path)?;
         }
+
         Ok(Self {
             dirs: Arc::new(RealDirs {
                 snap,

@@ -32,6 +32,7 @@ pub(super) fn store<D: Disk>(disk: &D, name: &str, epoch: Epoch) -> Result<(), S
             .map_err(|e| failed("write", name, e))?;
         file.sync().map_err(|e| failed("fsync", name, e))
     };
+
     let existing = disk.own(Dir::Snap, name).and_then(|()| {
         let file = disk.open(Dir::Snap, name)?;
         Ok((file.size()?, file))
@@ -41,6 +42,7 @@ pub(super) fn store<D: Disk>(disk: &D, name: &str, epoch: Epoch) -> Result<(), S
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed("open", name, e)),
         _ => {}
     }
+
     let tmp = format!("{name}{TMP_SUFFIX}");
     let file = disk.create(Dir::Snap, &tmp);
     write(file.map_err(|e| failed("create", &tmp, e))?, &tmp)?;
@@ -139,6 +141,7 @@ pub(super) fn read_epochs<D: Disk>(
     let history_epoch = Epoch(last.epoch().0.max(0));
     let mut current = load(disk, CURRENT)?.unwrap_or(history_epoch);
     let stored_accepted = load(disk, ACCEPTED)?;
+
     if history_epoch > current {
         match load(disk, &format!("{CURRENT}{TMP_SUFFIX}")) {
             Ok(Some(epoch)) if epoch >= history_epoch => {
@@ -168,6 +171,7 @@ pub(super) fn read_epochs<D: Disk>(
             }
         }
     }
+
     let accepted = stored_accepted.unwrap_or(history_epoch.max(current));
     if accepted < current {
         return Err(StorageError::Epoch {

@@ -133,12 +133,14 @@ impl FaultyDisk {
     /// Simulates a power loss. `prng` decides which unsynced data survives.
     pub fn simulate_power_loss(&self, prng: &mut Prng) {
         let mut state = self.state.lock();
+
         // Half of the crashes keep or lose all unsynced data; the other half tear it.
         let keep_all = prng.one_in(4);
         let lose_all = prng.one_in(3);
         for inode in state.inodes.values_mut() {
             inode.simulate_power_loss(prng, keep_all, lose_all);
         }
+
         let changes = std::mem::take(&mut state.unsynced_names).into_iter();
         let changes: Vec<_> = changes.flat_map(NameChange::into_steps).collect();
         let mut names = std::mem::take(&mut state.durable_names);
@@ -152,6 +154,7 @@ impl FaultyDisk {
         }
         state.names.clone_from(&names);
         state.durable_names = names;
+
         state.fsyncs_until_failure = None;
         state.failing_fsync_loses_power = false;
         state.free_bytes = None;
@@ -359,6 +362,7 @@ impl DiskState {
             _ if result.is_err() => 0,
             _ => length,
         };
+
         // Zeros may be sparse and need space.
         let old = self.inodes[&inode].visible.get(from..from + count);
         let is_allocated = self.overwrites_in_place && old.is_some_and(|old| !old.contains(&0));

@@ -95,6 +95,7 @@ impl<F: DiskFile> LogFileScanner<F> {
         if self.is_finished {
             return Ok(None);
         }
+
         let item = match self.read_next() {
             Ok(ReadOutcome::Record(record)) => match self.gap_before(&record) {
                 Some(gap) => {
@@ -169,6 +170,7 @@ pub fn read_database<D: Disk>(
     until: Option<Zxid>,
 ) -> Result<(DataTree, Vec<RecoveryNote>), StorageError> {
     backup::reject_incomplete(disk)?;
+
     let options = StorageOptions {
         distributed: epoch::has_joined_ensemble(disk)?,
         commit_log_count: 0,
@@ -179,6 +181,7 @@ pub fn read_database<D: Disk>(
         path: disk.path(Dir::Log, ""),
         what,
     };
+
     let history = match (recover::load(disk, &options, until, &mut notes), until) {
         (Err(StorageError::NoSnapshot { .. }), Some(until)) => {
             return Err(layout_error(format!(
@@ -188,6 +191,7 @@ pub fn read_database<D: Disk>(
         }
         (loaded, _) => loaded?,
     };
+
     if let Some(why) = history.integrity_error {
         return Err(StorageError::Untrusted(why));
     }
@@ -199,12 +203,14 @@ pub fn read_database<D: Disk>(
             return Err(StorageError::Untrusted(why.clone()));
         }
     }
+
     if history.snapshot_zxid.is_none() && history.replayed == 0 {
         return Err(layout_error("there is no database here".to_owned()));
     }
     if until.is_none() {
         reject_incomplete_history(disk, &history, &mut notes)?;
     }
+
     match until {
         Some(until) if until != history.last => Err(layout_error(format!(
             "transaction {until} is not in the history; the last one before it is {}",
@@ -228,11 +234,13 @@ fn reject_incomplete_history<D: Disk>(
              --until {last}` to accept the earlier state"
         ),
     };
+
     for note in notes.iter() {
         if let RecoveryNote::Shorter(why) = note {
             return Err(partial(why.to_string()));
         }
     }
+
     // A running server may have finished another snapshot since the history was read.
     let skipped = snapshot::list(disk)?.into_iter().filter(|file| {
         let skipped = disk.path(Dir::Snap, &file.name);
@@ -249,6 +257,7 @@ fn reject_incomplete_history<D: Disk>(
             "a snapshot reaches transaction {reached}, but the logs end at {last}"
         )));
     }
+
     // Copying the files of a running server can yield a log that is shorter than its sync marker
     // records.
     if let Some(log) = history

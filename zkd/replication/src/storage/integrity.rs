@@ -136,6 +136,7 @@ pub(super) fn check_integrity(
     let Some(why) = history.integrity_error.clone() else {
         return Ok(HistoryTrust::Intact);
     };
+
     let facts = StartFacts {
         findings: vec![why.finding()],
         is_member: distributed,
@@ -146,6 +147,7 @@ pub(super) fn check_integrity(
     if !verdict.may_start {
         return Err(StorageError::Untrusted(why));
     }
+
     notes.push(RecoveryNote::Untrusted {
         why,
         told: trust_damaged,
@@ -174,10 +176,10 @@ pub(super) fn find_lost_tail<D: Disk>(
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<Option<IntegrityError>, StorageError> {
     let newest = scanned_logs.last();
-    let truncated = newest
+    let is_truncated = newest
         .filter(|log| {
             log.marker
-                .is_none_or(|synced| synced.last_fsynced_zxid > last)
+                .is_none_or(|marker| marker.last_fsynced_zxid > last)
         })
         .is_some_and(|log| {
             distributed
@@ -185,9 +187,10 @@ pub(super) fn find_lost_tail<D: Disk>(
                 && log.last_zxid_and_offset.is_some()
                 && base == Some(last)
         });
-    if truncated || base.is_none() {
+    if is_truncated || base.is_none() {
         return Ok(None);
     }
+
     let marker = newest.and_then(|log| log.marker);
     if let (Some(log), Some(marker)) = (newest, marker)
         && log.ending == LogEnding::EndsBeforeFsyncedOffset
@@ -200,6 +203,7 @@ pub(super) fn find_lost_tail<D: Disk>(
             synced: marker.last_fsynced_zxid,
         }));
     }
+
     let mut missing = Vec::new();
     let mut losses = Vec::new();
     for log in sync_marker::missing_logs(disk)? {
@@ -215,6 +219,7 @@ pub(super) fn find_lost_tail<D: Disk>(
             missing.push(log);
         }
     }
+
     // A standalone server whose remaining logs have no valid marker assumes a restore. An ensemble
     // member needs evidence, because its vote could otherwise discard acknowledged writes.
     let is_restore = missing.is_empty()

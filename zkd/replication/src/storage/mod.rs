@@ -218,10 +218,12 @@ impl<D: Disk> Storage<D> {
             trust_damaged,
             &mut notes,
         )?;
+
         if trust == HistoryTrust::Distrusted && options.force_sync {
             sync_marker::fsync_all(&disk)?;
         }
         recover::repair_torn_logs(&disk, &history.scanned_logs, options.force_sync, &mut notes)?;
+
         if history.snapshot_zxid.is_none() && history.replayed > 0 {
             // `snapshot.trust.empty`: store the empty tree that the logs were replayed on, so that
             // the next start does not need the setting. A snapshot of the result could contain
@@ -232,9 +234,11 @@ impl<D: Disk> Storage<D> {
             // Snapshot the accepted state, so that the next start does not replay the bad part.
             snapshot::write_tree(&disk, &history.tree, history.last, &options)?;
         }
+
         if options.force_sync || trust == HistoryTrust::TrustedByOverride {
             recover::fsync_recovered_logs(&disk, &history.scanned_logs, trust)?;
         }
+
         let mut last = history.last;
         if trust != HistoryTrust::Distrusted
             && history.snapshot_zxid.is_none()
@@ -253,14 +257,17 @@ impl<D: Disk> Storage<D> {
                 });
             }
         }
+
         let (accepted, current) = if options.distributed {
             epoch::recover_epochs(&disk, last, &mut notes)?
         } else {
             let epoch = Epoch(last.epoch().0.max(0));
             (epoch, epoch)
         };
+
         remove_tmp(&disk, &mut notes)?;
         backup::mark_in_use(&disk)?;
+
         let mut storage = Self::new(disk, options, last, (accepted, current));
         storage.accepts_damaged_history = trust_damaged;
         storage.replayed_log_count = history.replayed_log_count();
@@ -625,6 +632,7 @@ pub fn txns_between<D: Disk>(
     let mut txns: Vec<(Zxid, Bytes)> = Vec::new();
     let mut last = None;
     let mut bytes = 0;
+
     while last != Some(until) {
         let Some(record) = logs.next_record()? else {
             return Ok(None);
@@ -678,6 +686,7 @@ pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
         }
         Ok(total)
     };
+
     Ok((
         total_size(Dir::Snap, |name| name.starts_with("snapshot."))?,
         total_size(Dir::Log, |name| name.starts_with("log."))?,

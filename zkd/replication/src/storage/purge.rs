@@ -58,11 +58,14 @@ pub fn purgeable<D: Disk>(
     let Some(oldest) = oldest else {
         return Ok(Vec::new());
     };
+
+    // The last log that starts at or before the oldest kept snapshot may extend beyond it.
     let logs = txn_log::list(disk)?;
     let first_needed = logs
         .iter()
         .rposition(|(first, _)| *first <= oldest)
         .unwrap_or(0);
+
     let old_logs = logs[..first_needed]
         .iter()
         .map(|(_, name)| (Dir::Log, name.clone()));

@@ -147,6 +147,7 @@ pub(super) fn load_in_mode<D: Disk>(
         Err(error) if mode != ReadMode::Strict && error.is_damage() => (None, Some(error)),
         loaded => (loaded?, None),
     };
+
     let base = loaded.as_ref().map(|(tree, _)| tree.last_processed_zxid());
     let (tree, fuzzy_until) = loaded.unwrap_or_else(|| (DataTree::new(), None));
     let replay = Replay {
@@ -177,12 +178,13 @@ fn load_snapshot<D: Disk>(
     mode: ReadMode,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<Option<(DataTree, Option<Zxid>)>, StorageError> {
-    let mut last_error = None;
+    let mut newest_error = None;
     let mut only_empty = true;
     let files = snapshot::list(disk)?;
     let files = files
         .iter()
         .filter(|file| until.is_none_or(|until| file.zxid <= until));
+
     for file in files.take(SNAPSHOT_ATTEMPTS_MAX) {
         let path = disk.path(Dir::Snap, &file.name);
         let why = match snapshot::find_defect(disk, &file.name) {
@@ -205,11 +207,13 @@ fn load_snapshot<D: Disk>(
                 Err(e) => e.to_string(),
             },
         };
+
         only_empty &= file.zxid == Zxid::ZERO;
-        last_error.get_or_insert_with(|| format!("{}: {why}", path.display()));
+        newest_error.get_or_insert_with(|| format!("{}: {why}", path.display()));
         notes.push(RecoveryNote::SnapshotSkipped { path, why });
     }
-    match last_error {
+
+    match newest_error {
         // An unreadable snapshot at zxid 0 is harmless: it held an empty tree, and a crash during
         // the first start can leave it.
         Some(why) if !only_empty => Err(StorageError::NoSnapshot {
@@ -295,6 +299,7 @@ impl Replay {
             }
             point => point?,
         };
+
         let scanned_logs = logs.into_scanned();
         self.report_findings(notes);
         if self.integrity_error.is_none() && truncate_at.is_none() {
@@ -307,6 +312,7 @@ impl Replay {
                 notes,
             )?;
         }
+
         // Copy each transaction, so that it does not keep its whole read chunk alive.
         let copy = |(zxid, txn): (Zxid, Bytes)| (zxid, Bytes::copy_from_slice(&txn));
         Ok(ReplayedHistory {
@@ -341,12 +347,14 @@ impl Replay {
                     offset: record.offset,
                 }));
             }
+
             if record.zxid <= self.last {
                 self.first_duplicate_and_count
                     .get_or_insert((record.zxid, 0))
                     .1 += 1;
                 continue;
             }
+
             if !continues_history(record.zxid, self.last) {
                 return Err(StorageError::Gap {
                     path: disk.path(Dir::Log, logs.file()),
@@ -355,6 +363,7 @@ impl Replay {
                     last: self.last,
                 });
             }
+
             let marker = logs.current_marker();
             let preceding = marker.map(|marker| marker.prev_zxid);
             if let Some(missing) = preceding.filter(|zxid| *zxid > self.last) {
@@ -364,10 +373,12 @@ impl Replay {
                     missing,
                 });
             }
+
             if self.mode == ReadMode::LogsOnly {
                 (self.last, self.replayed) = (record.zxid, self.replayed + 1);
                 continue;
             }
+
             self.check_skipped_snapshots(disk, logs.file(), record.zxid)?;
             let zkd_epoch = marker.and_then(|marker| marker.zkd_epoch);
             let digest = self.apply(&record, logs.peek_txns()).map_err(|e| {
@@ -427,12 +438,14 @@ impl Replay {
         if self.replayed.is_multiple_of(PREFETCH_TXNS as u64) {
             self.tree.prefetch(upcoming.take(PREFETCH_TXNS));
         }
+
         let txn = TxnRecord::from_bytes(&record.txn)?;
         // Ignore the result: on a fuzzy tree, the znode may already exist or be gone.
         let _applied = self.tree.apply(&txn, &mut ());
         self.last = record.zxid;
         self.replayed += 1;
         self.replayed_bytes += record.txn.len() as u64;
+
         if self.recent_max > 0 {
             self.recent_bytes += record.txn.len();
             self.recent.push_back((record.zxid, record.txn.clone()));
@@ -493,10 +506,11 @@ pub(super) fn repair_torn_logs<D: Disk>(
         let path = disk.path(Dir::Log, &log.name);
         if log
             .marker
-            .is_some_and(|synced| synced.end > log.records_end)
+            .is_some_and(|marker| marker.end > log.records_end)
         {
             sync_marker::remove(disk, &log.name)?;
         }
+
         if log.records_end == 0 {
             disk.remove(Dir::Log, &log.name)
                 .map_err(|e| StorageError::io("remove", &path, e))?;
@@ -510,6 +524,7 @@ pub(super) fn repair_torn_logs<D: Disk>(
             });
         }
     }
+
     if removed && force_sync {
         disk.sync_dir(Dir::Log)
             .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
@@ -537,6 +552,7 @@ pub(super) fn fsync_recovered_logs<D: Disk>(
         disk.sync_dir(Dir::Log)
             .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
     }
+
     let mut prev_zxid = None;
     let mut logs = scanned_logs
         .iter()
@@ -551,6 +567,7 @@ pub(super) fn fsync_recovered_logs<D: Disk>(
         }
         prev_zxid = log.last_zxid_and_offset.map(|(last, _)| last).or(prev_zxid);
     }
+
     for dir in [Dir::Log, Dir::Snap] {
         disk.sync_dir(dir)
             .map_err(|e| StorageError::io("fsync the directory of", &disk.path(dir, ""), e))?;
@@ -579,11 +596,13 @@ fn make_log_durable<D: Disk>(
     let file = disk
         .open(Dir::Log, &log.name)
         .map_err(|e| failed("open", e))?;
+
     let identity = file.identity().map_err(|e| failed("stat", e))?;
-    let known = log.marker.filter(|synced| synced.log_identity == identity);
+    let known = log.marker.filter(|marker| marker.log_identity == identity);
     if !is_newest && known.is_some_and(|marker| marker.end == log.records_end) {
         return Ok(None);
     }
+
     if is_newest && !planted::is(Planted::TailNotRewritten) {
         let from = known.map_or(
             log.records_end.saturating_sub(TAIL_REWRITE_BYTES_MAX),
@@ -592,7 +611,8 @@ fn make_log_durable<D: Disk>(
         rewrite_to_dirty_pages(&file, from, log.records_end).map_err(|e| failed("rewrite", e))?;
     }
     file.sync().map_err(|e| failed("fsync", e))?;
-    let prev_zxid = log.marker.map(|synced| synced.prev_zxid).or(prev_zxid);
+
+    let prev_zxid = log.marker.map(|marker| marker.prev_zxid).or(prev_zxid);
     let prev_zxid = prev_zxid.unwrap_or(Zxid::NONE);
     let (last, record) = log.last_zxid_and_offset.unwrap_or((prev_zxid, 0));
     Ok(Some(SyncMarker {
@@ -696,10 +716,12 @@ pub(super) fn discard_after<D: Disk>(
             .map_err(|e| StorageError::io("remove", &disk.path(dir, name), e))?;
         sync_dir(dir, name)
     };
-    let old_marker = point.map_or(Ok(None), |cut| sync_marker::read(disk, &cut.name))?;
+
+    let old_marker = point.map_or(Ok(None), |point| sync_marker::read(disk, &point.name))?;
     if sync_marker::remove_after(disk, last)? {
         sync_dir(Dir::Log, "")?;
     }
+
     if let Some(point) = point {
         for (_, name) in txn_log::list(disk)?.iter().rev() {
             if *name == point.name {
@@ -716,6 +738,7 @@ pub(super) fn discard_after<D: Disk>(
             }
         }
     }
+
     for file in snapshot::list(disk)? {
         if file.zxid > base {
             remove(Dir::Snap, &file.name)?;

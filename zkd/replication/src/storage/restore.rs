@@ -50,15 +50,18 @@ pub fn rebuild_tree_at<D: Disk>(
         path: disk.path(Dir::Snap, snapshot),
         what,
     };
+
     let mut logs = LogReader::new(disk, begun)?;
     let read = read_snapshot(disk, snapshot)?;
     if let Some((offset, what)) = read.damage {
         return Err(layout_error(format!("corrupt at offset {offset}: {what}")));
     }
+
     let mut tree = read.tree;
-    let mut expected = None;
+    let mut expected_digest = None;
     // The log has no record for `begun` if that is the zxid of a new epoch or of a SNAP.
-    let (mut applied, mut bytes) = (begun, 0);
+    let mut applied = begun;
+    let mut bytes = 0;
     while applied != last {
         let Some(LogRecord { zxid, txn, .. }) = logs.next_record()? else {
             return Ok(None);
@@ -66,20 +69,23 @@ pub fn rebuild_tree_at<D: Disk>(
         if zxid <= applied {
             continue;
         }
+
         bytes += txn.len() as u64 + TXN_OVERHEAD;
         if !continues_history(zxid, applied) || zxid > last || bytes > bytes_max {
             return Ok(None);
         }
         applied = zxid;
+
         let record = TxnRecord::from_bytes(&txn);
         let record = record.map_err(|error| {
             layout_error(format!("failed to decode transaction {zxid}: {error}"))
         })?;
         let _applied = tree.apply(&record, &mut ());
-        expected = record.digest;
+        expected_digest = record.digest;
     }
-    let expected = expected.filter(|digest| digest.version == digest::VERSION);
-    if expected.is_some_and(|digest| digest.tree_digest != tree.digest()) {
+
+    let expected_digest = expected_digest.filter(|digest| digest.version == digest::VERSION);
+    if expected_digest.is_some_and(|digest| digest.tree_digest != tree.digest()) {
         let what = format!(
             "digest mismatch: after replaying the log, the tree differs from the digest in \
              transaction {last}"
@@ -118,14 +124,17 @@ impl<D: Disk> Storage<D> {
             let epoch = highest_epoch.next();
             (Zxid::new(epoch, STANDALONE_RESTORE_COUNTER), epoch, epoch)
         };
+
         tree.set_last_processed_zxid(zxid);
         // Drop the source's member list. Each server fills in its own when it starts to serve.
         tree.set_config_node(b"", 0, 0);
+
         self.sync()?;
         if self.options.distributed && accepted_epoch > self.accepted_epoch {
             self.set_accepted_epoch(accepted_epoch)?;
         }
         self.write_snapshot(&tree)?;
+
         Ok(RecoveredData {
             tree,
             last_zxid: zxid,

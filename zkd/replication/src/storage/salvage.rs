@@ -49,6 +49,7 @@ pub fn read<D: Disk>(
 ) -> Result<ReadableData, StorageError> {
     let mut notes = Vec::new();
     let mut history = recover::load_in_mode(disk, options, None, mode, &mut notes)?;
+
     let has_mismatch = matches!(history.integrity_error, Some(IntegrityError::Digest { .. }))
         || notes
             .iter()
@@ -59,6 +60,7 @@ pub fn read<D: Disk>(
         _ => (lacks_snapshot && has_mismatch).then_some(Zxid::ZERO),
     };
     let mut may_lack_earlier_txns = has_mismatch || lacks_snapshot || gap_after.is_some();
+
     // A gap between two epochs can be replayed. A member must not vote with the zxids after it, or
     // its tree could replace a complete one.
     if gap_after.is_some() && options.distributed && mode == ReadMode::Salvage {
@@ -66,25 +68,28 @@ pub fn read<D: Disk>(
         let before = recover::load_in_mode(disk, options, gap_after, mode, &mut notes)?;
         (history.tree, history.last, may_lack_earlier_txns) = (before.tree, before.last, false);
     }
-    let epochs = epoch::read_epochs(disk, history.last, &mut Vec::new()).err();
+
+    let epoch_error = epoch::read_epochs(disk, history.last, &mut Vec::new()).err();
     let has_corrupt_record = matches!(history.damage, Some(StorageError::Corrupt { .. }));
     let errors = [
         backup::reject_incomplete(disk).err(),
         history.damage,
         history.integrity_error.map(StorageError::Untrusted),
-        epochs.filter(|_| options.distributed),
+        epoch_error.filter(|_| options.distributed),
     ];
     let mut findings: Vec<_> = errors
         .into_iter()
         .flatten()
         .flat_map(StorageError::into_finding)
         .collect();
+
     let has_database = history.snapshot_zxid.is_some() || history.replayed > 0;
     let may_create =
         options.initialize || options.db_autocreate && stored_epochs(disk).0 == Epoch(0);
     if !has_database && !may_create {
         findings.push((DataReason::NoDatabase, String::new()));
     }
+
     Ok(ReadableData {
         tree: history.tree,
         last_zxid: history.last,

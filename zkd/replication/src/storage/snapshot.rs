@@ -209,6 +209,7 @@ impl<D: Disk> SnapshotWriter<D> {
         let file = disk
             .create(Dir::Snap, &tmp)
             .map_err(|e| StorageError::io("create", &tmp_path, e))?;
+
         let mut out = Vec::new();
         let encoder = Encoder::new(compression, &mut out);
         let mut writer = Self {
@@ -223,6 +224,7 @@ impl<D: Disk> SnapshotWriter<D> {
             position: 0,
             fsynced_offset: 0,
         };
+
         writer.write_chunk(&FileHeader::snapshot().to_vec())?;
         Ok(writer)
     }
@@ -309,6 +311,7 @@ impl<D: Disk> SnapshotWriter<D> {
         sync: bool,
     ) -> Result<(), StorageError> {
         self.write_seal()?;
+
         if let Some((zxid, digest)) = digest {
             let mut trailer = Vec::new();
             let mut out = Writer::new(&mut trailer);
@@ -322,6 +325,7 @@ impl<D: Disk> SnapshotWriter<D> {
             self.write_chunk(&last.0.to_be_bytes())?;
             self.write_seal()?;
         }
+
         self.encoder
             .finish(&mut self.out)
             .map_err(|e| StorageError::io("compress", &self.tmp_path, e))?;
@@ -331,6 +335,7 @@ impl<D: Disk> SnapshotWriter<D> {
                 .sync()
                 .map_err(|e| StorageError::io("fsync", &self.tmp_path, e))?;
         }
+
         self.disk
             .rename(Dir::Snap, &self.tmp_name, &self.name)
             .map_err(|e| StorageError::io("rename", &self.tmp_path, e))?;
@@ -377,6 +382,7 @@ pub(super) fn write_tree<D: Disk>(
     let mut writer = SnapshotWriter::begin(disk.clone(), zxid, options.compression)?;
     let mut cursor = SnapshotCursor::new();
     let mut chunk = Vec::new();
+
     loop {
         let done = cursor.next_byte_limited_chunk(tree, &mut chunk, NODES_PER_CHUNK_MAX);
         let mut written = writer.write_chunk(&chunk);
@@ -390,11 +396,13 @@ pub(super) fn write_tree<D: Disk>(
             let _ = writer.abandon();
             return Err(error);
         }
+
         chunk.clear();
         if done {
             break;
         }
     }
+
     // The initial snapshot stores digest 0, meaning "no digest", as in Apache ZooKeeper.
     let digest = if zxid == Zxid::ZERO { 0 } else { tree.digest() };
     let digest = options.digest_enabled.then_some((zxid, digest));

@@ -227,12 +227,14 @@ pub(super) fn is_replaced_by_copies<D: Disk>(
     let identity = |dir, name: &str| {
         identity_of(disk, dir, name).map_err(|e| StorageError::io("open", &disk.path(dir, name), e))
     };
+
     let trailers = missing
         .iter()
         .map(|log| FileIdentityTrailer::read_unless_copied(disk, log));
     let Some(trailers) = trailers.collect::<Option<Vec<_>>>() else {
         return Ok(false);
     };
+
     for file in snapshot::list(disk)? {
         let found = identity(Dir::Snap, &file.name)?;
         if trailers
@@ -242,6 +244,7 @@ pub(super) fn is_replaced_by_copies<D: Disk>(
             return Ok(false);
         }
     }
+
     for (_, log) in txn_log::list(disk)? {
         let found = identity(Dir::Log, &log)?;
         if read(disk, &log)?.is_some_and(|marker| marker.log_identity == found) {
@@ -377,6 +380,7 @@ pub(super) fn read_if_matches_log<D: Disk>(
     let applies = marker
         .matches_log_file(log)
         .map_err(|e| StorageError::io("read", &disk.path(Dir::Log, name), e))?;
+
     // A copy in place of this server's log may come from a server with other snapshots, where the
     // same transactions follow another zxid.
     let is_replaced = log.identity().is_ok_and(|file| file != marker.log_identity)

@@ -219,6 +219,7 @@ impl<D: Disk> LogWriter<D> {
         if self.batch.is_empty() {
             return Ok(());
         }
+
         let log = self
             .file
             .as_mut()
@@ -228,9 +229,11 @@ impl<D: Disk> LogWriter<D> {
         if self.force_sync && log.is_new && exceeds_sector {
             log.fsync(&self.disk)?;
         }
+
         log.write(&self.batch, self.prealloc_bytes)?;
         self.batch.clear();
         self.batch.shrink_to(BATCH_RETAINED_CAPACITY);
+
         if self.force_sync {
             log.fsync(&self.disk)?;
             log.record_zkd_epoch(self.batch_zkd_epoch.take())?;
@@ -284,6 +287,7 @@ impl<D: Disk> LogWriter<D> {
         let name = file_name(first);
         let path = self.disk.path(Dir::Log, &name);
         self.ensure_no_records(&name, &path)?;
+
         let file = self
             .disk
             .create(Dir::Log, &name)
@@ -298,6 +302,7 @@ impl<D: Disk> LogWriter<D> {
             length: FileHeader::LEN as u64,
         };
         log.write(&FileHeader::log().to_vec(), self.prealloc_bytes)?;
+
         if self.force_sync {
             let marker = SyncMarker::for_new_log(&log.file, self.last)
                 .map_err(|e| StorageError::io("stat", &log.path, e))?;
@@ -349,8 +354,10 @@ impl<F: DiskFile> OpenLog<F> {
                 self.length = length;
             }
         }
+
         self.write_at(self.position, batch)?;
         self.position = end;
+
         let is_past_filled = end > self.allocated_end;
         self.allocated_end = self.allocated_end.max(end);
         if prealloc_bytes > 0 && is_past_filled && batch.len() < ZERO_FILL_BATCH_BYTES_MAX {

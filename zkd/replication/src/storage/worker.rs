@@ -269,6 +269,7 @@ impl<D: Disk> Worker<D> {
                 }
             }
         }
+
         self.unreported.push(batch_id);
         Ok(())
     }

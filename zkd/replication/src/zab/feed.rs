@@ -149,12 +149,14 @@ impl Feed {
             if self.committed >= source.last_txn {
                 break;
             }
+
             if self.committed < self.proposed {
                 // The learner has the proposal, and zxids within an epoch are consecutive.
                 let zxid = Zxid(self.committed.0 + 1);
                 self.send_commit(&Proposal::without_txn(zxid), send);
                 continue;
             }
+
             if self.marks >= MARKS_PER_WINDOW || self.is_reading {
                 return None;
             }
@@ -166,12 +168,14 @@ impl Feed {
                     until: source.last_txn,
                 });
             };
+
             if self.kind == LearnerKind::Participant || self.stage == FeedStage::History {
                 self.send_proposal(&txn, send);
             }
             self.send_commit(&txn, send);
             self.count(&txn, source.window, send);
         }
+
         self.committed = self.committed.max(source.epoch_start);
         self.proposed = self.proposed.max(self.committed);
         if self.kind == LearnerKind::Participant && self.stage > FeedStage::History {

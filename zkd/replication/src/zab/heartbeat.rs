@@ -50,12 +50,16 @@ impl Leader {
     ///
     /// A follower that is too slow (`LearnerLink::is_overdue`) is disconnected instead.
     pub(super) fn ping_all(&mut self) {
-        let (ping, limit_ms) = (self.next_ping_id(), self.sync_limit_ms());
+        let ping = self.next_ping_id();
+        let limit_ms = self.sync_limit_ms();
+
         for id in self.link_ids(|link| link.was_sent(FeedStage::NewLeader)) {
-            let (is_over, committed) = (self.is_over(), self.last_committed());
+            let is_over = self.is_over();
+            let committed = self.last_committed();
             let Some(link) = self.links.get_mut(&id).filter(|_| !is_over) else {
                 continue;
             };
+
             if link.is_overdue(self.now, committed, limit_ms) {
                 self.close(
                     id,
@@ -68,8 +72,8 @@ impl Leader {
                 {
                     link.unanswered_pings.push_back(ping);
                 }
-                let both = [id].into_iter().chain(link.heartbeat_link());
-                self.out.send.extend(both.map(|id| (id, ping.packet())));
+                let links = [id].into_iter().chain(link.heartbeat_link());
+                self.out.send.extend(links.map(|id| (id, ping.packet())));
             } else {
                 let packet = QuorumPacket::without_payload(packet::PING, self.last_proposed());
                 self.out.send.push((id, Outgoing::Packet(packet)));

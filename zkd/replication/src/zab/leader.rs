@@ -272,6 +272,7 @@ impl Leader {
             conflicts: Vec::new(),
             config,
         };
+
         leader.update_rule();
         leader.enter(LeaderPhase::AwaitingInfo);
         leader.try_propose_epoch();
@@ -331,6 +332,7 @@ impl Leader {
         if self.is_over {
             return std::mem::take(&mut self.out);
         }
+
         self.advance_feeds();
         let mut ready = std::mem::take(&mut self.out);
         (ready.write, ready.mark) = self.writes.take_batch();
@@ -338,6 +340,7 @@ impl Leader {
             ready.mark.is_some() || ready.send_after_write.is_empty(),
             "a packet in send_after_write needs a write batch"
         );
+
         if let Some(mark) = ready.mark {
             let has = |kind: fn(&Write) -> bool| ready.write.iter().any(kind);
             self.batches_awaiting_fsync.push_back(SubmittedBatch {
@@ -351,6 +354,7 @@ impl Leader {
                 }),
             });
         }
+
         self.bytes.delivered = self.bytes.committed;
         self.writes.on_delivered(&ready.committed);
         ready
@@ -639,6 +643,7 @@ impl Leader {
         if self.phase != LeaderPhase::AwaitingInfo || !self.rule.is_quorum(is_present) {
             return;
         }
+
         let epoch = self.discovery.epoch();
         assert!(
             epoch > self.writes.history().accepted_epoch,
@@ -649,6 +654,7 @@ impl Leader {
         self.out
             .events
             .push(PeerEvent::EpochProposed { epoch: epoch.0 });
+
         // `acceptedEpoch` must be durable before any learner sees the epoch (ZOOKEEPER-335).
         self.writes.write(Write::AcceptedEpoch(epoch));
         for (&id, link) in &mut self.links {
@@ -707,6 +713,7 @@ impl Leader {
         {
             return;
         }
+
         let epoch = self.epoch();
         assert_eq!(
             epoch,
@@ -717,9 +724,11 @@ impl Leader {
         self.out
             .events
             .push(PeerEvent::EpochEstablished { epoch: epoch.0 });
+
         // This server's own ACK of NEWLEADER is the completion of this write.
         self.writes.write(Write::CurrentEpoch(epoch));
         self.proposals.start_epoch(Zxid::new(epoch, 0));
+
         for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingSync) {
             self.start_learner_sync(id);
         }
@@ -738,9 +747,11 @@ impl Leader {
         {
             return;
         }
+
         self.phase = LeaderPhase::Broadcast;
         self.timers.stop(LeaderTimer::InitLimit);
         self.set_half_tick();
+
         let epoch = self.epoch();
         self.out
             .events
@@ -751,6 +762,7 @@ impl Leader {
             "nothing commits in an epoch before it is established"
         );
         self.out.established = true;
+
         for id in self.link_ids(|link| link.phase == LinkPhase::Synced) {
             self.send_up_to_date(id);
         }

@@ -110,6 +110,7 @@ impl Leader {
         if std::mem::take(&mut link.has_obsolete_read) {
             return;
         }
+
         if let Some(feed) = &mut link.feed {
             if !feed.on_read(txns) {
                 self.close(id, "the transactions that it lacks were purged");
@@ -121,6 +122,7 @@ impl Leader {
                 link.allows_oversized_diff = true;
                 return self.start_learner_sync(id);
             }
+
             let link = &self.links[&id];
             let mut feed = Feed::new(id, link.kind, self.sync_start(link));
             let can_diff = feed.on_read(txns);
@@ -223,11 +225,15 @@ impl Leader {
         let Some(link) = self.links.get(&id) else {
             return;
         };
-        let (sid, kind, peer_last) = (link.sid, link.kind, link.last_zxid);
+        let sid = link.sid;
+        let kind = link.kind;
+        let peer_last = link.last_zxid;
+
         let committed = &self.writes.history().committed;
         if is_outside_leader_history(peer_last, committed) {
             self.out.warnings.push(discard_warning(sid, peer_last));
         }
+
         let start = self.sync_start(link);
         let plan = match from_log {
             Some(_) => SyncPlan::Diff {
@@ -249,21 +255,24 @@ impl Leader {
                 .next()
                 .map_or(cursor, |txn| txn.zxid);
         }
-        let first = |kind| {
+
+        let first_packet = |kind| {
             Outgoing::Packet(match link.allows_oversized_diff {
                 true => wire::oversized_diff(kind, to, self.writes.last_txn()),
                 false => QuorumPacket::without_payload(kind, to),
             })
         };
         self.out.send.push(match mode {
-            SyncMode::Diff => (id, first(packet::DIFF)),
-            SyncMode::Trunc => (id, first(packet::TRUNC)),
+            SyncMode::Diff => (id, first_packet(packet::DIFF)),
+            SyncMode::Trunc => (id, first_packet(packet::TRUNC)),
             SyncMode::Snap => (id, Outgoing::Snapshot(to)),
         });
+
         if let Some(link) = self.links.get_mut(&id) {
             link.feed = from_log.or_else(|| Some(Feed::new(id, kind, cursor)));
         }
         self.advance_feeds();
+
         self.out.events.push(PeerEvent::Sync {
             learner: sid.0,
             mode,

@@ -268,6 +268,7 @@ impl Learner {
         if self.state == LearnerState::Ended {
             return;
         }
+
         match input {
             LearnerInput::Connected => self.on_connected(),
             LearnerInput::Packet(packet) => {
@@ -637,6 +638,7 @@ impl Learner {
         } {
             return self.end_role(reason);
         }
+
         let epoch = packet.zxid.epoch();
         self.offered_epoch = Some(epoch);
         let history = self.writes.history();
@@ -650,14 +652,17 @@ impl Learner {
             ));
             return;
         }
+
         self.epoch = epoch;
         let is_rejoining = self.holds_clients || !self.writes.unapplied().is_empty();
-        let state = is_rejoining.then(|| wire::RejoinState {
+        let rejoin_state = is_rejoining.then(|| wire::RejoinState {
             applied: self.last_applied(),
             holds_clients: self.holds_clients,
         });
+
         if epoch > accepted {
-            let ack = wire::ack_epoch_with_state(history.last_zxid, history.current_epoch, state);
+            let ack =
+                wire::ack_epoch_with_state(history.last_zxid, history.current_epoch, rejoin_state);
             self.writes.write(Write::AcceptedEpoch(epoch));
             self.out.send_after_write.push(ack);
             self.out
@@ -671,9 +676,10 @@ impl Learner {
             } else {
                 history.last_zxid
             };
-            let ack = wire::ack_epoch_with_state(last_zxid, Epoch::NONE, state);
+            let ack = wire::ack_epoch_with_state(last_zxid, Epoch::NONE, rejoin_state);
             self.out.send.push(ack);
         }
+
         if self.force_snap_epoch != Some(epoch) {
             self.force_snap_epoch = None;
         }

@@ -16,6 +16,7 @@ impl Learner {
         if let Some(designated) = wire::read_designated(&packet) {
             self.out.designated = Some(designated);
         }
+
         match (self.config.kind, packet.kind) {
             (_, packet::PING) => {
                 self.ping_zxid = packet.zxid;

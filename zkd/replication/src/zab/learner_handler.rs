@@ -173,6 +173,7 @@ impl LearnerMessage {
                 timeout_ms,
             }));
         }
+
         let request = wire::read_request(&packet)?;
         Ok(Self::Request(LearnerRequest {
             link,
@@ -294,6 +295,7 @@ impl Leader {
                 "the learner claims id {sid}, which is this server's own; check its myid file"
             ));
         }
+
         let serves = |link: &LearnerLink| link.sid == sid && link.phase == LinkPhase::Serving;
         // Such a participant rejects LEADERINFO, and learns from it why it is kept out.
         let is_kept_out =
@@ -320,10 +322,12 @@ impl Leader {
                 "learner {sid} has missed a reconfiguration and must learn it in an election"
             ));
         }
+
         let accepted = info.accepted_epoch;
         if accepted.0 < -1 || accepted.0 >= i64::from(i32::MAX) {
             return Err(format!("learner {sid} sent the invalid epoch {accepted}"));
         }
+
         let mut claim = ServerIdClaim {
             sid,
             kind,
@@ -341,6 +345,7 @@ impl Leader {
             }
             return Ok(());
         }
+
         self.admit(id, claim);
         Ok(())
     }
@@ -385,7 +390,9 @@ impl Leader {
     /// Admits a learner. Its `acceptedEpoch` raises the proposed epoch if that is not fixed yet,
     /// and it receives LEADERINFO once the epoch is durable.
     fn admit(&mut self, id: LinkId, claim: ServerIdClaim) {
-        let (sid, kind, accepted) = (claim.sid, claim.kind, claim.accepted);
+        let sid = claim.sid;
+        let kind = claim.kind;
+        let accepted = claim.accepted;
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
@@ -393,15 +400,18 @@ impl Leader {
         link.kind = kind;
         link.phase = LinkPhase::AwaitingEpoch;
         link.silence_deadline = None;
+
         self.close_older_links(id, sid);
         if self.is_over() {
             return;
         }
-        let votes = kind == Participant && self.rule.is_voter(sid);
-        if self.phase != LeaderPhase::AwaitingInfo && votes && accepted > self.epoch() {
+
+        let is_voter = kind == Participant && self.rule.is_voter(sid);
+        if self.phase != LeaderPhase::AwaitingInfo && is_voter && accepted > self.epoch() {
             self.on_voter_with_later_epoch(id, sid, accepted);
             return;
         }
+
         if self.phase == LeaderPhase::AwaitingInfo {
             self.discovery.raise_epoch_above(accepted);
             self.try_propose_epoch();
@@ -458,12 +468,15 @@ impl Leader {
         }
         link.silence_deadline = None;
         link.phase = LinkPhase::AwaitingSync;
-        let (sid, kind) = (link.sid, link.kind);
+
+        let sid = link.sid;
+        let kind = link.kind;
         if self.phase > LeaderPhase::AwaitingAckEpoch {
             self.report_if_voter_zxid_ahead(sid, packet.zxid);
             self.start_learner_sync(id);
             return Ok(());
         }
+
         // A joining server, which votes only in the pending configuration, cannot be elected. A
         // `currentEpoch` that was never established must not keep it from following a leader with
         // at least as many transactions. This is safe: had that epoch been established, every
@@ -479,6 +492,7 @@ impl Leader {
         if is_joiner {
             summary.current_epoch = current_epoch.min(own.current_epoch);
         }
+
         // Observers go through the same steps but never count (ZOOKEEPER-2959). The verifier
         // already ignores non-voters; this also covers a voter that connects as an observer.
         let counted = if kind == Participant {
@@ -486,18 +500,21 @@ impl Leader {
         } else {
             ServerId::NONE
         };
-        let is_first = self.rule.is_voter(counted) && !self.discovery.has_responded(counted);
-        let ack = self.discovery.on_ack(&self.rule, counted, summary);
-        if is_first && self.discovery.has_responded(counted) {
+        let is_first_response =
+            self.rule.is_voter(counted) && !self.discovery.has_responded(counted);
+        let verdict = self.discovery.on_ack(&self.rule, counted, summary);
+        if is_first_response && self.discovery.has_responded(counted) {
             self.progress_at = self.now;
         }
-        if ack == AckEpochVerdict::AheadOfLeader {
+
+        if verdict == AckEpochVerdict::AheadOfLeader {
             return Err(format!(
                 "Follower is ahead of the leader: its history has epoch {current_epoch} and zxid \
                  {}",
                 packet.zxid
             ));
         }
+
         self.try_finish_discovery();
         Ok(())
     }
@@ -515,24 +532,30 @@ impl Leader {
         };
         link.silence_deadline = Some(self.now + timeout_ms);
         link.assumed_alive_until = link.assumed_alive_until.max(self.now + timeout_ms);
+
         if zxid != new_leader {
             if zxid.counter() != 0 {
                 link.ack_before_newleader_ack = link.ack_before_newleader_ack.max(Some(zxid));
             }
             return Ok(());
         }
+
         link.phase = LinkPhase::Synced;
-        let (sid, kind, early_ack) = (link.sid, link.kind, link.ack_before_newleader_ack.take());
+        let sid = link.sid;
+        let kind = link.kind;
+        let early_ack = link.ack_before_newleader_ack.take();
         if self.phase == LeaderPhase::Broadcast {
             self.send_up_to_date(id);
         } else {
             link.silence_deadline = None;
         }
+
         if kind == Participant {
             self.progress_at = self.now;
             self.new_leader_acks.add(&self.rule, sid);
             self.try_establish();
         }
+
         if let Some(zxid) = early_ack {
             self.on_ack(id, zxid);
         }
@@ -568,6 +591,7 @@ impl Leader {
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(());
         };
+
         if link.phase == LinkPhase::Serving {
             link.silence_deadline = Some(self.now + timeout_ms);
         }
@@ -575,6 +599,7 @@ impl Leader {
         if link.acked_ping == PingId::default() && packet.kind == packet::ACK {
             link.assumed_alive_until = link.assumed_alive_until.max(self.now + timeout_ms);
         }
+
         let sid = link.sid;
         let describe = |error: crate::jute::DecodeError| error.to_string();
         match packet.kind {

@@ -52,6 +52,7 @@ impl Learner {
             txns: 0,
             bytes: 0,
         });
+
         match packet.kind {
             packet::DIFF | packet::TRUNC if self.force_snap_epoch.is_some() => self
                 .end_role_and_stop_server(
@@ -216,6 +217,7 @@ impl Learner {
         let Some(txn) = packet.data else {
             return self.end_role(format!("the proposal {zxid} has no transaction"));
         };
+
         // A snapshot may be newer than its position in the stream, so the first proposal after it
         // may repeat an earlier zxid.
         let may_repeat = self.mode == SyncMode::Snap
@@ -231,6 +233,7 @@ impl Learner {
             ));
             return;
         }
+
         self.last_received = zxid;
         if let Some(diff) = &mut self.oversized_diff {
             diff.txns += 1;
@@ -263,9 +266,11 @@ impl Learner {
             ));
             return;
         }
+
         if self.state == LearnerState::AwaitingUpToDate {
             return self.log_and_commit_oldest();
         }
+
         self.committed_during_sync_count += 1;
         // The snapshot at NEWLEADER removes the logged transactions that the tree still lacks.
         self.needs_reload |= self.diff_bytes_left == 0 && self.writes.unapplied().is_empty();
@@ -326,16 +331,18 @@ impl Learner {
     /// transactions and then `currentEpoch`, and the ACK waits for that batch (ZOOKEEPER-1282). The
     /// module comment explains the order.
     fn on_newleader(&mut self, packet: QuorumPacket) {
-        let first = Zxid::new(self.epoch, 0);
-        if self.state != LearnerState::Syncing || packet.zxid != first {
+        let epoch_start = Zxid::new(self.epoch, 0);
+        if self.state != LearnerState::Syncing || packet.zxid != epoch_start {
             self.end_role(format!(
                 "unexpected NEWLEADER {} in epoch {}",
                 packet.zxid, self.epoch
             ));
             return;
         }
+
         // A leader without a configuration sends a single byte.
         self.newleader_config_text = packet.data.filter(|text| text.len() > 1);
+
         if !self.needs_reload {
             let queued = self.proposals_during_sync.iter();
             for proposal in queued.take(self.committed_during_sync_count) {
@@ -348,16 +355,21 @@ impl Learner {
             // leader could then discard them.
             let applied = self.writes.last_delivered_zxid();
             self.writes.write(Write::Snapshot(applied));
-            let covered = self.out.committed.partition_point(|it| it.zxid <= applied);
+            let covered = self
+                .out
+                .committed
+                .partition_point(|txn| txn.zxid <= applied);
             self.commits_awaiting_snapshot = self.out.committed.split_off(covered);
             for proposal in &self.commits_awaiting_snapshot {
                 self.writes.write(Write::Txn(proposal.clone()));
             }
         }
+
         self.writes.write(Write::CurrentEpoch(self.epoch));
         self.out
             .send_after_write
-            .push(QuorumPacket::without_payload(packet::ACK, first));
+            .push(QuorumPacket::without_payload(packet::ACK, epoch_start));
+
         self.out.events.push(PeerEvent::EpochEstablished {
             epoch: self.epoch.0,
         });

@@ -183,6 +183,7 @@ impl ObserverMaster {
                 "the observer is ahead: it has {peer_last}, and this server only {last_processed}"
             ));
         }
+
         let history = self.history.get_or_insert_with(|| {
             let mut committed = follower.writes.history().committed.clone();
             committed.truncate_after(applied);
@@ -193,17 +194,19 @@ impl ObserverMaster {
                 epoch_start,
             }
         });
+
         let bare = |kind, zxid| Outgoing::Packet(QuorumPacket::without_payload(kind, zxid));
         let plan = match self.links.get(&id) {
             Some(link) if self.snap_only_learners.contains(&link.sid) => SyncPlan::Snap,
             _ => SyncPlan::new(peer_last, last_processed, applied, &history.committed),
         };
-        let (first, cursor) = match plan {
+        let (first_packet, cursor) = match plan {
             SyncPlan::Diff { to, cursor } => (bare(packet::DIFF, to), cursor),
             SyncPlan::Trunc { to, cursor } => (bare(packet::TRUNC, to), cursor),
             SyncPlan::Snap => (Outgoing::Snapshot(last_processed), last_processed),
         };
-        self.send.push((id, first));
+        self.send.push((id, first_packet));
+
         if let Some(link) = self.links.get_mut(&id) {
             link.feed = Some(Feed::new(id, LearnerKind::Observer, cursor));
         }
@@ -317,8 +320,9 @@ impl ObserverMaster {
         let Some(link) = self.links.get_mut(&id) else {
             return Ok(None);
         };
+
         let describe = |error: DecodeError| error.to_string();
-        let first = Zxid::new(follower.epoch, 0);
+        let epoch_start = Zxid::new(follower.epoch, 0);
         match (link.phase, packet.kind) {
             (ObserverPhase::Info, packet::OBSERVERINFO) => {
                 let info = wire::read_learner_info(&packet).map_err(describe)?;
@@ -334,7 +338,7 @@ impl ObserverMaster {
                     link.phase = ObserverPhase::Snapshot;
                 }
             }
-            (ObserverPhase::NewLeaderAck, packet::ACK) if packet.zxid == first => {
+            (ObserverPhase::NewLeaderAck, packet::ACK) if packet.zxid == epoch_start => {
                 link.phase = ObserverPhase::Serving;
                 let up_to_date = QuorumPacket::without_payload(packet::UPTODATE, Zxid::NONE);
                 self.send_to(id, up_to_date);

@@ -105,12 +105,14 @@ impl PendingWrites {
         if self.queued.is_empty() {
             return (Vec::new(), None);
         }
+
         let is_truncation =
             |write: &Write| matches!(write, Write::Truncate(_) | Write::TruncateLog(_));
         let batch = match self.queued.iter().position(is_truncation) {
             None => std::mem::take(&mut self.queued),
             Some(index) => self.queued.drain(..index.max(1)).collect(),
         };
+
         for write in &batch {
             match write {
                 Write::Txn(proposal) => {
@@ -139,6 +141,7 @@ impl PendingWrites {
                 }
             }
         }
+
         let batch_id = self.next_batch;
         self.next_batch = BatchId(batch_id.0 + 1);
         (batch, Some(batch_id))

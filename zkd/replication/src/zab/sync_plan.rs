@@ -56,12 +56,14 @@ impl SyncPlan {
                 cursor: peer_last,
             };
         }
+
         let (min, max) = match (committed.oldest_zxid(), committed.newest_zxid()) {
             (Some(min), Some(max)) => (min, max),
             // A leader without any transaction sends its tree, as Apache does.
             _ if last_txn == Zxid::ZERO => (last_processed, last_processed),
             _ => (last_txn, last_txn),
         };
+
         // A zxid with counter 0 marks the start of an epoch. It is not a transaction, so there is
         // nothing to look up or truncate.
         let is_epoch_zxid = peer_last.counter() == 0;
@@ -74,6 +76,7 @@ impl SyncPlan {
         if peer_last < min || peer_last > max {
             return Self::Snap;
         }
+
         Self::within_committed_log(peer_last, is_epoch_zxid, max, committed)
     }
 

@@ -39,6 +39,7 @@ pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>,
     if scan.skip_buffer("packet data")?.is_none() {
         return Ok(None);
     }
+
     let Some(count) = scan.int() else {
         return Ok(None);
     };
@@ -50,6 +51,7 @@ pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>,
             length: count,
         });
     }
+
     for _ in 0..count.max(0) {
         for what in ["identity scheme", "identity id"] {
             if scan.skip_buffer(what)?.is_none() {
@@ -57,6 +59,7 @@ pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>,
             }
         }
     }
+
     Ok((scan.offset <= bytes.len()).then_some(scan.offset))
 }
 

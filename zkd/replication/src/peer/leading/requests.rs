@@ -95,7 +95,8 @@ impl Leading {
     }
 
     fn on_learner_request(&mut self, core: &mut PeerCore, request: LearnerRequest) {
-        let (link, op) = (request.link, request.op);
+        let link = request.link;
+        let op = request.op;
         match OpCode::from_code(op) {
             Some(OpCode::Sync) => {
                 self.process_or_queue(core, LeaderRequest::Sync(SyncRequestOrigin::Learner(link)))
@@ -202,11 +203,13 @@ impl Leading {
                 self.zab.has_synced_quorum(rule)
             })
         };
+
         let tree = core.server.tree().read();
         let TxnSource { prep, sessions, .. } = &mut self.source;
         let (mut record, next) =
             prep.prepare_reconfig(&tree, sessions, request, zxid, core.now, validate);
         drop(tree);
+
         self.fail_as_moved_if_not_owner(request, &mut record);
         let proposal = self.track_proposal(record);
         core.set_next_view(next.clone());
@@ -228,8 +231,10 @@ impl Leading {
         let Some(zxid) = self.next_zxid_or_step_down(core) else {
             return Ok(());
         };
+
         let is_synced = |rule: &_| self.zab.has_synced_quorum(rule);
         let next = rules.next_view(&core.config.view, request, zxid, is_synced)?;
+
         let proposal = self.track_proposal(TxnRecord {
             header: TxnHeader {
                 client_id: SessionId::NONE,
@@ -245,6 +250,7 @@ impl Leading {
             }),
             digest: None,
         });
+
         core.set_next_view(Some(next.clone()));
         self.zab.propose_view(proposal, next);
         Ok(())

@@ -106,8 +106,11 @@ impl Leading {
 
     /// Handles a learner's REVALIDATE. `zxid` is available for a transaction.
     pub(super) fn revalidate(&mut self, core: &PeerCore, request: Revalidation, zxid: Zxid) {
-        let (sid, session, timeout_ms) = (request.sid, request.session, request.timeout_ms);
+        let sid = request.sid;
+        let session = request.session;
+        let timeout_ms = request.timeout_ms;
         let owner = Owner::Learner(sid);
+
         let is_supported = match session {
             SESSION_MOVES_PROBE_ID => core.keeps_connections(),
             LEASE_PROBE_SESSION_ID if timeout_ms == keeper_probe_argument(sid) => {
@@ -250,25 +253,29 @@ impl Leading {
         let may_have_moved = self.source.sessions.owner(session) != Some(owner)
             || owner != Owner::Local && core.uses_observer_masters();
         let has_new_timeout = self.source.sessions.timeout_ms(session) != Some(timeout_ms);
+
         let sessions = &mut self.source.sessions;
         if !sessions.reattach(session, timeout_ms, owner, core.now.instant) {
             // The session may be closing; a later leader must not bring it back.
             return (false, self.zab.last_proposed());
         }
-        let (mut free, now) = (Some(zxid), core.now.wall_ms);
+
+        let mut free_zxid = Some(zxid);
+        let now = core.now.wall_ms;
         if has_new_timeout {
             // Apache ZooKeeper keeps the new timeout in the leader's memory only. Here connections
             // and leases outlast the leader, so the next one must find it in the database.
             self.propose(session_timeout_change_txn(session, timeout_ms, zxid, now));
             self.last_session_timeout_txn = zxid;
-            free = self.zab.next_zxid();
+            free_zxid = self.zab.next_zxid();
         }
+
         if may_have_moved && core.keeps_connections() {
             let to = match owner {
                 Owner::Learner(sid) => sid,
                 Owner::Local => core.server.options().server_id,
             };
-            match free {
+            match free_zxid {
                 Some(zxid) => self.propose(session_move_txn(session, to, zxid, now)),
                 // The epoch has no zxid left. This response and all later ones are never sent, and
                 // the clients reconnect under the next leader.
@@ -278,6 +285,7 @@ impl Leading {
                 }
             }
         }
+
         (true, self.last_session_timeout_txn)
     }
 

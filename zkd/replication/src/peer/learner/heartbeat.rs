@@ -70,6 +70,7 @@ impl LearnerRole {
         let Some(heartbeat) = &mut self.heartbeat else {
             return self.on_observer_input(core, input);
         };
+
         let now = core.now.instant;
         match input {
             Input::LeaderConnected(link) if link == heartbeat.link => heartbeat.due_at = Some(now),
@@ -104,6 +105,7 @@ impl LearnerRole {
         let Some(heartbeat) = self.heartbeat.as_mut().filter(|_| !self.zab.is_over()) else {
             return Ok(());
         };
+
         match packet.kind {
             packet::HEARTBEAT => {
                 let echo = Heartbeat::decode(packet)?;
@@ -111,6 +113,7 @@ impl LearnerRole {
                 let rise_ms = heartbeat.echo_age_ms.min(HEARTBEAT_INTERVAL_MS);
                 heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
                 heartbeat.echo_age_ms = 0;
+
                 heartbeat.silence.shorten_to(echo.quorum_silence_ms);
                 if let Some(election) = &core.election {
                     election.record_recent_voters(&mut heartbeat.silence);
@@ -118,17 +121,22 @@ impl LearnerRole {
                 heartbeat.silence.limit_ms =
                     u64::from(core.server.options().modes.leader_timeout_ms)
                         + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
+
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
                 if echo.grace.ms() > 0 && heartbeat.echo.is_none_or(|last| last.grace.ms() == 0) {
                     log::info!("all voters exchange heartbeats, so leaderTimeoutMs applies");
                 }
                 if heartbeat.echo.replace(echo).is_none() {
                     // Responses are matched by order, so all renewals move to this link together.
-                    let packets = self.renewals.iter().map(|it| wire::lease(&it.entries));
+                    let packets = self
+                        .renewals
+                        .iter()
+                        .map(|renewal| wire::lease(&renewal.entries));
                     core.out
                         .send
-                        .extend(packets.map(|it| Envelope::Leader(link, it)));
+                        .extend(packets.map(|packet| Envelope::Leader(link, packet)));
                 }
+
                 core.server.leases().set_grace_ms(echo.grace.ms().into());
                 core.report_own(Problem::Lagging, echo.is_lagging);
                 core.report_own(Problem::Unreachable, echo.is_unreachable);
@@ -156,11 +164,13 @@ impl LearnerRole {
         let Some(heartbeat) = self.heartbeat.as_mut().filter(is_due) else {
             return;
         };
+
         let late_ms = heartbeat.due_at.map_or(0, |at| now - at);
         let elapsed_ms = HEARTBEAT_INTERVAL_MS + late_ms.min(HEARTBEAT_INTERVAL_MS);
         heartbeat.echo_age_ms += elapsed_ms;
         heartbeat.silence.duration_ms += elapsed_ms;
         heartbeat.due_at = Some(now + HEARTBEAT_INTERVAL_MS);
+
         let packet = Heartbeat {
             sent_at: now,
             learner: core.server.options().server_id,
@@ -182,6 +192,7 @@ impl LearnerRole {
                 .send
                 .push(Envelope::Leader(heartbeat.link, packet.encode()));
         }
+
         let limit_ms = core.config.tick_time_ms * u64::from(core.config.sync_limit);
         let is_closed = heartbeat
             .closed_at

@@ -82,13 +82,16 @@ impl LearnerRole {
                 if packet.kind == ACKEPOCH {
                     self.observers.snap_only_learners = core.servers_requiring_snap();
                 }
+
                 let view = &core.config.view;
                 match self.observers.on_packet(link, packet, &self.zab, view) {
                     Some(LearnerMessage::Request(request)) => self.forward(request),
                     Some(LearnerMessage::Lease(link, entries)) => {
                         self.send_renewal(core, Some(link), entries)
                     }
-                    Some(LearnerMessage::Revalidation(it)) => self.forward_revalidation(core, it),
+                    Some(LearnerMessage::Revalidation(request)) => {
+                        self.forward_revalidation(core, request)
+                    }
                     Some(LearnerMessage::Detached(..)) | None => {}
                 }
             }

@@ -138,16 +138,20 @@ impl LearnerRole {
         if !core.keeps_connections() {
             return;
         }
+
         if self.observer_master_id.is_some() {
             core.epoch_with_master = Some(self.zab.epoch());
         }
         // The leader ties each session to the server that forwarded its requests, and an earlier
         // master may still be forwarding some. Both end only with the epoch.
         if core.epoch_with_master == Some(self.zab.epoch())
-            && core.failover.is_some_and(|it| it.epoch == self.zab.epoch())
+            && core
+                .failover
+                .is_some_and(|failover| failover.epoch == self.zab.epoch())
         {
             core.abort_failover("this observer has a new route to the same leader");
         }
+
         let argument = if core.uses_observer_masters() {
             0
         } else {
@@ -159,9 +163,10 @@ impl LearnerRole {
             SESSION_MOVES_PROBE_ID,
             argument,
         );
+
         if core
             .failover
-            .is_some_and(|gap| gap.epoch == self.zab.epoch())
+            .is_some_and(|failover| failover.epoch == self.zab.epoch())
             && !planted::is(Planted::DoubleWrite)
         {
             // Same leader as before: requests from the old connection may still be in flight. The
@@ -215,6 +220,7 @@ impl LearnerRole {
         if !valid {
             self.reconnected_via.remove(&session);
         }
+
         match self.revalidations.pop_front().flatten() {
             Some(Requester::Observer(link)) => self
                 .observers
@@ -228,6 +234,7 @@ impl LearnerRole {
                 core.server.leases().set_enforced(valid);
                 core.leases.is_end_unsupported = !valid;
                 core.renew_leases_now();
+
                 if valid && self.observer_master_id.is_none() {
                     self.open_heartbeat_link(core);
                 } else {

@@ -32,7 +32,8 @@ impl LearnerRole {
             }
             return;
         }
-        let before = core.config.view.version();
+
+        let old_version = core.config.view.version();
         if ready.up_to_date
             && let Some(text) = self.newleader_config_text()
         {
@@ -47,6 +48,7 @@ impl LearnerRole {
         for text in ready.committed.iter().filter_map(reconfig_text) {
             core.on_committed_list(self.leader, &text);
         }
+
         for write in &ready.write {
             if let Write::Txn(proposal) = write
                 && let Some(text) = reconfig_text(proposal)
@@ -54,10 +56,12 @@ impl LearnerRole {
                 core.set_next_view(core.parse_view_if_newer(&text));
             }
         }
+
         let view = &core.config.view;
-        if view.version() == before {
+        if view.version() == old_version {
             return;
         }
+
         let leader = ready.designated.unwrap_or(self.leader);
         let observes = core.config.my_id.is_some_and(|me| view.is_observer(me));
         let reason = if leader != self.leader || !view.may_lead(leader) {

@@ -110,6 +110,7 @@ fn read_limited<D: Disk>(
         zxid: zxid.unwrap_or(Zxid::ZERO),
         name: name.to_owned(),
     };
+
     let mut input = SnapshotReader::open(disk, &file, false)?;
     // Errors are reported at the start of their chunk, so use small chunks.
     input.chunk.truncate(CORRUPTION_OFFSET_GRANULARITY);
@@ -120,6 +121,7 @@ fn read_limited<D: Disk>(
         }
         error => error,
     })?;
+
     let mut loader = SnapshotLoader::new();
     let read = (input.feed(&mut loader, has_capacity))
         .and_then(|()| input.verify_seal())
@@ -133,6 +135,7 @@ fn read_limited<D: Disk>(
         StorageError::Io { source, .. } => (input.offset, source.to_string()),
         other => (input.offset, other.to_string()),
     });
+
     let Some(mut tree) = loader.into_partial_tree() else {
         return Err(error.unwrap_or_else(|| input.corrupt("the snapshot contains no znodes")));
     };
@@ -173,11 +176,13 @@ impl<F: DiskFile> SnapshotReader<F> {
         let file = disk
             .open(Dir::Snap, &snapshot.name)
             .map_err(|e| StorageError::io("open", &path, e))?;
+
         let compression = parse_name(&snapshot.name).map_or(Compression::None, |(_, c)| c);
         let size = match compression {
             Compression::None => file.size().ok(),
             Compression::Gzip | Compression::Snappy => None,
         };
+
         Ok(Self {
             size,
             source: Decompressor::new(file, compression),
@@ -273,6 +278,7 @@ impl<F: DiskFile> SnapshotReader<F> {
                     return Err(self.corrupt("the tree does not fit in memory"));
                 }
             }
+
             let chunk = self.fill_buf()?;
             if chunk.is_empty() {
                 return Err(self.corrupt("the snapshot ends inside the tree"));
@@ -285,16 +291,17 @@ impl<F: DiskFile> SnapshotReader<F> {
             if progress.done {
                 break;
             }
+
             if !reserved && loader.node_count() >= NODES_BEFORE_COUNT_ESTIMATE {
                 let left = self.size.unwrap_or(0).saturating_sub(self.offset);
                 let count = left * loader.node_count() as u64 / self.offset;
                 loader.reserve(usize::try_from(count).unwrap_or(0));
                 reserved = true;
                 if self.allows_parallel
-                    && let Some(unpacker) = loader.split_off_decoder()
+                    && let Some(decoder) = loader.split_off_decoder()
                 {
                     self.used_parallel = true;
-                    parallel::load_remaining_body(self, unpacker, loader)?;
+                    parallel::load_remaining_body(self, decoder, loader)?;
                     break;
                 }
             }
@@ -322,6 +329,7 @@ impl<F: DiskFile> SnapshotReader<F> {
         if bytes.is_empty() {
             return Ok(Trailers::default());
         }
+
         // A writer with digests disabled may still have written the last-zxid trailer.
         if let Ok(last) = last_zxid_trailer(&bytes, &mut sum.clone()) {
             return Ok(Trailers {
@@ -329,6 +337,7 @@ impl<F: DiskFile> SnapshotReader<F> {
                 fuzzy_until: Some(last),
             });
         }
+
         let mut sum = sum;
         digest_trailer(&bytes, &mut sum)
             .and_then(|(digest, rest)| {
@@ -462,6 +471,7 @@ impl<F: DiskFile> SnappySource<F> {
             }
             self.is_header_read = true;
         }
+
         let mut length = [0; 4];
         match self.fill(&mut length)? {
             0 => return Ok(false),
@@ -472,10 +482,12 @@ impl<F: DiskFile> SnappySource<F> {
         if length > SNAPPY_BLOCK_MAX {
             return Err(invalid("a snappy block has an unreasonable length"));
         }
+
         let mut compressed = vec![0; length];
         if self.fill(&mut compressed)? < length {
             return Err(invalid("the file ends inside a snappy block"));
         }
+
         if snap::raw::decompress_len(&compressed)? > SNAPPY_BLOCK_MAX {
             return Err(invalid(
                 "a snappy block decompresses to an unreasonable length",

@@ -183,24 +183,26 @@ impl<F: DiskFile> FileReader<F> {
             self.taken += FileHeader::LEN;
             return Ok(HeaderStatus::Valid);
         }
+
         let found = &found[..found.len().min(FileHeader::LEN)];
-        let same = found
+        let matching_len = found
             .iter()
             .zip(&expected)
             .take_while(|(a, b)| a == b)
             .count();
-        let torn = found[same..].iter().all(|b| *b == 0)
+        let is_torn = found[matching_len..].iter().all(|b| *b == 0)
             && corruption::is_zero(&self.file, found.len() as u64, self.size)
                 .map_err(|e| StorageError::io("read", &self.path, e))?;
-        let synced = self.marker.map_or(0, |synced| synced.end);
-        if torn && synced <= FileHeader::LEN as u64 {
+
+        let fsynced_end = self.marker.map_or(0, |marker| marker.end);
+        if is_torn && fsynced_end <= FileHeader::LEN as u64 {
             return Ok(HeaderStatus::Torn);
         }
-        if torn {
+        if is_torn {
             return Err(StorageError::corrupt(
                 &self.path,
                 0,
-                format!("the log is empty, but was fsynced up to offset {synced}"),
+                format!("the log is empty, but was fsynced up to offset {fsynced_end}"),
             ));
         }
         Err(StorageError::corrupt(
@@ -216,6 +218,7 @@ impl<F: DiskFile> FileReader<F> {
         if self.fill_buf(RECORD_FRAMING_LEN)? < RECORD_FRAMING_LEN {
             return self.handle_invalid_record(offset, None);
         }
+
         let head = self.available();
         let checksum = i64::from_be_bytes(head[..8].try_into().expect("the slice has 8 bytes"));
         let length = i32::from_be_bytes(head[8..12].try_into().expect("the slice has 4 bytes"));
@@ -225,10 +228,12 @@ impl<F: DiskFile> FileReader<F> {
         let Ok(count) = usize::try_from(length) else {
             return self.handle_invalid_record(offset, Some(length));
         };
+
         let total = count + RECORD_FRAMING_LEN;
         if offset + total as u64 > self.size || self.fill_buf(total)? < total {
             return self.handle_invalid_record(offset, Some(length));
         }
+
         let start = self.taken + 12;
         let payload = &self.chunk[start..start + count];
         if self.chunk[start + count] != END_OF_RECORD
@@ -243,6 +248,7 @@ impl<F: DiskFile> FileReader<F> {
                 format!("a transaction of {count} bytes is too short for its header"),
             ));
         }
+
         let zxid = i64::from_be_bytes(payload[12..20].try_into().expect("the slice has 8 bytes"));
         let txn = self.chunk.slice(start..start + count);
         self.taken += total;
@@ -279,6 +285,7 @@ impl<F: DiskFile> FileReader<F> {
         let (kind, new_size) = kind
             .and_then(|verdict| Ok((verdict, new_size?)))
             .map_err(|e| StorageError::io("read", &self.path, e))?;
+
         if let Some(size) = new_size {
             self.size = size;
             self.chunk = Bytes::new();
@@ -286,6 +293,7 @@ impl<F: DiskFile> FileReader<F> {
             self.chunk_end = offset;
             return self.next();
         }
+
         match kind {
             TailKind::End => Ok(ReadOutcome::End(offset, LogEnding::Clean)),
             TailKind::EndsBeforeFsyncedOffset => {

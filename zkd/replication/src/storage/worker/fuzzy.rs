@@ -112,17 +112,20 @@ impl<D: Disk> FuzzySnapshot<D> {
             self.writer.take().map_or(Ok(()), SnapshotWriter::abandon)?;
             return Ok(SnapshotStep::Abandoned);
         }
+
         self.chunk.clear();
         let is_last = self
             .cursor
             .next_byte_limited_chunk(&tree, &mut self.chunk, max_nodes);
         let end = is_last.then(|| self.cursor.end_state(&tree));
         drop(tree);
+
         let Some(writer) = &mut self.writer else {
             return Ok(SnapshotStep::Abandoned);
         };
         let written = writer.write_chunk(&self.chunk);
         self.abandon_on_error(written)?;
+
         let Some((last, digest)) = end else {
             return Ok(SnapshotStep::InProgress);
         };

@@ -98,8 +98,8 @@ fn run_decoder_thread(
 fn read_and_insert_nodes<F: DiskFile>(
     input: &mut SnapshotReader<F>,
     loader: &mut SnapshotLoader,
-    to: &SyncSender<ChunkBuffer>,
-    from: &Receiver<ChunkBuffer>,
+    to_decoder: &SyncSender<ChunkBuffer>,
+    from_decoder: &Receiver<ChunkBuffer>,
 ) -> Result<(), StorageError> {
     let mut idle: Vec<ChunkBuffer> = (0..BUFFER_COUNT).map(|_| ChunkBuffer::empty()).collect();
     let mut is_eof = false;
@@ -111,14 +111,17 @@ fn read_and_insert_nodes<F: DiskFile>(
             is_eof = chunk.filled == 0;
             if is_eof {
                 idle.push(chunk);
-            } else if to.send(chunk).is_err() {
+            } else if to_decoder.send(chunk).is_err() {
                 return Err(input.corrupt(DECODER_EXITED));
             }
         }
         if idle.len() == BUFFER_COUNT {
             return Err(input.corrupt("the snapshot ends inside the tree"));
         }
-        let chunk = from.recv().map_err(|_| input.corrupt(DECODER_EXITED))?;
+
+        let chunk = from_decoder
+            .recv()
+            .map_err(|_| input.corrupt(DECODER_EXITED))?;
         let progress = match &chunk.progress {
             Ok(progress) => *progress,
             Err(e) => return Err(input.corrupt(e.to_string())),
@@ -128,6 +131,7 @@ fn read_and_insert_nodes<F: DiskFile>(
             .map_err(|e| input.corrupt(e.to_string()))?;
         input.adler.write(&chunk.bytes[..progress.consumed]);
         input.offset += progress.consumed as u64;
+
         if progress.done {
             // Return the bytes that were read past the body to `input`, for the seal and the
             // trailers.
@@ -136,7 +140,9 @@ fn read_and_insert_nodes<F: DiskFile>(
                 .chunk
                 .extend_from_slice(&chunk.bytes[progress.consumed..chunk.filled]);
             for _ in idle.len() + 1..BUFFER_COUNT {
-                let chunk = from.recv().map_err(|_| input.corrupt(DECODER_EXITED))?;
+                let chunk = from_decoder
+                    .recv()
+                    .map_err(|_| input.corrupt(DECODER_EXITED))?;
                 input.chunk.extend_from_slice(&chunk.bytes[..chunk.filled]);
             }
             (input.consumed, input.filled) = (0, input.chunk.len());
