@@ -83,6 +83,7 @@ impl From<&Config> for AuthConfig {
                 place: format!("section {section} of {}", auth.jaas.file),
             }
         };
+
         Self {
             super_digest: config.super_digest.clone(),
             skip_acl: config.skip_acl,
@@ -187,6 +188,7 @@ impl AuthConfig {
                 scheme.unwrap_or_default().to_owned(),
             ));
         };
+
         match known {
             Scheme::Ip => Ok(Vec::new()),
             Scheme::Digest => {
@@ -235,14 +237,16 @@ impl AuthConfig {
         };
         let entries = acl.unwrap_or_default();
         let mut seen = (entries.len() > LINEAR_SEARCH_MAX).then(HashSet::new);
-        for (at, entry) in entries.iter().enumerate() {
+
+        for (index, entry) in entries.iter().enumerate() {
             let is_new = match &mut seen {
-                None => !entries[..at].contains(entry),
+                None => !entries[..index].contains(entry),
                 Some(seen) => seen.insert(entry),
             };
             if !is_new {
                 continue;
             }
+
             match (entry.id.scheme.as_deref(), entry.id.id.as_deref()) {
                 (Some("world"), Some("anyone")) => fixed.add(entry.perms, &entry.id)?,
                 (Some("world"), None) => return Err(ErrorCode::MarshallingError),
@@ -261,6 +265,7 @@ impl AuthConfig {
                 _ => return Err(ErrorCode::InvalidAcl),
             }
         }
+
         if fixed.acl.is_empty() {
             return Err(ErrorCode::InvalidAcl);
         }

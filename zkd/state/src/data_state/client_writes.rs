@@ -61,20 +61,25 @@ impl ClientWrites {
     pub fn collect(tree: &DataTree, since: Zxid, then: Option<i64>) -> Self {
         // A change of an ACL leaves no zxid.
         let may_have_new_acls = then != Some(Self::fingerprint(tree));
+
         let mut znodes = Vec::new();
         for (path, node) in tree.znodes() {
             let stat = node.stat();
-            let is_servers = path == "/zookeeper/config"
+            let is_written_by_server = path == "/zookeeper/config"
                 || path.starts_with("/zookeeper/quota/") && path.ends_with("/zookeeper_stats");
-            if !is_servers && (last_change(&stat) > since || may_have_new_acls && stat.aversion > 0)
+            if !is_written_by_server
+                && (last_change(&stat) > since || may_have_new_acls && stat.aversion > 0)
             {
                 znodes.push((path, stat));
             }
+
+            // Keep only the oldest and the newest changes.
             if znodes.len() == 4 * SAMPLE_ZNODES {
                 znodes.sort_by_key(|(_, stat)| last_change(stat));
                 znodes.drain(SAMPLE_ZNODES..3 * SAMPLE_ZNODES);
             }
         }
+
         znodes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Self {
             since,

@@ -126,6 +126,7 @@ impl fmt::Display for DataReport {
                  elected, stop it and run `zkd data keep`"
             }
         };
+
         write!(f, "{}. {advice}", self.finding())
     }
 }

@@ -119,6 +119,7 @@ impl Namespaces {
         if from.int("err") != Ok(0) {
             return;
         }
+
         for (code, path) in operations(op, body) {
             let has_result = op != OpCode::MultiRead || skip_multi_header(&mut from) == Ok(true);
             // A shared value follows its length prefix.
@@ -126,6 +127,7 @@ impl Namespaces {
             let shared_len = shared
                 .next_if(|(at, _)| *at == value_at)
                 .map(|(_, len)| len);
+
             if has_result && let Ok(Some(bytes)) = skip_read_result(code, &mut from, shared_len) {
                 let bytes = path.len() + bytes + STAT_BYTES;
                 self.update(path, |usage| usage.reads.record(bytes, weight));
@@ -247,6 +249,7 @@ fn skip_read_result(
         }
         _ => return Ok(None),
     };
+
     if op != Some(OpCode::GetChildren) {
         from.take(STAT_BYTES, "stat")?;
     }

@@ -130,6 +130,7 @@ fn audit_lines_for_result(
         Outcome::Failure
     };
     let line = |change: &Change| (change.line(session, ids), outcome);
+
     match &applied.body {
         TxnResultBody::Multi(results) if outcome == Outcome::Success => {
             let changes = results.iter().map_while(|(_, _, body)| {
@@ -166,6 +167,7 @@ impl Change {
             path: Some(path),
             ..Self::default()
         };
+
         Ok(Some(match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
                 let request = CreateRequest::decode(from)?;

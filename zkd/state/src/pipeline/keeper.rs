@@ -140,6 +140,7 @@ fn virtual_znodes(flags: &[FeatureFlag], request_bytes_max: usize) -> Arc<DataTr
         kind: OpCode::Create.code(),
     };
     let size = request_bytes_max.to_string();
+
     let mut tree = DataTree::new();
     for (path, data) in [
         (keeper::ROOT, &[][..]),

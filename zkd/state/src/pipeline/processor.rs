@@ -151,6 +151,7 @@ impl ServerCnxn {
         let Some(prefix) = input.first_chunk::<4>().copied() else {
             return ReadInterest::Read;
         };
+
         if let Some(word) = FourLetterWord::from_bytes(prefix) {
             // `stmk` is followed by the new trace mask; wait for all of it.
             if word == FourLetterWord::Stmk && input.len() < FourLetterWord::STMK_LENGTH {
@@ -163,6 +164,7 @@ impl ServerCnxn {
             server.count_first_packet();
             return ReadInterest::FourLetter(word);
         }
+
         let max = server.options().jute_max_buffer;
         let length = match frame_length(input, max) {
             FrameLength::Incomplete => return ReadInterest::Read,
@@ -171,10 +173,12 @@ impl ServerCnxn {
             }
             FrameLength::Complete(length) => length,
         };
+
         let request = ConnectRequest::decode(&mut Reader::new(&input[4..4 + length]));
         input.advance(4 + length);
         self.state_mut().counters.received += 1;
         server.count_first_packet();
+
         match request {
             Ok(request) => server.handshake(self, &request, now, submit),
             Err(error) => self.close_with(CloseReason::FirstFrame(error)),
@@ -197,19 +201,19 @@ impl ServerCnxn {
                 self.outstanding_tracker
                     .outstanding_with_own_usage(state.usage(), state.flow.reported),
             );
-            let (queue, entry) = (
-                &self.outstanding_tracker.throttled_connections,
-                &mut state.flow.throttled,
-            );
+            let queue = &self.outstanding_tracker.throttled_connections;
+            let entry = &mut state.flow.throttled;
             if !queue.admit_or_enqueue(entry, capacity, input_len, &self.waker, now) {
                 server.metrics().request_throttle_wait_count.increment();
                 return true;
             }
         }
+
         if !state.has_requests_or_output() {
             state.flow.is_blocked = false;
             return false;
         }
+
         let limit = server.options().global_outstanding_limit;
         state.flow.is_blocked = self.outstanding_tracker.must_wait(
             state.usage(),
@@ -249,25 +253,32 @@ impl ServerCnxn {
             peer: self.peer(),
             touch: self.touch(),
         };
+
         if !processor.check_lease_and_leader(self, &mut state) {
             return ReadInterest::Hold;
         }
-        let (read_ctx, stats) = (&processor.read_ctx, &mut processor.stats);
+
+        let read_ctx = &processor.read_ctx;
+        let stats = &mut processor.stats;
         if std::mem::take(&mut state.flow.has_requested_turn) && state.has_ready_response() {
             state.respond_in_turn(read_ctx, &self.waker, now.instant, stats);
         }
         if state.flow.response_ticket.is_none() {
             state.respond_ready(read_ctx, now.instant, stats);
         }
+
         let input_len = input.len();
         let interest = match state.continue_long_list(&processor.read_ctx) {
             Some(interest) => interest,
             None => self.serve_frames(&mut processor, &mut state, input),
         };
         state.submit_move_check(self.id(), processor.submit);
-        let (requests, bytes) = (processor.stats.received, input_len - input.len());
+
+        let requests = processor.stats.received;
+        let bytes = input_len - input.len();
         state.activity.record_input(requests, bytes, now.instant);
         let stats = processor.stats;
+
         // The next commit looks for ready responses in the counters, so they are updated while the
         // tree is locked. The driver is woken only once it can lock the tree.
         if submits.is_empty() {
@@ -282,6 +293,7 @@ impl ServerCnxn {
             submit.extend(submits);
             drop(state);
         }
+
         if stats.received > 0 {
             server.touches().touch(self.touch(), now.instant);
         }
@@ -298,11 +310,12 @@ impl ServerCnxn {
         state: &mut ConnectionState,
         input: &mut BytesMut,
     ) -> ReadInterest {
-        let (server, now) = (processor.server, processor.now);
+        let server = processor.server;
+        let now = processor.now;
         loop {
             if state.has_ready_response() {
                 let ticket = state.flow.response_ticket.as_ref();
-                if state.is_output_full() || ticket.is_some_and(|it| !it.is_due()) {
+                if state.is_output_full() || ticket.is_some_and(|ticket| !ticket.is_due()) {
                     break ReadInterest::Hold;
                 }
                 state.flow.has_requested_turn = true;
@@ -311,6 +324,7 @@ impl ServerCnxn {
             if let Some(interest) = processor.read_interest_if_not_serving(state, input) {
                 break interest;
             }
+
             let max = frame_bytes_max(server, state.keeper.has_read_flags);
             match frame_length(input, max) {
                 FrameLength::Incomplete => break ReadInterest::Read,
@@ -426,11 +440,14 @@ impl FrameProcessor<'_, '_> {
     fn admit_frame(&mut self, state: &mut ConnectionState, input: &mut BytesMut, length: usize) {
         state.counters.received += 1;
         self.stats.received += 1;
+
         let frame = &input[4..4 + length];
         let rejection = self.shedder.as_ref().and_then(|shedder| {
-            let (usage, timeout_ms) = (state.usage(), state.session.timeout_ms);
+            let usage = state.usage();
+            let timeout_ms = state.session.timeout_ms;
             shedder.check(&mut state.flow, usage, timeout_ms, frame, self.now.instant)
         });
+
         match rejection {
             None => {
                 if let Some(extensions) = &self.server.keeper
@@ -452,7 +469,8 @@ impl FrameProcessor<'_, '_> {
             Some(Rejection::Respond(err)) => {
                 self.server.metrics().throttled_ops.increment();
                 let mut head = Reader::new(frame);
-                let (xid, code) = (head.int("xid"), head.int("type"));
+                let xid = head.int("xid");
+                let code = head.int("type");
                 let response = PreparedResponse::new(None, err);
                 self.send_or_queue_response(
                     state,
@@ -475,6 +493,7 @@ impl FrameProcessor<'_, '_> {
         let code = int_at(8);
         let body = &input[HEADER_LEN..4 + length];
         let op = OpCode::from_code(code);
+
         match op {
             Some(OpCode::Auth) => self.handle_auth(state, xid, body),
             Some(OpCode::Sasl) => self.handle_sasl(state, xid, body),
@@ -535,6 +554,7 @@ impl FrameProcessor<'_, '_> {
                 state.phase = ConnectionPhase::Closing;
             }
         }
+
         input.advance(4 + length);
     }
 
@@ -589,11 +609,13 @@ impl FrameProcessor<'_, '_> {
         } else {
             SMALL_BYTES
         };
+
         let size = self.read_ctx.measure(state.session.id, code, body, max);
         let bytes = size.bytes + size.shared_list_bytes;
         if bytes > max && !may_be_large {
             return false;
         }
+
         // Each write may add to a list, but replaces a znode's data.
         let growth = if size.has_list {
             let tracker = &self.server.outstanding_tracker;
@@ -604,6 +626,7 @@ impl FrameProcessor<'_, '_> {
         if bytes + growth <= SMALL_BYTES {
             return true;
         }
+
         let reserve = || budget.reserve_ahead(Account::Reserved, bytes + growth);
         let reserve_from_cache = || {
             self.read_ctx.cache.release();
@@ -612,6 +635,7 @@ impl FrameProcessor<'_, '_> {
         let memory = (bytes <= max)
             .then(|| reserve().or_else(reserve_from_cache))
             .flatten();
+
         let is_reserved = memory.is_some();
         // A read that must wait counts too, because measuring it has taken as long.
         state.hold_for_queued_read(budget.charge(Account::QueuedReads, bytes));

@@ -137,6 +137,7 @@ impl ReadContext<'_> {
                 }
             }
         }
+
         let frame = OpenReplyFrame::open(&mut out.bytes, request.xid, zxid);
         match self.write_body(request, &frame, out) {
             Err(ReadError::Deferred) => {
@@ -268,7 +269,9 @@ impl ReadContext<'_> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
         let node = self.readable_node(&path, ids)?;
-        let (data, stat) = (node.data(), node.stat());
+
+        let data = node.data();
+        let stat = node.stat();
         let len = data.map_or(0, <[u8]>::len);
         if len < copied_len_max(out.bytes.len()) {
             self.spend(len)?;
@@ -278,6 +281,7 @@ impl ReadContext<'_> {
             self.share(PartKind::Data, &path, node, out)?;
         }
         reply::stat(&mut Writer::new(&mut out.bytes), &stat);
+
         if watch && may_watch {
             self.add_watch(&path, WatchMode::Data);
         }
@@ -295,6 +299,7 @@ impl ReadContext<'_> {
         let path = from.str("path")?;
         let watch = from.bool("watch")?;
         let node = self.readable_node(&path, ids)?;
+
         let stat = node.stat();
         Writer::new(&mut out.bytes).int(stat.num_children);
         let start = out.bytes.len();
@@ -315,6 +320,7 @@ impl ReadContext<'_> {
             out.shrink();
             self.share(PartKind::Children, &path, node, out)?;
         }
+
         if with_stat {
             reply::stat(&mut Writer::new(&mut out.bytes), &stat);
         }
@@ -336,6 +342,7 @@ impl ReadContext<'_> {
             out.push_shared(part);
             return Ok(());
         }
+
         match kind {
             _ if self.spent.get().is_none() => {}
             PartKind::Data => self.spend(data_len(node))?,
@@ -348,6 +355,7 @@ impl ReadContext<'_> {
                     .sum(),
             )?,
         }
+
         out.push_shared(self.cache.encode(kind, path, node));
         Ok(())
     }
@@ -399,11 +407,13 @@ impl ReadContext<'_> {
     ) -> Result<(), ReadError> {
         self.spend(from.rest().len())?;
         check_multi_read(from.clone())?;
+
         loop {
             let header = MultiHeader::decode(from)?;
             if header.done {
                 break;
             }
+
             let start = out.bytes.len();
             let context = match self.keeper {
                 Some(extensions) if is_virtual(&from.clone().str("path")?) => {
@@ -425,11 +435,13 @@ impl ReadContext<'_> {
                 }
                 other => other?,
             }
+
             self.spend(size::STAT_LEN)?;
             if frame.body_len(out) > RESPONSE_BYTES_CEILING {
                 return Err(ReadError::Malformed);
             }
         }
+
         MultiHeader::END.encode(&mut Writer::new(&mut out.bytes));
         Ok(())
     }
@@ -463,18 +475,22 @@ impl ReadContext<'_> {
             return Err(ReadError::Deferred);
         }
         self.spend(request.body.len())?;
+
         let mut from = Reader::new(request.body);
         let relative_zxid = Zxid(from.long("relativeZxid")?);
-        let mut list = || {
+        let mut read_paths = || {
             let paths = from.vector::<String>("paths")?;
             paths.ok_or(ReadError::Malformed)
         };
-        let (data, exist, child) = (list()?, list()?, list()?);
+        let data = read_paths()?;
+        let exist = read_paths()?;
+        let child = read_paths()?;
         let (persistent, recursive) = if request.op == OpCode::SetWatches2 {
-            (list()?, list()?)
+            (read_paths()?, read_paths()?)
         } else {
             (Vec::new(), Vec::new())
         };
+
         let mut events = 0;
         let virtual_znodes = self.keeper.map(KeeperExtensions::current_znodes);
         let find = |path: &str| {
@@ -498,6 +514,7 @@ impl ReadContext<'_> {
                 }
                 None => watches.add(path, self.conn, mode),
             };
+
         for path in &data {
             let missed = match find(path) {
                 None => Some(EventKind::Deleted),
@@ -536,6 +553,7 @@ fn split_set_watches_body(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)>
     let mut at = size_of::<i64>();
     let mut first = body.get(..at)?.to_vec();
     let mut rest = first.clone();
+
     for list in 0..lists {
         let count = int_at(at)?;
         at += 4;
@@ -545,6 +563,7 @@ fn split_set_watches_body(op: OpCode, body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)>
             at += 4 + usize::try_from(int_at(at)?).ok()?;
             taken += 1;
         }
+
         first.extend_from_slice(&taken.to_be_bytes());
         first.extend_from_slice(body.get(start..at)?);
         rest.extend_from_slice(&(count - taken).to_be_bytes());

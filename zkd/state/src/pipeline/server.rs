@@ -201,6 +201,7 @@ impl ZkServer {
         let watches = WatchManager::new();
         let prng = Prng::new(first.0.cast_unsigned());
         let outstanding_tracker = Arc::<OutstandingTracker>::default();
+
         Self {
             throttle: ConnectionThrottle::new(&options.load, prng).map(Mutex::new),
             is_over_memory_limit: AtomicBool::new(false),
@@ -492,7 +493,9 @@ impl ZkServer {
     ) -> Result<Arc<ServerCnxn>, ConnectError> {
         let peer = peer.to_canonical();
         let mut registry = self.registry.lock();
-        let (max, max_per_address) = (self.options.max_cnxns, self.options.max_client_cnxns);
+
+        let max = self.options.max_cnxns;
+        let max_per_address = self.options.max_client_cnxns;
         if max != 0 && registry.by_id.len() >= max as usize {
             self.metrics.connection_rejected.increment();
             return Err(ConnectError::Total(max));
@@ -502,6 +505,7 @@ impl ZkServer {
             self.metrics.connection_rejected.increment();
             return Err(ConnectError::PerAddress(max_per_address));
         }
+
         *address_count += 1;
         let load = Arc::clone(&self.outstanding_tracker);
         let cnxn = Arc::new(ServerCnxn::new(conn, peer, waker, load, now));
@@ -573,10 +577,12 @@ impl ZkServer {
                 }
                 ConnectionPhase::Handshaking { .. } | ConnectionPhase::Closing => continue,
             }
+
             state.shut_down();
             drop(state);
             cnxn.wake();
         }
+
         self.local_sessions
             .lock()
             .expire(now, |session| registry.by_session.contains_key(&session));
@@ -637,6 +643,7 @@ impl ZkServer {
                 Delivery::Readable { session, after } => batch.on_readable(&tree, *session, *after),
             }
         }
+
         let (to_wake, stats) = batch.finish();
         (self.outstanding_tracker.window).record_completed(
             stats.writes,
@@ -644,6 +651,7 @@ impl ZkServer {
             now.instant,
         );
         drop(tree);
+
         self.record_batch(&stats);
         self.enforce_limits();
         for cnxn in to_wake {

@@ -111,6 +111,7 @@ impl QuorumVerifier {
                 .get_mut(&sid)
                 .ok_or(QuorumError::UnknownServer(sid))? = weight;
         }
+
         let mut group_of = BTreeMap::new();
         let mut group_weights = BTreeMap::new();
         for (&group, sids) in groups {
@@ -128,6 +129,7 @@ impl QuorumVerifier {
                 group_weights.insert(group, total);
             }
         }
+
         if let Some(&sid) = voters.iter().find(|sid| !group_of.contains_key(*sid)) {
             return Err(QuorumError::NoGroup(sid));
         }
@@ -207,6 +209,7 @@ impl QuorumVerifier {
                     *weight_by_group.entry(hierarchy.group_of[&sid]).or_default() +=
                         hierarchy.weight_of[&sid];
                 }
+
                 let groups = weight_by_group
                     .iter()
                     .filter(|(group, weight)| {

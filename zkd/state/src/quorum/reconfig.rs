@@ -89,11 +89,13 @@ impl ReconfigRules {
                 ),
             });
         }
+
         let members = match &request.new_members {
             Some(list) => parse_full_list(list)?,
             None => apply_incremental(current, request)?,
         };
         self.check_multi_address_allowed(&members)?;
+
         let voters = members.voters().len();
         let voters_min = if self.standalone_enabled { 2 } else { 1 };
         if voters < voters_min {
@@ -105,6 +107,7 @@ impl ReconfigRules {
                 }
             )));
         }
+
         let next =
             View::new(members).map_err(|error| ReconfigError::bad_arguments(error.to_string()))?;
         if !is_synced(next.verifier()) {
@@ -153,9 +156,11 @@ fn apply_incremental(
              complete member list",
         ));
     }
+
     for id in split_list(request.leaving.as_deref(), ',') {
         members.servers.remove(&server_id(id)?);
     }
+
     for joiner in split_list(request.joining.as_deref(), ',') {
         let fields: Vec<&str> = split_list(Some(joiner), '=').collect();
         let [name, spec] = fields[..] else {
@@ -168,6 +173,7 @@ fn apply_incremental(
         let server = ServerSpec::parse(id, spec);
         let server =
             server.map_err(|why| ReconfigError::bad_arguments(format!("server.{id}: {why}")))?;
+
         if server.client.is_none() && server.secure_client.is_none() {
             return Err(ReconfigError::bad_arguments(format!(
                 "server.{id} has no client port: expected ;[host:]clientPort at its end"
@@ -181,6 +187,7 @@ fn apply_incremental(
                 )));
             }
         }
+
         members.servers.insert(id, server);
     }
     Ok(members)

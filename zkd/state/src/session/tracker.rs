@@ -309,6 +309,7 @@ impl SessionTracker {
         let mut expired = Vec::new();
         let mut examined = 0;
         self.resume_expiry_at = None;
+
         while let Some(mut first) = self.buckets.first_entry() {
             let bucket = *first.key();
             if bucket > now.0 {
@@ -318,6 +319,7 @@ impl SessionTracker {
                 self.resume_expiry_at = Some(now + EXPIRY_BATCH_PAUSE_MS);
                 break;
             }
+
             examined += 1;
             let Some(session) = first.get_mut().pop() else {
                 first.remove();
@@ -329,6 +331,7 @@ impl SessionTracker {
             if tracked.closing && !tracked.is_ended || tracked.bucket != bucket {
                 continue;
             }
+
             if tracked.deadline > now.0 {
                 tracked.bucket = tracked.deadline;
                 self.buckets
@@ -347,6 +350,7 @@ impl SessionTracker {
                 }
             }
         }
+
         expired.sort_unstable();
         expired
     }

@@ -129,25 +129,25 @@ impl DataTree {
         sink: &mut impl TriggerSink,
     ) -> TxnResult {
         let result = match txn {
-            Txn::Create(t) => self.create(
+            Txn::Create(txn) => self.create(
                 header,
                 kind,
                 &CreateArgs {
-                    path: &t.path,
-                    data: t.data.as_deref(),
-                    acl: t.acl.as_deref(),
-                    owner: if t.ephemeral { header.client_id.0 } else { 0 },
-                    parent_cversion: t.parent_cversion,
+                    path: &txn.path,
+                    data: txn.data.as_deref(),
+                    acl: txn.acl.as_deref(),
+                    owner: if txn.ephemeral { header.client_id.0 } else { 0 },
+                    parent_cversion: txn.parent_cversion,
                 },
                 sink,
             ),
-            Txn::CreateTtl(t) => {
+            Txn::CreateTtl(txn) => {
                 let create = CreateArgs {
-                    path: &t.path,
-                    data: t.data.as_deref(),
-                    acl: t.acl.as_deref(),
-                    owner: EphemeralKind::Ttl(t.ttl).to_stored_owner(),
-                    parent_cversion: t.parent_cversion,
+                    path: &txn.path,
+                    data: txn.data.as_deref(),
+                    acl: txn.acl.as_deref(),
+                    owner: EphemeralKind::Ttl(txn.ttl).to_stored_owner(),
+                    parent_cversion: txn.parent_cversion,
                 };
                 let created = self.create(header, kind, &create, sink);
                 if created.is_ok() {
@@ -155,29 +155,30 @@ impl DataTree {
                 }
                 created
             }
-            Txn::CreateContainer(t) => self.create(
+            Txn::CreateContainer(txn) => self.create(
                 header,
                 kind,
                 &CreateArgs {
-                    path: &t.path,
-                    data: t.data.as_deref(),
-                    acl: t.acl.as_deref(),
+                    path: &txn.path,
+                    data: txn.data.as_deref(),
+                    acl: txn.acl.as_deref(),
                     owner: EphemeralKind::Container.to_stored_owner(),
-                    parent_cversion: t.parent_cversion,
+                    parent_cversion: txn.parent_cversion,
                 },
                 sink,
             ),
-            Txn::Delete(t) => self
-                .delete(header.zxid, &t.path, sink)
+            Txn::Delete(txn) => self
+                .delete(header.zxid, &txn.path, sink)
                 .map(|()| TxnResultBody::None),
-            Txn::SetData(t) => self.set_data(header, t, sink),
-            Txn::SetAcl(t) => self.set_acl(t),
-            Txn::Error(t) => Err(error_code(t.code)),
+            Txn::SetData(txn) => self.set_data(header, txn, sink),
+            Txn::SetAcl(txn) => self.set_acl(txn),
+            Txn::Error(txn) => Err(error_code(txn.code)),
             // A check changes nothing. The other types are invalid inside a multi and are ignored.
             Txn::Check(_) | Txn::CreateSession(_) | Txn::CloseSession(_) | Txn::Multi(_) => {
                 Ok(TxnResultBody::None)
             }
         };
+
         result.map_or_else(TxnResult::failed, TxnResult::ok)
     }
 
@@ -195,10 +196,12 @@ impl DataTree {
             }
             return failed_multi(ops);
         }
+
         let Ok(txns) = ops.iter().map(decode_op).collect::<Result<Vec<_>, _>>() else {
             // No leader proposes this. Fail the whole multi, so that all servers stay identical.
             return TxnResult::failed(ErrorCode::MarshallingError);
         };
+
         let mut first_error = ErrorCode::Ok;
         let mut results = Vec::with_capacity(ops.len());
         for (op, txn) in ops.iter().zip(&txns) {
@@ -227,6 +230,7 @@ impl DataTree {
         if name.is_empty() {
             return Err(ErrorCode::NodeExists); // the root; `Prep` rejects any other empty name
         }
+
         let stored = self.arena.get(parent).cversion();
         let cversion = if create.parent_cversion == -1 {
             stored.wrapping_add(1)
@@ -239,6 +243,7 @@ impl DataTree {
                 stat.pzxid = header.zxid;
             });
         }
+
         if let Some(id) = self.arena.child(parent, name.as_bytes()) {
             // Replay over a fuzzy snapshot, which may lack the znode's ACL (ZOOKEEPER-4846).
             let acl = self.acls.acquire(create.acl);
@@ -247,6 +252,7 @@ impl DataTree {
             self.acls.release(old);
             return Err(ErrorCode::NodeExists);
         }
+
         let stat = StatPersisted {
             czxid: header.zxid,
             mzxid: header.zxid,
@@ -259,8 +265,10 @@ impl DataTree {
         let acl = self.acls.acquire(create.acl);
         let id = self.attach(parent, name, path, create.data, stat, acl);
         self.update_quotas_on_create(parent_path, name, path, byte_count(create.data));
+
         sink.trigger(EventKind::Created, path, self.acls.get(acl), header.zxid);
         self.trigger_parent_child_watch(parent, parent_path, header.zxid, sink);
+
         let path = path.to_owned();
         Ok(if kind == OpCode::Create.code() {
             TxnResultBody::Path(path)
@@ -279,17 +287,20 @@ impl DataTree {
         if name.is_empty() {
             return Err(ErrorCode::NoNode); // the root cannot be deleted
         }
+
         // Update pzxid even if the child is already gone: a fuzzy snapshot may contain an older
         // state of the parent.
         if zxid > self.arena.get(parent).pzxid() {
             self.change_stat(parent, parent_path, |stat| stat.pzxid = zxid);
         }
+
         let id = self.arena.child(parent, name.as_bytes());
         let id = id.ok_or(ErrorCode::NoNode)?;
         if self.arena.get(id).child_count() > 0 {
             self.drop_descendants(id);
         }
-        let slot = self.arena.get(id).acl;
+
+        let acl = self.arena.get(id).acl;
         let bytes = byte_count(self.arena.data(id));
         let kind = EphemeralKind::of(self.arena.get(id).ephemeral_owner());
         self.detach(id, path);
@@ -297,8 +308,9 @@ impl DataTree {
             sink.see_ttl_node(false);
         }
         self.update_quotas_on_delete(parent_path, name, path, bytes);
-        sink.trigger(EventKind::Deleted, path, self.acls.get(slot), zxid);
-        self.acls.release(slot);
+
+        sink.trigger(EventKind::Deleted, path, self.acls.get(acl), zxid);
+        self.acls.release(acl);
         self.trigger_parent_child_watch(parent, parent_path, zxid, sink);
         Ok(())
     }
@@ -330,10 +342,12 @@ impl DataTree {
     ) -> Result<TxnResultBody, ErrorCode> {
         let path = txn.path.as_str();
         let id = self.arena.lookup(path).ok_or(ErrorCode::NoNode)?;
+
         let data = txn.data.as_deref();
         let size_delta = byte_count(data) - byte_count(self.arena.data(id));
-        let counted = digest::is_included_in_digest(path);
+        let is_in_digest = digest::is_included_in_digest(path);
         let before = self.arena.get(id).digest();
+
         self.preserve(id);
         self.arena.set_data(id, data);
         let node = self.arena.get_mut(id);
@@ -343,13 +357,16 @@ impl DataTree {
             version: txn.version,
             ..node.stat()
         });
-        if counted {
+
+        if is_in_digest {
             node.crc = digest::path_data_crc(path, data);
             let after = node.digest();
             self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
         }
         self.data_size += size_delta;
-        let (stat, acl) = (self.stat_of(id), self.arena.get(id).acl);
+
+        let stat = self.stat_of(id);
+        let acl = self.arena.get(id).acl;
         self.add_quota_usage(path, 0, size_delta);
         sink.trigger(
             EventKind::DataChanged,

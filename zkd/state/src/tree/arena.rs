@@ -330,20 +330,27 @@ impl Arena {
             id != ROOT && node.child_count() == 0,
             "only a leaf is removed"
         );
-        let (parent, next, prev, payload) = (self.parent(id), node.next, node.prev, node.payload);
+
+        let parent = self.parent(id);
+        let next = node.next;
+        let prev = node.prev;
+        let payload = node.payload;
         self.unindex(id);
+
         let first = self.get(parent).first_child;
         if first == id {
             self.get_mut(parent).first_child = next;
         } else {
             self.get_mut(prev).next = next;
         }
+        // The first child's `prev` is the last child.
         if next != NONE {
             self.get_mut(next).prev = prev;
         } else if first != id {
             self.get_mut(first).prev = prev;
         }
         self.get_mut(parent).child_count_and_flags -= 1;
+
         self.redirect_walks(id, |position| {
             position.is_after_children = first != id;
             position.id = if first == id { parent } else { prev };
@@ -351,6 +358,7 @@ impl Arena {
         if id == self.relocation.next_child {
             self.continue_relocation_at(next);
         }
+
         self.payloads.remove(payload);
         self.nodes.free(id);
         self.live -= 1;

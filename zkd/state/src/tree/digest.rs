@@ -54,6 +54,7 @@ pub fn stat_digest(path_data_crc: u32, stat: &StatPersisted) -> i64 {
         bytes[40 + at * 4..44 + at * 4].copy_from_slice(&int.to_be_bytes());
     }
     bytes[52..].copy_from_slice(&stat.ephemeral_owner.to_be_bytes());
+
     let mut crc = crc32fast::Hasher::new_with_initial(path_data_crc);
     crc.update(&bytes);
     i64::from(crc.finalize())

@@ -79,9 +79,9 @@ impl PartialRecord {
         while !done {
             if self.bytes.is_empty() {
                 match read(rest) {
-                    Ok((used, last)) => {
+                    Ok((used, is_last)) => {
                         rest = &rest[used..];
-                        done = last;
+                        done = is_last;
                     }
                     Err(Incomplete(missing)) => {
                         self.required_len = checked_len(rest.len(), missing)?;
@@ -93,6 +93,7 @@ impl PartialRecord {
                 }
                 continue;
             }
+
             // Take only what the record is known to need, so that no byte after it is consumed.
             let missing = self.required_len.saturating_sub(self.bytes.len());
             let (more, after) = rest.split_at(missing.min(rest.len()));
@@ -101,9 +102,10 @@ impl PartialRecord {
             if self.bytes.len() < self.required_len {
                 break;
             }
+
             let record = std::mem::take(&mut self.bytes);
             match read(&record) {
-                Ok((_all, last)) => done = last,
+                Ok((_all, is_last)) => done = is_last,
                 Err(Incomplete(missing)) => {
                     self.required_len = checked_len(record.len(), missing)?;
                     self.bytes = record;
@@ -111,6 +113,7 @@ impl PartialRecord {
                 Err(Invalid(error)) => return Err(error),
             }
         }
+
         Ok(LoadProgress {
             consumed: input.len() - rest.len(),
             done,
@@ -254,6 +257,7 @@ impl SnapshotLoader {
             }
             LoadPhase::Done => {}
         }
+
         Ok(input.len() - from.rest().len())
     }
 
@@ -272,6 +276,7 @@ impl SnapshotLoader {
             ));
             return Ok(());
         };
+
         // Consecutive znodes usually share a parent, so try the cached one first.
         let cached = node
             .path
@@ -289,6 +294,7 @@ impl SnapshotLoader {
             self.last_parent.1 = id;
             name
         };
+
         if name.is_empty() {
             return Err(DecodeError::Invalid {
                 what: "a znode without a name",

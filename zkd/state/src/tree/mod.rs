@@ -357,20 +357,21 @@ impl DataTree {
     /// - expired TTL znodes without children.
     #[must_use]
     pub fn reap_candidates(&self, wall_ms: i64, never_used_ms: i64, max: usize) -> Vec<String> {
-        let due = |id: &NodeId| {
+        let is_due = |id: &NodeId| {
             let node = self.arena.get(*id);
             let stat = node.stat();
-            let idle = wall_ms.saturating_sub(stat.mtime);
-            let due = match EphemeralKind::of(stat.ephemeral_owner) {
+            let idle_ms = wall_ms.saturating_sub(stat.mtime);
+            let has_expired = match EphemeralKind::of(stat.ephemeral_owner) {
                 EphemeralKind::Container if stat.cversion > 0 => true,
-                EphemeralKind::Container => never_used_ms != 0 && idle > never_used_ms,
-                EphemeralKind::Ttl(ttl_ms) => ttl_ms != 0 && idle > ttl_ms,
+                EphemeralKind::Container => never_used_ms != 0 && idle_ms > never_used_ms,
+                EphemeralKind::Ttl(ttl_ms) => ttl_ms != 0 && idle_ms > ttl_ms,
                 EphemeralKind::Persistent | EphemeralKind::Ephemeral(_) => false,
             };
-            due && node.first_child == NONE
+            has_expired && node.first_child == NONE
         };
+
         let all = self.containers.iter().chain(&self.ttls).copied();
-        let mut due: Vec<_> = all.filter(due).collect();
+        let mut due: Vec<_> = all.filter(is_due).collect();
         if due.len() > max {
             // Oldest first, so that containers that are emptied again and again starve no znode.
             due.sort_by_key(|id| {

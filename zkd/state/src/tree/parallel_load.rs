@@ -143,6 +143,7 @@ impl SnapshotLoader {
             .tree
             .as_mut()
             .filter(|_| self.phase == LoadPhase::Nodes)?;
+
         let next = tree.arena.next_slot();
         let mut chain = Vec::new();
         let mut at = next.checked_sub(1)?;
@@ -150,6 +151,7 @@ impl SnapshotLoader {
             chain.push(at);
             at = tree.arena.parent(at);
         }
+
         let mut ancestors = AncestorStack {
             path: String::new(),
             path_len_and_slot_by_depth: vec![(0, ROOT)],
@@ -161,6 +163,7 @@ impl SnapshotLoader {
                 .path_len_and_slot_by_depth
                 .push((ancestors.path.len(), id));
         }
+
         Some(NodeDecoder {
             partial: std::mem::take(&mut self.partial),
             state: DecoderState {
@@ -211,15 +214,19 @@ impl SnapshotLoader {
             data_size_delta: data_size,
             ..
         } = decoder.state;
+
         *tree.arena.payloads_mut() = payloads;
         tree.acls = acls;
         tree.digest = tree.digest.wrapping_add(digest);
         tree.data_size += data_size;
+
         tree.arena.flush_index(&mut self.pending_index);
-        let same = |&(one, other)| tree.arena.name(one) == tree.arena.name(other);
-        if tree.arena.next_slot() != next || self.pending_index.collisions.iter().any(same) {
+        let has_same_name = |&(left, right)| tree.arena.name(left) == tree.arena.name(right);
+        if tree.arena.next_slot() != next || self.pending_index.collisions.iter().any(has_same_name)
+        {
             return Err(IRREGULAR_ORDER);
         }
+
         self.partial = decoder.partial;
         if decoder.done {
             self.phase = LoadPhase::Done;

@@ -143,6 +143,7 @@ impl<T: Copy> Slab<T> {
             }
             return ShrinkStep::Done;
         }
+
         let from = self.slot_count - 1;
         let (chunk, at) = self.locate(from);
         if self.holes.remove(from) {
@@ -153,6 +154,7 @@ impl<T: Copy> Slab<T> {
             }
             return ShrinkStep::Shortened;
         }
+
         let to = self.holes.take_lowest().expect("there is a hole");
         let (to_chunk, to_at) = self.locate(to);
         match self.chunks.get_disjoint_mut([chunk, to_chunk]) {

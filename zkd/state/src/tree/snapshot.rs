@@ -118,7 +118,8 @@ impl SnapshotCursor {
             self.belongs_to(tree),
             "a snapshot cursor must stay with the tree it started in"
         );
-        let mut left = max_nodes.max(1);
+
+        let mut nodes_left = max_nodes.max(1);
         let traversal = match std::mem::take(&mut self.state) {
             CursorState::Done => {
                 self.state = CursorState::Done;
@@ -129,7 +130,7 @@ impl SnapshotCursor {
                 self.view = self.changed_bytes_max.map(|max| tree.freeze(max));
                 write_sessions_and_acls(tree, out);
                 write_node(tree, ROOT, "", out);
-                left -= 1;
+                nodes_left -= 1;
                 Traversal {
                     walk: tree.arena.begin_walk(),
                     // A renamed or restored snapshot can contain znodes with a czxid above the
@@ -139,6 +140,7 @@ impl SnapshotCursor {
                 }
             }
         };
+
         let mut view = self.view.as_ref().map(|view| view.lock());
         if let Some(view) = &mut view {
             let records = view.records.replace(Vec::new());
@@ -152,9 +154,10 @@ impl SnapshotCursor {
             }
             view.chunk_bytes = out.len();
         }
+
         let mut position = *traversal.walk.lock();
         let mut path = tree.path_of(position.id);
-        while left > 0 && out.len() < until_len {
+        while nodes_left > 0 && out.len() < until_len {
             if !traversal.advance(tree, &mut position, &mut path) {
                 Writer::new(out).string("/");
                 self.state = CursorState::Done;
@@ -166,8 +169,9 @@ impl SnapshotCursor {
             {
                 write_node(tree, position.id, &path, out);
             }
-            left -= 1;
+            nodes_left -= 1;
         }
+
         *traversal.walk.lock() = position;
         self.state = CursorState::Walking(traversal);
         false
@@ -185,7 +189,9 @@ impl Traversal {
             }
             id
         };
-        let (mut at, mut next) = (position.id, NONE);
+
+        let mut at = position.id;
+        let mut next = NONE;
         if !position.is_after_children {
             next = skip_newer(arena.get(at).first_child);
         }
@@ -197,6 +203,7 @@ impl Traversal {
             path.truncate(path.rfind('/').unwrap_or_default());
             at = arena.parent(at);
         }
+
         *position = WalkPosition {
             id: next,
             is_after_children: false,

@@ -110,6 +110,7 @@ impl Exchange {
             Mechanism::DigestMd5 { users, place } => (users, place),
             Mechanism::Kerberos(_) => return self.queue_kerberos_token(token),
         };
+
         match std::mem::replace(self, Self::Over) {
             Self::New if token.is_empty() => {
                 let challenge = Challenge::new(CLIENT_REALM, nonce());

@@ -140,6 +140,7 @@ pub(super) fn partition(
         ROOT_PREFIX => (0, false, name),
         _ => (1 + name.matches('/').count(), !name.ends_with("/*"), name),
     };
+
     let mut pending: BTreeMap<_, SampleGroup<'_>> = BTreeMap::new();
     for sample in samples {
         if let Some(path) = &sample.path {
@@ -147,6 +148,7 @@ pub(super) fn partition(
             group.samples.push(sample);
         }
     }
+
     let total: f64 = pending.values().map(|group| group.amount(key)).sum();
     let mut rows = Vec::new();
     while let Some(((_, _, name), group)) = pending.pop_last() {

@@ -70,10 +70,17 @@ impl ActivitySnapshot {
             window_ms: self.window_ms,
             samples: self.samples.iter().map(weigh).collect(),
         };
+
         let mut total = Counts::default();
         self.closed.iter().for_each(|slot| total.add(&slot.total));
-        self.connections.iter().for_each(|it| total.add(&it.counts));
-        let has_multis = self.samples.iter().any(|(it, _)| it.has_other_paths);
+        self.connections
+            .iter()
+            .for_each(|connection| total.add(&connection.counts));
+        let has_multis = self
+            .samples
+            .iter()
+            .any(|(sample, _)| sample.has_other_paths);
+
         ActivityReport {
             window_ms: self.window_ms,
             sort,
@@ -131,17 +138,24 @@ impl Ranking {
         for (key, counts) in counts {
             sums.entry(key).or_default().add(counts);
         }
+
         let loads = sums
             .iter()
-            .map(|(key, it)| (*key, load(it, 1.0, self.window_ms)));
+            .map(|(key, sum)| (*key, load(sum, 1.0, self.window_ms)));
         let mut loads: Vec<_> = loads.collect();
-        loads.sort_by(|(_, one), (_, other)| report::compare(one, other, self.sort));
+        loads.sort_by(|(_, left), (_, right)| report::compare(left, right, self.sort));
+
         let mut groups: BTreeMap<K, SampleGroup<'_>> = BTreeMap::new();
         for sample in &self.samples {
-            if let Some(by) = sample.requester {
-                groups.entry(key_of(by)).or_default().samples.push(sample);
+            if let Some(requester) = sample.requester {
+                groups
+                    .entry(key_of(requester))
+                    .or_default()
+                    .samples
+                    .push(sample);
             }
         }
+
         let cause_key = self.sort.for_paths();
         let rows = loads.iter().take(self.limit + 1).map(|(key, load)| Row {
             servers: vec![self.server_id],

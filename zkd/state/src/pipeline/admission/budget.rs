@@ -326,6 +326,7 @@ impl ClientBudget {
         let is_first = waiters.keys().next().copied() == own;
         let ahead = waiters.values_mut().next().filter(|_| !is_first);
         let has_turn = (ahead.as_ref()).is_none_or(|first| self.can_pass(account, bytes, first));
+
         if has_turn && self.can_fit(account, bytes) {
             let mut charge = self.charge(account, bytes);
             if let Some(first) = ahead {
@@ -336,6 +337,7 @@ impl ClientBudget {
             *ticket = None;
             return Some(charge);
         }
+
         let ticket = ticket.get_or_insert_with(|| WaitTicket {
             budget: Arc::clone(self),
             account,
@@ -344,12 +346,15 @@ impl ClientBudget {
         let waiter = Waiter {
             bytes,
             has_been_first: is_first,
-            passed_bytes: waiters.get(&ticket.number).map_or(0, |it| it.passed_bytes),
+            passed_bytes: waiters
+                .get(&ticket.number)
+                .map_or(0, |waiter| waiter.passed_bytes),
             waker: Arc::clone(waker),
         };
         waiters.insert(ticket.number, waiter);
         queue.has_waiters.store(true, SeqCst);
         drop(waiters);
+
         // Another thread may have freed memory before it could see the flag.
         self.wake_first(account);
         None

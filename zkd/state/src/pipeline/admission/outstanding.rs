@@ -86,6 +86,7 @@ impl OutstandingTracker {
                 counter.fetch_sub(before - after, Ordering::Relaxed);
             }
         };
+
         adjust(&self.outstanding, before.pending, after.pending);
         adjust(&self.busy, before.busy_count(), after.busy_count());
         adjust(
@@ -98,6 +99,7 @@ impl OutstandingTracker {
             before.has_ready_response.into(),
             after.has_ready_response.into(),
         );
+
         adjust(
             &self.budget.pending_bytes,
             before.request_bytes,
@@ -167,10 +169,12 @@ impl OutstandingTracker {
         if pending == 0 {
             return false;
         }
+
         let window = self.window.size(limit, bytes, now);
         let is_over_limit = self.outstanding_with_own_usage(usage, reported) > window;
         let others_wait = self.blocked.load(Ordering::Relaxed) > usize::from(reported.is_blocked);
         let busy = self.busy.load(Ordering::Relaxed) + 1 - reported.busy_count();
+
         // This also bounds the copies in the leader and on its quorum links.
         let max = self.budget.working_set(Account::Requests);
         if self.request_bytes_with_own_usage(usage, reported) + bytes > max
@@ -178,6 +182,7 @@ impl OutstandingTracker {
         {
             return true;
         }
+
         // Apache ZooKeeper applies the limit to each of two queues.
         let affordable = || self.window.capacity(bytes, now).max(2 * limit) / busy;
         (is_over_limit || others_wait)

@@ -64,6 +64,7 @@ impl<'a> LoadShedder<'a> {
             let time = &self.metrics.request_throttle_queue_time_ms;
             time.record_us(waited_ms * 1000);
         }
+
         let max = self.config.large_request_max_bytes;
         if self
             .config
@@ -73,6 +74,7 @@ impl<'a> LoadShedder<'a> {
         {
             return Some(Rejection::Close(CloseReason::Large(frame.len(), max)));
         }
+
         let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
         if self.config.stale_by_latency && waited_ms > timeout_ms {
             if self.config.drops_stale {
@@ -80,6 +82,7 @@ impl<'a> LoadShedder<'a> {
             }
             self.metrics.stale_requests.increment();
         }
+
         let wait_ms = self.config.throttled_op_wait_ms;
         (wait_ms != 0 && waited_ms > wait_ms && is_throttlable(frame))
             .then_some(Rejection::Respond(ErrorCode::ThrottledOp))

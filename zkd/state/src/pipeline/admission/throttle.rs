@@ -44,6 +44,7 @@ impl ConnectionThrottle {
         if load.connection_tokens == 0 {
             return None;
         }
+
         let (unit, weights) = if load.connection_weights {
             let weights = new_and_resume_token_costs(load);
             (weights.0, weights)
@@ -51,6 +52,7 @@ impl ConnectionThrottle {
             (1, (1, 1))
         };
         let tokens_max = i64::from(load.connection_tokens) * unit;
+
         Some(Self {
             tokens_max,
             tokens: tokens_max,
@@ -81,11 +83,13 @@ impl ConnectionThrottle {
             self.tokens = i64::try_from(tokens).map_or(self.tokens_max, |n| n.min(self.tokens_max));
             self.last_fill = now;
         }
+
         if let Some(freeze_time_ms) = self.freeze_time_ms
             && self.should_drop_at_random(freeze_time_ms, now)
         {
             return false;
         }
+
         let cost = if is_reconnect {
             self.new_and_resume_token_costs.1
         } else {
@@ -178,18 +182,19 @@ impl ThrottledConnectionQueue {
         now: Instant,
     ) -> bool {
         let mut waiting = self.waiting.lock();
-        let was_woken = queued.is_some_and(|waits| !waiting.by_ticket.contains_key(&waits.ticket));
+        let was_woken = queued.is_some_and(|entry| !waiting.by_ticket.contains_key(&entry.ticket));
         let ahead = if was_woken {
             0
         } else {
             waiting.by_ticket.len()
         };
         if ahead < capacity {
-            if let Some(waits) = queued {
-                waiting.by_ticket.remove(&waits.ticket);
+            if let Some(entry) = queued {
+                waiting.by_ticket.remove(&entry.ticket);
             }
             return true;
         }
+
         let queued = queued.get_or_insert_with(|| {
             waiting.last_ticket += 1;
             ThrottleEntry {

@@ -39,6 +39,7 @@ pub(super) fn lines(
     applied: &TxnResult,
 ) -> Option<Vec<(AuditLine, Outcome)>> {
     let parts = split_extended(request)?;
+
     let mut changes = Vec::new();
     let outcome = match (txn, &applied.body, &parts[..]) {
         (Txn::Multi(multi), TxnResultBody::Multi(results), _) if applied.err == ErrorCode::Ok => {
@@ -47,7 +48,9 @@ pub(super) fn lines(
                 if part.extension() == Some(KeeperOp::RemoveRecursive) {
                     changes.extend(multi.ops[indexes].iter().filter_map(deletion));
                 } else if *op != OpCode::Check {
-                    changes.extend(requested_change(&part).map(|it| it.with_created_path(result)));
+                    changes.extend(
+                        requested_change(&part).map(|change| change.with_created_path(result)),
+                    );
                 }
             }
             Outcome::Success
@@ -58,6 +61,7 @@ pub(super) fn lines(
         }
         _ => return None,
     };
+
     let line = |change: &Change| (change.line(request.session, &request.ids), outcome);
     Some(changes.iter().map(line).collect())
 }

@@ -85,6 +85,7 @@ impl PendingWrites {
             let last = queue.len() - 1;
             return queues.remove_through(session, last).record_unmatched();
         }
+
         let mut candidates = queue.iter().map_while(|entry| match entry {
             Entry::Write(request, _) => Some(request),
             Entry::Reattach(_) => None,
@@ -93,6 +94,7 @@ impl PendingWrites {
         else {
             return;
         };
+
         if applied.err == ErrorCode::SessionMoved {
             // The rejected request may be one with the same id on another server. Keep this one,
             // so that its own transaction still finds it.
@@ -101,12 +103,15 @@ impl PendingWrites {
             }
             return;
         }
+
         let mut removed = queues.remove_through(session, index);
         drop(queues);
         let matched = removed.0.pop();
         removed.record_unmatched();
+
         if let Some(Entry::Write(request, _)) = matched {
-            let (ids, payload) = (&request.ids, &request.payload);
+            let ids = &request.ids;
+            let payload = &request.payload;
             let lines = keeper::lines(&request, &record.txn, applied).unwrap_or_else(|| {
                 audit_lines_for_result(session, ids, request.op, payload, applied)
             });

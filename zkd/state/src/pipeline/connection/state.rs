@@ -266,6 +266,7 @@ impl ConnectionState {
             read_only,
         );
         self.counters.sent += 1;
+
         self.phase = if session == SessionId::NONE {
             ConnectionPhase::Closing
         } else {
@@ -300,6 +301,7 @@ impl ConnectionState {
         if self.takeover.is_some() || !is_completed_by(self.pending.front(), header) {
             return false;
         }
+
         // After a move, the leader rejects this connection's writes. A transaction with any other
         // result belongs to the newer connection, which has used the same xid.
         if self.failover.is_superseded
@@ -309,6 +311,7 @@ impl ConnectionState {
             self.shut_down();
             return true;
         }
+
         // `SessionMoved` is never sent to the client. The transaction may belong to an older
         // connection that used the same xid, so keep the request and check with a `sync` request.
         // If the request is still pending when that completes, the connection closes.
@@ -319,6 +322,7 @@ impl ConnectionState {
             self.failover.needs_move_check = true;
             return true;
         }
+
         let Some(PendingRequest::AwaitingLeader {
             serial,
             xid,
@@ -330,6 +334,7 @@ impl ConnectionState {
         else {
             return false;
         };
+
         let is_first = self.output.is_empty();
         let completed = self.begin_response(op, &request_body);
         if op == OpCode::Reconfig {
@@ -346,11 +351,13 @@ impl ConnectionState {
         if is_first {
             self.output.reserve_for_batch(1 + self.pending.len());
         }
+
         stats.write_bytes += request_body.len() as u64;
         activity::record_quota_error(completed, applied, stats.metrics);
         if applied.err == ErrorCode::Ok {
             stats.metrics.operations.record(op);
         }
+
         let before = stats.queued_reads;
         self.respond_ready(read_ctx, now, stats);
         let released = stats.queued_reads - before;
@@ -394,6 +401,7 @@ impl ConnectionState {
         if front != Some(synced) {
             return false;
         }
+
         let Some(PendingRequest::AwaitingLeader {
             xid,
             request_body,
@@ -404,6 +412,7 @@ impl ConnectionState {
             self.respond_ready(read_ctx, now, stats);
             return true;
         };
+
         let zxid = read_ctx.tree.last_processed_zxid();
         let path = Reader::new(&request_body).opt_string("path");
         let completed = self.begin_response(OpCode::Sync, &request_body);
@@ -412,6 +421,7 @@ impl ConnectionState {
         frame.close(&mut self.output.bytes);
         self.record_completion(completed, xid, zxid, received, now, stats);
         stats.metrics.operations.record(OpCode::Sync);
+
         self.respond_ready(read_ctx, now, stats);
         true
     }
@@ -455,6 +465,7 @@ impl ConnectionState {
                     op,
                     body,
                 };
+
                 let step = read_ctx.process_set_watches_step(&request, &mut self.output.bytes);
                 let (events, is_done) = if let Some((events, rest)) = step {
                     *body = rest.into();
@@ -468,6 +479,7 @@ impl ConnectionState {
                     }
                     (frames.saturating_sub(1), frames > 0)
                 };
+
                 self.counters.sent += events;
                 stats.sent += events;
                 is_done
@@ -484,6 +496,7 @@ impl ConnectionState {
                 unreachable!("the request is ready")
             }
         };
+
         if !is_done {
             self.pending.push_front(next);
         }

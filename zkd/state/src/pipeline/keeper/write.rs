@@ -80,6 +80,7 @@ pub(in crate::pipeline) fn write_response(
         // The transaction of a failed multi has one operation for each that the client sent.
         _ => return reply::append_txn_reply(out, xid, zxid, OpCode::Multi, applied),
     };
+
     let parts = split_multi(multi).expect("the request was validated before it was submitted");
     let frame = OpenReplyFrame::open(out, xid, zxid);
     let mut body = Writer::new(out);
@@ -96,6 +97,7 @@ pub(in crate::pipeline) fn write_response(
             body.string(&part.path());
         }
     }
+
     if form == WriteForm::InMulti {
         MultiHeader::END.encode(&mut body);
     }

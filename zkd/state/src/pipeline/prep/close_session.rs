@@ -120,6 +120,7 @@ impl Prep {
         if planted::is(Planted::EphemeralOutlives) {
             part.paths.pop_last();
         }
+
         if !part.is_last {
             let request = context.request.clone();
             self.closings.waiting.insert(context.zxid, request);
@@ -134,9 +135,11 @@ impl Prep {
                 };
             }
         }
+
         for path in &part.paths {
             self.record_delete(context, path);
         }
+
         if part.is_last {
             let lists_paths = self.options.close_session_txn_enabled;
             return CloseStep {
@@ -148,6 +151,7 @@ impl Prep {
                 }),
             };
         }
+
         let delete =
             |path| multi::encode_multi_op(OpCode::Delete, &Txn::Delete(DeleteTxn { path }));
         CloseStep {
@@ -180,6 +184,7 @@ impl Prep {
                 // The closeSession txn lists no paths, so it cannot become too long.
                 usize::MAX
             };
+
         let mut paths = BTreeSet::new();
         for path in self.outstanding.ephemerals(context.tree, session) {
             let length = path_overhead + path.len();
@@ -194,6 +199,7 @@ impl Prep {
                 capacity = capacity.saturating_sub(length);
             }
         }
+
         DeleteBatch {
             paths,
             is_last: true,

@@ -109,6 +109,7 @@ impl Prep {
         deletes: &mut RecursiveDeletes,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         context.check_session(self.options.local_sessions)?;
+
         match write {
             KeeperWrite::CreateIfNotExists(create) => self.create_if_not_exists(context, create),
             KeeperWrite::TryRemove { path, version } => {
@@ -179,6 +180,7 @@ impl Prep {
             return Ok(());
         };
         self.check_acl(context, parent_path, &parent, perms::DELETE)?;
+
         let subtree = self
             .find_subtree(context.tree, root, limit, deletes)
             .map_err(|error| error.report(context, root))?;
@@ -186,11 +188,13 @@ impl Prep {
             parent_if_deletable(path)?;
             self.check_acl(context, path, node, perms::DELETE)?;
         }
+
         let delete_bytes: usize = subtree.keys().map(|path| delete_op_bytes(path)).sum();
         let check_bytes = delete_op_bytes(root) + size_of::<i32>();
         self.remaining_txn_capacity(position.txn_bytes + delete_bytes + check_bytes)
             .map_err(|_| SubtreeError::AboveTxnSize.report(context, root))?;
         deletes.txn_bytes += delete_bytes;
+
         // A path sorts before its descendants.
         for path in subtree.into_keys().rev() {
             self.record_delete(context, &path);
@@ -213,10 +217,12 @@ impl Prep {
         let mut found = BTreeMap::new();
         let mut child_count = 0;
         let mut unvisited = vec![root.to_owned()];
+
         while let Some(path) = unvisited.pop() {
             let Some(node) = self.outstanding.state(tree, &path) else {
                 continue;
             };
+
             child_count += usize::try_from(node.child_count).unwrap_or(0);
             if child_count >= limit {
                 return Err(SubtreeError::AboveRequestedLimit);
@@ -224,6 +230,7 @@ impl Prep {
             if child_count > txn_max / delete_op_bytes(root) {
                 return Err(SubtreeError::AboveTxnSize);
             }
+
             for name in tree.node(&path).into_iter().flat_map(NodeRef::children) {
                 let child = format!("{path}/{name}");
                 deletes.charge_search(&child, txn_max)?;
@@ -231,9 +238,11 @@ impl Prep {
             }
             found.insert(path, node);
         }
+
         if found.is_empty() || found.len() == child_count + 1 {
             return Ok(found);
         }
+
         // Some descendants exist only in outstanding changes.
         let prefix = format!("{root}/");
         for path in self.outstanding.changed_paths() {

@@ -211,6 +211,7 @@ impl Prep {
         if self.outstanding.is_empty() {
             self.outstanding.set_digest(tree.digest());
         }
+
         let mut context = RequestContext {
             tree,
             sessions,
@@ -218,7 +219,8 @@ impl Prep {
             zxid,
             time: now.wall_ms,
         };
-        let (mut client_id, mut cxid) = (request.session, request.cxid);
+        let mut client_id = request.session;
+        let mut cxid = request.cxid;
         let (kind, txn) = if request.op == OpCode::CloseSession {
             let closing = self.next_close_step(&mut context);
             (client_id, cxid) = (closing.client_id, closing.cxid);
@@ -229,6 +231,7 @@ impl Prep {
                 (OpCode::Error, Txn::Error(ErrorTxn { code }))
             })
         };
+
         let with_digest = self.options.digest_enabled && kind != OpCode::Error;
         TxnRecord {
             header: TxnHeader {
@@ -335,11 +338,13 @@ impl Prep {
         if self.is_over_memory_limit {
             return Err(ErrorCode::QuotaExceeded);
         }
+
         let parent_path = parent_for_write(&create.path)?;
         let data_len = create.data.as_ref().map_or(0, Bytes::len);
         let acl = self.fixup_acl(context, create.acl, create.path.len() + data_len)?;
         let parent = self.require_node(context, parent_path)?;
         self.check_acl(context, parent_path, &parent, perms::CREATE)?;
+
         let parent_len = parent_path.len();
         let mut path = create.path;
         if mode.sequential {
@@ -351,6 +356,7 @@ impl Prep {
                     .next_number(cversion, context.tree, &path[..parent_len], prefix);
             write!(path, "{number:010}").expect("writing to a String cannot fail");
         }
+
         if !path::is_valid(&path) || quota::crashes_apache(&path) {
             return Err(ErrorCode::BadArguments);
         }
@@ -413,6 +419,7 @@ impl Prep {
         }
         self.outstanding
             .record_change(context.zxid, context.tree, parent_path, Some(parent));
+
         let stat = StatPersisted {
             czxid: context.zxid,
             mzxid: context.zxid,
@@ -495,11 +502,13 @@ impl Prep {
             data,
             version,
         } = set;
+
         context.check_session(self.options.local_sessions)?;
         check_path(&path)?;
         self.remaining_txn_capacity(path.len() + data.as_ref().map_or(0, Bytes::len))?;
         let mut node = self.require_node(context, &path)?;
         self.check_acl(context, &path, &node, perms::WRITE)?;
+
         let grows_by = data_length(data.as_ref()) - node.data_len;
         if self.is_over_memory_limit
             && grows_by > 0
@@ -512,12 +521,14 @@ impl Prep {
         if self.is_over_memory_limit {
             self.charge_exempt_growth(grows_by)?;
         }
+
         node.stat.version = version;
         node.stat.mzxid = context.zxid;
         node.stat.mtime = context.time;
         node.set_data(&path, data.as_deref());
         self.outstanding
             .record_change(context.zxid, context.tree, &path, Some(node));
+
         Ok((
             OpCode::SetData,
             Txn::SetData(SetDataTxn {
@@ -544,10 +555,12 @@ impl Prep {
         if self.is_over_memory_limit {
             self.charge_exempt_growth(context.tree.added_acl_bytes(&acl).cast_signed())?;
         }
+
         node.stat.aversion = version;
         node.set_acl(&acl);
         self.outstanding
             .record_change(context.zxid, context.tree, &path, Some(node));
+
         Ok((
             OpCode::SetAcl,
             Txn::SetAcl(SetAclTxn {

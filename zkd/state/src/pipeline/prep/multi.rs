@@ -40,12 +40,14 @@ impl Prep {
         if !self.options.keeper_extensions && operations.iter().any(is_extension) {
             return Err(MALFORMED);
         }
+
         let mut ops = Vec::with_capacity(operations.len());
         let mut deletes = RecursiveDeletes::default();
         let mut length = 0;
         let mut failed = false;
         let growth_before = self.growth_over_memory_limit;
         self.outstanding.begin_undo_log();
+
         for operation in operations {
             let result = match operation {
                 _ if failed => Err(ErrorCode::RuntimeInconsistency),
@@ -66,6 +68,7 @@ impl Prep {
                     encode_multi_op(OpCode::Error, &Txn::Error(ErrorTxn { code }))
                 }
             };
+
             // An operation can grow by its resolved ACL and its sequence number, so a request that
             // fit into a frame may not fit into a transaction.
             length += OP_OVERHEAD + op.data.as_ref().map_or(0, Bytes::len);
@@ -77,6 +80,7 @@ impl Prep {
             }
             ops.push(op);
         }
+
         if failed && !planted::is(Planted::MultiHalf) {
             self.outstanding.roll_back();
             self.growth_over_memory_limit = growth_before;

@@ -204,6 +204,7 @@ impl Operation {
             let op = KeeperOp::from_code(kind).ok_or_else(|| unknown_operation(kind))?;
             return Ok(Self::Keeper(Box::new(KeeperWrite::decode(op, from)?)));
         };
+
         match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
                 let mut create = CreateOp::decode(op, from)?;
@@ -213,6 +214,7 @@ impl Operation {
                 if create.acl.is_none() {
                     return Err(DecodeError::Null { what: "acl" });
                 }
+
                 if create.flags == FLAGS_CONTAINER {
                     create.op = OpCode::CreateContainer;
                 }

@@ -219,17 +219,18 @@ impl OutstandingChanges {
         mut state: Option<PendingNodeState>,
     ) {
         let digest_in_tree = state.as_mut().and_then(|state| state.digest_in_tree.take());
-        let after = state.as_ref().map_or(0, |state| state.digest(path));
+        let new_digest = state.as_ref().map_or(0, |state| state.digest(path));
         let owner = state
             .as_ref()
             .map_or(SessionId::NONE, PendingNodeState::ephemeral_owner);
         let change = ChangeRecord {
             zxid,
             state,
-            digest: after,
+            digest: new_digest,
         };
         let (key, replaced) = self.by_path.insert(path, change);
-        let before = match &replaced {
+
+        let old_digest = match &replaced {
             Some(change) => change.digest,
             None => digest_in_tree
                 .or_else(|| state_in_tree(tree, path)?.digest_in_tree)
@@ -237,7 +238,8 @@ impl OutstandingChanges {
         };
         self.expected_tree_digest = self
             .expected_tree_digest
-            .wrapping_add(after.wrapping_sub(before));
+            .wrapping_add(new_digest.wrapping_sub(old_digest));
+
         if let Some(undo) = &mut self.undo {
             undo.replaced.push((Arc::clone(&key), replaced));
         }

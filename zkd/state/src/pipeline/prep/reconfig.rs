@@ -42,6 +42,7 @@ impl Prep {
             time,
         };
         let next = self.next_view(&mut context, build_view);
+
         let (kind, txn) = match &next {
             Ok(next) => {
                 let set = SetDataTxn {
@@ -53,6 +54,7 @@ impl Prep {
             }
             Err(err) => (OpCode::Error, Txn::Error(ErrorTxn { code: err.code() })),
         };
+
         let header = TxnHeader {
             client_id: request.session,
             cxid: request.cxid,

@@ -37,6 +37,7 @@ impl OverflowSequences {
         if cversion != CVERSION_MAX {
             return cversion;
         }
+
         let next = match self.next.get_mut(parent) {
             Some(next) => next,
             None => {
@@ -50,6 +51,7 @@ impl OverflowSequences {
                 self.next.entry(parent.to_owned()).or_insert(next)
             }
         };
+
         let number = *next;
         *next = number.wrapping_add(1);
         number

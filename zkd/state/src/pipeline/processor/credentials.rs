@@ -38,6 +38,7 @@ impl FrameProcessor<'_, '_> {
                 }
                 ids
             });
+
         let reason = match ids.map(|more| auth::merge_ids_within_limit(&state.session.ids, more)) {
             Ok(Ok(ids)) => {
                 state.session.ids = ids;
@@ -51,6 +52,7 @@ impl FrameProcessor<'_, '_> {
             }
             Err(error) => Some(CloseReason::Credentials(error)),
         };
+
         let err = if reason.is_none() {
             ErrorCode::Ok
         } else {
@@ -58,6 +60,7 @@ impl FrameProcessor<'_, '_> {
         };
         let response = PreparedResponse::new(Some(Zxid::ZERO), err);
         self.send_or_queue_response(state, xid, OpCode::Auth.code(), response);
+
         if reason.is_some() {
             self.server.metrics().auth_failed_count.increment();
             state.close_reason = reason;
@@ -145,7 +148,10 @@ impl FrameProcessor<'_, '_> {
     ) {
         let auth = self.read_ctx.auth;
         let is_required = auth.is_enforced_scheme(Scheme::Sasl);
-        let (mut err, mut reason, mut token) = (ErrorCode::Ok, None, None);
+        let mut err = ErrorCode::Ok;
+        let mut reason = None;
+        let mut token = None;
+
         match outcome {
             Ok(SaslStep::Absent | SaslStep::Ask) => {}
             Ok(SaslStep::Challenge(challenge)) => token = Some(challenge),
@@ -169,6 +175,7 @@ impl FrameProcessor<'_, '_> {
                 reason = Some(CloseReason::Sasl(error));
             }
         }
+
         let mut body = Vec::new();
         SaslToken {
             token: token.map(Bytes::from),
@@ -179,6 +186,7 @@ impl FrameProcessor<'_, '_> {
             ..PreparedResponse::new(Some(Zxid::ZERO), err)
         };
         self.send_or_queue_response(state, xid, OpCode::Sasl.code(), response);
+
         if reason.is_some() {
             state.close_reason = reason;
             state.phase = ConnectionPhase::Closing;

@@ -54,6 +54,7 @@ impl FrameProcessor<'_, '_> {
             input.advance(4 + length);
             return true;
         }
+
         if !self
             .read_ctx
             .auth
@@ -61,6 +62,7 @@ impl FrameProcessor<'_, '_> {
         {
             return false;
         }
+
         // The support changes only between two leaders, while no request is processed.
         let has_writes = extensions.support() == KeeperSupport::ReadsAndWrites;
         match route(code, &input[HEADER_LEN..4 + length], state) {
@@ -176,6 +178,7 @@ fn route(code: i32, body: &[u8], state: &ConnectionState) -> Route {
         let path = Reader::new(body).str("path");
         path.is_ok_and(|path| keeper::is_virtual(&path))
     };
+
     match KeeperOp::from_code(code) {
         None => {}
         Some(op) if !op.is_write() => return Route::Read,
@@ -189,6 +192,7 @@ fn route(code: i32, body: &[u8], state: &ConnectionState) -> Route {
             };
         }
     }
+
     match OpCode::from_code(code) {
         Some(OpCode::MultiRead) if state.keeper.has_read_flags => Route::Read,
         Some(OpCode::Multi) if !state.session.read_only => route_multi(body),

@@ -30,6 +30,7 @@ impl FrameProcessor<'_, '_> {
         let Some((position, count)) = Prep::ephemeral_index_and_op_count(op, record) else {
             return true;
         };
+
         if self.server.options().modes.upgrades_sessions {
             if !planted::is(Planted::UpgradedStaysLocal) {
                 self.server.local_sessions.lock().remove(state.session.id);
@@ -41,6 +42,7 @@ impl FrameProcessor<'_, '_> {
             ));
             return true;
         }
+
         let mut response = PreparedResponse::new(None, ErrorCode::EphemeralOnLocalSession);
         if op == OpCode::Multi {
             let body = reply::failed_multi(count, position, response.err);

@@ -124,6 +124,7 @@ impl ReadContext<'_> {
         if self.spend_measured(session, read.code, &read.body).is_err() {
             return false;
         }
+
         let frame = OpenReplyFrame::open(&mut out.bytes, read.xid, self.tree.last_processed_zxid());
         let mut builder = ResponseBuilder {
             read,
@@ -137,6 +138,7 @@ impl ReadContext<'_> {
         } else {
             builder.single_read(self, read.code, &read.body)
         };
+
         if matches!(result, Err(ReadError::TooLarge)) {
             read.warn_too_large();
         }
@@ -181,7 +183,9 @@ impl ResponseBuilder<'_> {
         } else {
             context.tree
         });
-        let (ids, from) = (&read.ids, &mut Reader::new(body));
+
+        let ids = &read.ids;
+        let from = &mut Reader::new(body);
         match (OpCode::from_code(code), KeeperOp::from_code(code)) {
             (_, Some(KeeperOp::ListRecursive)) => self.list_recursive(&context, from),
             (_, Some(op)) => self.filtered_list(&context, op, from),
@@ -221,11 +225,13 @@ impl ResponseBuilder<'_> {
         from: &mut Reader<'_>,
     ) -> Result<(), ReadError> {
         let mut request = from.clone();
-        let (path, watch) = (from.str("path")?, from.bool("watch")?);
+        let path = from.str("path")?;
+        let watch = from.bool("watch")?;
         let filter = ChildFilter::decode(from)?;
         let has_details = op == KeeperOp::FilteredListWithStatsAndData;
         let with_stat = has_details && from.bool("with_stat")?;
         let with_data = has_details && from.bool("with_data")?;
+
         let read = self.read;
         let parent = context.readable_node(&path, &read.ids)?;
         self.examine_children(parent)?;
@@ -235,6 +241,7 @@ impl ResponseBuilder<'_> {
         {
             return Err(ErrorCode::NoAuth.into());
         }
+
         if filter == ChildFilter::All && !has_details {
             // The request begins like a getChildren2 request, and the result is the same.
             context.get_children(&read.ids, &mut request, self.out, false, true)?;
@@ -244,6 +251,7 @@ impl ResponseBuilder<'_> {
             }
             return Ok(());
         }
+
         let children = read.visible_children(&path, parent);
         let children: Vec<_> = children.filter(|(_, node)| filter.accepts(*node)).collect();
         self.write_list(&children, |out, (name, _)| out.string(name))?;
@@ -258,6 +266,7 @@ impl ResponseBuilder<'_> {
                 out.buffer(node.data())
             })?;
         }
+
         if watch {
             context.add_watch(&path, WatchMode::Child);
         }
@@ -271,11 +280,15 @@ impl ResponseBuilder<'_> {
         context: &ReadContext<'_>,
         from: &mut Reader<'_>,
     ) -> Result<(), ReadError> {
-        let (root, limit) = (from.str("path")?, from.int("limit")?.cast_unsigned());
+        let root = from.str("path")?;
+        let limit = from.int("limit")?.cast_unsigned();
         let read = self.read;
         let node = context.readable_node(&root, &read.ids)?;
+
+        // The count precedes the paths, and is filled in once they are written.
         let count_at = self.out.bytes.len();
         Writer::new(&mut self.out.bytes).int(0);
+
         let mut count: u32 = 0;
         let mut parents = VecDeque::from([(root.trim_end_matches('/').to_owned(), node)]);
         'listing: while let Some((parent_path, parent)) = parents.pop_front() {
@@ -295,6 +308,7 @@ impl ResponseBuilder<'_> {
                 self.check_limits()?;
             }
         }
+
         self.out.bytes[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
         Ok(())
     }
@@ -344,6 +358,7 @@ pub(super) fn split_multi_read(body: &[u8]) -> Result<Vec<(i32, &[u8])>, ReadErr
         if done {
             return Ok(parts);
         }
+
         let start = from.rest();
         from.str("path")?;
         match (OpCode::from_code(kind), KeeperOp::from_code(kind)) {

@@ -115,11 +115,13 @@ impl<'a> Measurement<'a> {
     }
 
     fn add_read(&mut self, code: i32, body: &'a [u8]) -> Option<()> {
-        let (tree, mut from) = (self.context.tree, Reader::new(body));
+        let tree = self.context.tree;
+        let mut from = Reader::new(body);
         let mut znode = || {
             let path = from.str("path").ok()?;
             Some((tree.node(&path)?, path))
         };
+
         match (OpCode::from_code(code), KeeperOp::from_code(code)) {
             (Some(OpCode::GetData), _) => self.add_value(PartKind::Data, znode()?),
             // A filter other than 0 gives a list of its own.
@@ -174,10 +176,12 @@ impl<'a> Measurement<'a> {
         kind: PartKind,
         (node, path): (NodeRef<'_>, Cow<'a, str>),
     ) -> Option<()> {
-        let (before, key) = (self.size.bytes, (kind, path));
-        if self.shared.as_ref().is_some_and(|it| it.contains(&key)) {
+        let before = self.size.bytes;
+        let key = (kind, path);
+        if self.shared.as_ref().is_some_and(|keys| keys.contains(&key)) {
             return None;
         }
+
         let is_shared = match kind {
             PartKind::Data => data_len(node) >= copied_len_max(before),
             PartKind::Children => is_long_list(node),
@@ -189,6 +193,7 @@ impl<'a> Measurement<'a> {
             (None, PartKind::Data) => self.add(data_len(node))?,
             (None, PartKind::Children) => self.add_names(node)?,
         }
+
         if is_shared || self.size.bytes - before >= copied_len_max(before) {
             // A few long names are shared too, which only their sum reveals.
             if !is_shared && self.context.cache.find(kind, &key.1, node).is_some() {

@@ -47,6 +47,7 @@ impl ZkServer {
             connection.counts.watches = watches.path_count(connection.id) as u64;
             total += connection.counts.watches;
         }
+
         let stride = total.div_ceil(WATCH_SAMPLES_MAX).max(1);
         snapshot.is_sampled |= stride > 1;
         let one_watch = Counts {
@@ -55,6 +56,7 @@ impl ZkServer {
         };
         let strata = (0..total.div_ceil(stride)).map(|at| at * stride + prng.below(stride));
         let mut chosen = strata.peekable();
+
         let mut first = 0;
         for connection in &snapshot.connections {
             let requester = Requester {

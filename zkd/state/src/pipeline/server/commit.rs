@@ -53,6 +53,7 @@ impl TriggerSink for CommitBatch<'_> {
         let mut watches = self.server.watches.lock();
         watches.trigger(kind, path, &mut self.watchers);
         drop(watches);
+
         let metrics = &self.server.metrics;
         metrics.record_watch_event(kind, self.watchers.len());
         if planted::is(Planted::LostWatch) && zxid.counter().is_multiple_of(4) {
@@ -61,7 +62,9 @@ impl TriggerSink for CommitBatch<'_> {
         if self.watchers.is_empty() {
             return;
         }
-        let (mut events, event_len) = (0, self.events.encode(kind, path, zxid));
+
+        let mut events = 0;
+        let event_len = self.events.encode(kind, path, zxid);
         for conn in &self.watchers {
             let Some(cnxn) = self.registry.by_id.get(conn) else {
                 continue;
@@ -73,6 +76,7 @@ impl TriggerSink for CommitBatch<'_> {
             if state.is_output_finished() || !may_read {
                 continue;
             }
+
             self.events
                 .append_to(&mut state.output, self.watchers.len());
             state.counters.sent += 1;
@@ -81,6 +85,7 @@ impl TriggerSink for CommitBatch<'_> {
             self.stats.sent += 1;
             schedule_wake(&mut state, cnxn, &mut self.to_wake);
         }
+
         if events > 0 {
             let event_bytes = events * event_len as u64;
             metrics.watch_bytes.add(event_bytes);
@@ -162,7 +167,9 @@ impl<'a> CommitBatch<'a> {
         {
             return;
         }
-        let (server, epoch) = (self.server, record.header.zxid.epoch());
+
+        let server = self.server;
+        let epoch = record.header.zxid.epoch();
         let metrics = server.metrics();
         if server
             .digest_mismatch_epoch
@@ -188,6 +195,7 @@ impl<'a> CommitBatch<'a> {
                  zk_digest_mismatches_count)"
             );
         }
+
         metrics.digest_mismatches_count.increment();
     }
 
@@ -274,6 +282,7 @@ impl<'a> CommitBatch<'a> {
             self.respond_to_earlier_requests(tree, record);
         }
         let applied = self.change_tree(tree, record);
+
         let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
             return;
         };
@@ -284,6 +293,7 @@ impl<'a> CommitBatch<'a> {
                 ConnectionPhase::Serving | ConnectionPhase::VerifyingKerberosToken(_)
             )
         };
+
         let read_ctx = self.server.read_context(tree, cnxn.id());
         if state.release_reads_if_due(&read_ctx, self.now, &mut self.stats) {
             schedule_wake(&mut state, &cnxn, &mut self.to_wake);
@@ -328,6 +338,7 @@ impl<'a> CommitBatch<'a> {
                 self.registry.by_session.remove(&session);
             }
         }
+
         if should_wake {
             schedule_wake(&mut state, &cnxn, &mut self.to_wake);
         }
@@ -416,6 +427,7 @@ impl<'a> CommitBatch<'a> {
         let ConnectionPhase::Handshaking { has_read_only, .. } = state.phase else {
             return;
         };
+
         let leases = &self.server.leases;
         if exists && leases.has_ended(cnxn.touch(), self.now) {
             // The leader's response is older than the lease, so the session may have expired since.
@@ -432,6 +444,7 @@ impl<'a> CommitBatch<'a> {
                 self.server.touches.touch(cnxn.touch(), self.now);
             }
         }
+
         schedule_wake(&mut state, cnxn, &mut self.to_wake);
         drop(state);
         if !exists {

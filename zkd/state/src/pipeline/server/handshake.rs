@@ -33,17 +33,20 @@ impl ZkServer {
                 .increment();
             return cnxn.shut_down();
         }
+
         let is_reconnect = request.session_id != SessionId::NONE;
         if !self.acquire_tokens(is_reconnect, now.instant) {
             return cnxn.close_with(CloseReason::Throttled);
         }
         self.metrics.connection_request_count.increment();
+
         let last_zxid = self.tree.read().last_processed_zxid();
         // The client has seen newer data than this server has. Serving it would let its reads go
         // back in time.
         if request.last_zxid_seen > last_zxid {
             return cnxn.close_with(CloseReason::Ahead(request.last_zxid_seen, last_zxid));
         }
+
         let timeout_ms = request.timeout_ms.clamp(
             self.options.min_session_timeout_ms,
             self.options.max_session_timeout_ms,
@@ -54,6 +57,7 @@ impl ZkServer {
         {
             return interest;
         }
+
         let session = if reattach {
             request.session_id
         } else {
@@ -69,6 +73,7 @@ impl ZkServer {
         if !self.bind_session(cnxn, session, timeout_ms, phase) {
             return cnxn.shut_down();
         }
+
         if read_only {
             self.touches.touch(cnxn.touch(), now.instant);
             let mut state = cnxn.state_mut();
@@ -82,6 +87,7 @@ impl ZkServer {
             // Further requests may have arrived together with the connect request.
             return ReadInterest::Hold;
         }
+
         self.open_session(cnxn, now.instant, submit)
     }
 
@@ -105,10 +111,13 @@ impl ZkServer {
         else {
             return ReadInterest::Close;
         };
-        let (session, timeout_ms) = (state.session.id, state.session.timeout_ms);
+
+        let session = state.session.id;
+        let timeout_ms = state.session.timeout_ms;
         if reattach && let Some(audit) = &self.unaudited_writes {
             audit.on_reattach(session, cnxn.id());
         }
+
         if self.options.modes.local_sessions
             && (!reattach || self.local_sessions.lock().contains(session))
         {
@@ -188,6 +197,7 @@ impl ZkServer {
         let session = request.session_id;
         // The session's current connection on this server is closed even if the password is wrong.
         self.close_session_connection(session);
+
         let is_password_valid =
             request.passwd.as_deref() == Some(&auth::session_password(session)[..]);
         if is_password_valid && !read_only {
@@ -196,6 +206,7 @@ impl ZkServer {
         if is_password_valid && self.tree.read().sessions().contains_key(&session) {
             return Some(cnxn.shut_down());
         }
+
         let mut state = cnxn.state_mut();
         state.session.read_only = read_only;
         self.send_local_connect_response(
@@ -224,10 +235,12 @@ impl ZkServer {
         if state.phase != ConnectionPhase::Accepted || !self.mode().accepts_clients() {
             return false;
         }
+
         state.phase = phase;
         state.session.id = session;
         state.session.timeout_ms = timeout_ms;
         drop(state);
+
         // Two connections may resume the same session concurrently, and both may have passed the
         // earlier check for an existing connection. The later one wins.
         let previous = registry.by_session.insert(session, shared);

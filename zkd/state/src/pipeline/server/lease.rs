@@ -78,6 +78,7 @@ impl ZkServer {
             ) {
                 continue;
             }
+
             // A session that is being upgraded needs a lease as soon as its transaction commits.
             let end = match self.leases.close_deadline(cnxn.touch()) {
                 Some(end) => end,
@@ -91,12 +92,13 @@ impl ZkServer {
                 cnxn.wake();
                 continue;
             }
-            let before = remaining.get_or_insert(RemainingLeases {
+
+            let leases = remaining.get_or_insert(RemainingLeases {
                 earliest_expiry: end,
                 shortest_session_timeout_ms: state.session.timeout_ms,
             });
-            before.earliest_expiry = before.earliest_expiry.min(end);
-            before.shortest_session_timeout_ms = before
+            leases.earliest_expiry = leases.earliest_expiry.min(end);
+            leases.shortest_session_timeout_ms = leases
                 .shortest_session_timeout_ms
                 .min(state.session.timeout_ms);
         }

@@ -123,6 +123,7 @@ impl ZkServer {
     #[cold]
     fn close_furthest_behind(&self) {
         self.response_cache.release();
+
         let registry = self.registry.lock();
         let idle_since = |cnxn: &ServerCnxn| cnxn.state().flow.input_idle_since;
         while self.budget().is_exceeded()
@@ -136,13 +137,15 @@ impl ZkServer {
         if !self.budget().is_exceeded() {
             return;
         }
+
         let accounts = [Account::Requests, Account::Responses, Account::Events];
         let held = |cnxn: &ServerCnxn| {
             accounts
                 .iter()
-                .map(|it| cnxn.held_bytes(*it))
+                .map(|account| cnxn.held_bytes(*account))
                 .sum::<usize>()
         };
+
         let mut holders = Vec::from_iter(registry.by_id.values().map(|cnxn| (held(cnxn), cnxn)));
         holders.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, cnxn) in holders {

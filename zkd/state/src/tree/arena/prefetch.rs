@@ -26,23 +26,27 @@ impl Arena {
         if self.live <= CACHED_NODES_MAX {
             return;
         }
+
         let start = |path: &'a [u8]| PartialLookup {
             id: ROOT,
             rest: path.get(1..).unwrap_or_default(),
             hash: 0,
         };
         let mut lookups = Vec::from_iter(paths.map(start));
+
         while !lookups.is_empty() {
             for lookup in &mut lookups {
                 let mut parts = lookup.rest.splitn(2, |&byte| byte == b'/');
                 lookup.hash = hash_of(&self.hash, lookup.id, parts.next().unwrap_or_default());
                 lookup.rest = parts.next().unwrap_or_default();
             }
+
             // Names are not compared, because a collision only loads the wrong znode.
             lookups.retain_mut(|PartialLookup { id, hash, .. }| {
                 let found = self.shards[shard(*hash)].find(widen_hash(*hash), |e| e.hash == *hash);
                 found.inspect(|entry| *id = entry.id).is_some()
             });
+
             for lookup in &lookups {
                 black_box(*self.get(lookup.id));
             }
@@ -50,6 +54,7 @@ impl Arena {
                 let payload = self.payloads.get(self.get(lookup.id).payload);
                 black_box((payload.first().copied(), payload.last().copied()));
             }
+
             lookups.retain(|lookup| !lookup.rest.is_empty());
         }
     }

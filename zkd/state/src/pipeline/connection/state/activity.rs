@@ -65,11 +65,13 @@ impl ConnectionState {
     ) {
         let latency_ms = now.ms_since(received);
         self.activity.counts_mut(now).add_latency(latency_ms);
+
         let cost = self.request_counts(request, Some(latency_ms)).cost();
         let ticket = SampleTicket::new(cost, self.activity.next_random());
         if metrics.activity.sampler.may_accept(ticket, now) {
             self.offer_sample(ticket, request, Some(latency_ms), metrics, now);
         }
+
         if metrics.activity.is_slow(latency_ms) {
             let first = operations(request.op, request.body).next();
             metrics.activity.record_slow(SlowRequest {
@@ -116,15 +118,18 @@ impl ConnectionState {
         now: Instant,
     ) {
         let CompletedRequest { op, body, .. } = request;
+
         // A multi counts for a random one of its paths. The first one is often just a `check` of a
         // leader's znode.
-        let (mut path, mut has_other_paths) = (None, false);
+        let mut path = None;
+        let mut has_other_paths = false;
         for ((_, next), seen) in operations(op, body).zip(1..) {
             has_other_paths |= path.is_some_and(|path| path != next);
             if seen == 1 || (self.activity.next_random() * seen) >> 32 == 0 {
                 path = Some(next);
             }
         }
+
         let sample = Sample {
             requester: Some(self.requester()),
             op: Some(op),

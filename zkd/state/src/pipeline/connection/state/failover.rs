@@ -96,10 +96,12 @@ impl ConnectionState {
         if self.failover.has_moved_away {
             return self.close_with(SESSION_MOVED);
         }
+
         let syncs = self.pending.iter().filter(|pending| !pending.is_write());
         self.pending.syncs = syncs
             .filter_map(PendingRequest::serial_if_awaiting_leader)
             .collect();
+
         let wait_ms = max_ms
             .min(u64::from(self.session.timeout_ms.unsigned_abs()) / HOLD_SESSION_TIMEOUT_DIVISOR);
         self.failover.hold = Some(FailoverHold {
@@ -131,8 +133,10 @@ impl ConnectionState {
                     }
                 )
         };
+
         self.failover.hold = None;
         self.failover.needs_resend = true;
+
         // A request that was lost twice may be what breaks the link, for example by its size.
         let oldest = self
             .pending

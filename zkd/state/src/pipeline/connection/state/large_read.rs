@@ -49,6 +49,7 @@ impl ConnectionState {
             }
             return Poll::Ready(());
         }
+
         let mut reservation = None;
         if bytes > ALLOWANCE_BYTES {
             let ticket = &mut self.flow.response_ticket;
@@ -57,6 +58,7 @@ impl ConnectionState {
                 return Poll::Pending;
             }
         }
+
         self.respond_to_next(&read_ctx.unlimited_in(read_ctx.tree), now, stats);
         self.output.update_charges(budget);
         let pass = reservation.and_then(|mut charge| charge.pass.take());

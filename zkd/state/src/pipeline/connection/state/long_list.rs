@@ -41,9 +41,13 @@ impl ConnectionState {
             _ => return false,
         };
         let frame_bytes_max = i32::MAX as usize - ALLOWANCE_BYTES;
-        if list.as_ref().is_some_and(|it| it.1 > frame_bytes_max) {
+        if list
+            .as_ref()
+            .is_some_and(|(_, bytes)| *bytes > frame_bytes_max)
+        {
             return false;
         }
+
         let start = self.output.bytes.len();
         let mut read_ctx = read_ctx.unlimited_in(read_ctx.tree);
         read_ctx.omits_child_names = true;
