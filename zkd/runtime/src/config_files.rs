@@ -182,12 +182,14 @@ fn load_with(
     if let Some(file) = file.filter(|_| container.get(ImageVariables::TARGET).is_none()) {
         return load_file(file, options, &|name| container.get_for_scripts(name));
     }
-    let unread = container.read_files().err();
-    let unread = unread
-        .map(|error| downgrade_to_warnings(error, options.mode))
-        .transpose()?;
+
+    let read_warnings = match container.read_files() {
+        Ok(()) => Vec::new(),
+        Err(error) => downgrade_to_warnings(error, options.mode)?,
+    };
     let variables = &|name: &str| container.get_for_scripts(name);
     let image = ContainerEnvConfig::from_env(&|name| container.get(name))?;
+
     if let Some(file) = file {
         let official = image.map(|image| image.properties).unwrap_or_default();
         return image::load_named_file(file, official, &container.of_image(), options, variables);
@@ -197,8 +199,9 @@ fn load_with(
         let properties = system_properties(&flags, "");
         return load_referenced_files(load_default(flags)?, warnings, &properties, options);
     };
+
     let mut parsed = image::load(image, &container.of_image(), options, variables)?;
-    parsed.warnings.extend(unread.unwrap_or_default());
+    parsed.warnings.extend(read_warnings);
     Ok(parsed)
 }
 
@@ -293,6 +296,7 @@ fn load_referenced_files(
         (config, more) = config.with_dynamic(&read(&dynamic)?, &name)?;
         warnings.extend(more);
     }
+
     match load_users(config.clone(), properties, options.image) {
         Ok((with_users, more)) => {
             config = with_users;
@@ -305,9 +309,11 @@ fn load_referenced_files(
     {
         config.auth.process_user = user.name;
     }
+
     warnings.extend(adopt_misdecoded_data_dirs(&mut config));
     let (config, more) = load_my_id(config, options)?;
     warnings.extend(more);
+
     let mut parsed = ParsedConfig {
         config,
         warnings,
@@ -362,6 +368,7 @@ fn load_my_id(
     if !config.is_distributed() {
         return Ok((config, Vec::new()));
     }
+
     let ids: Vec<String> = servers.keys().map(ToString::to_string).collect();
     let what = format!(
         "missing: an ensemble member needs its id in this file, one of {}",
@@ -384,7 +391,7 @@ fn adopt_misdecoded_data_dirs(config: &mut Config) -> Vec<ConfigWarning> {
     let mut warnings = Vec::new();
     let has_data = |path: &Path| path.join("version-2").is_dir();
     let file = SourceLocation::without_line(&config.file);
-    let (data, log) = (config.data_dir.clone(), config.data_log_dir.clone());
+    let is_same_dir = config.data_dir == config.data_log_dir;
     for dir in [&mut config.data_dir, &mut config.data_log_dir] {
         let Some(apache) = apache_misdecoded_paths(dir)
             .into_iter()
@@ -392,7 +399,9 @@ fn adopt_misdecoded_data_dirs(config: &mut Config) -> Vec<ConfigWarning> {
         else {
             continue;
         };
-        let (typed, apache_name) = (dir.display(), apache.display());
+
+        let typed = dir.display();
+        let apache_name = apache.display();
         let what = if has_data(dir) {
             format!(
                 "both {typed} and {apache_name}, which is how Apache ZooKeeper decodes this name, \
@@ -412,7 +421,9 @@ fn adopt_misdecoded_data_dirs(config: &mut Config) -> Vec<ConfigWarning> {
             what,
         });
     }
-    if data == log {
+
+    // A directory that holds both snapshots and transaction logs needs only one warning.
+    if is_same_dir {
         warnings.truncate(1);
     }
     warnings

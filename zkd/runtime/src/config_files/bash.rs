@@ -42,6 +42,7 @@ pub(super) fn source(
     names: &[&str],
     account: Account,
 ) -> Result<(ShellVariables, Vec<ConfigWarning>), BashError> {
+    // The results go to descriptor 9, so that the scripts' own output does not mix with them.
     let mut program = String::from("exec 9>&1 >/dev/null\n");
     for script in scripts {
         program += &match script.path.as_str() {
@@ -51,9 +52,11 @@ pub(super) fn source(
     }
     let values: String = names.iter().map(|name| format!(" \"${name}\"")).collect();
     program += &format!("builtin printf '%s\\0'{values} >&9; builtin compgen -e >&9");
+
     let (output, diagnostics) = run(&program, environment, account)
         .map_err(|error| BashError::Incomplete(format!("bash failed: {error}")))?;
     let warnings = classify_diagnostics(&diagnostics, scripts).map_err(BashError::Invalid)?;
+
     let mut fields: Vec<&str> = output.split('\0').collect();
     let exported = fields
         .pop()
@@ -66,10 +69,11 @@ pub(super) fn source(
         let cause = format!("a script makes bash exit, or uid {uid} cannot read it");
         return Err(BashError::Incomplete(cause));
     }
+
     let values = names
         .iter()
         .zip(fields)
-        .map(|(name, it)| ((*name).to_owned(), it.to_owned()));
+        .map(|(name, value)| ((*name).to_owned(), value.to_owned()));
     let values = values.collect();
     Ok((ShellVariables { values, exported }, warnings))
 }
@@ -87,7 +91,8 @@ fn run(
     account: Account,
 ) -> io::Result<(String, String)> {
     let create = || memfd_create("zkd-script", MFdFlags::MFD_CLOEXEC).map(File::from);
-    let (stdout, stderr) = (create()?, create()?);
+    let stdout = create()?;
+    let stderr = create()?;
     let mut command = Command::new("bash");
     if account != Account::current() {
         drop_privileges(&mut command, account);
@@ -101,6 +106,7 @@ fn run(
         .stdout(stdout.try_clone()?)
         .stderr(stderr.try_clone()?)
         .spawn()?;
+
     let start = Instant::now();
     // Waiting fails if this process ignores SIGCHLD, and then only after the child has exited.
     while matches!(child.try_wait(), Ok(None)) {
@@ -111,6 +117,7 @@ fn run(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     let read = |mut file: File| {
         let mut bytes = Vec::new();
         file.rewind().and_then(|()| file.read_to_end(&mut bytes))?;
@@ -149,19 +156,22 @@ fn classify_diagnostics(
 ) -> Result<Vec<ConfigWarning>, ConfigError> {
     let Some(last) = scripts
         .iter()
-        .rfind(|it| !it.path.is_empty() && !stderr.is_empty())
+        .rfind(|script| !script.path.is_empty() && !stderr.is_empty())
     else {
         return Ok(Vec::new());
     };
+
     let [diagnostic, lost_assignment, source_command] =
         [DIAGNOSTIC, LOST_ASSIGNMENT, SOURCE_COMMAND]
             .map(|pattern| Regex::new(pattern).expect("the patterns are valid"));
     let mut place = SourceLocation::without_line(&last.path);
     for found in diagnostic.captures_iter(stderr) {
         let number: usize = found["line"].parse().unwrap_or_default();
-        let script = scripts.iter().find(|it| it.path == found["path"]);
-        let line = script.and_then(|it| it.text.lines().nth(number.checked_sub(1)?));
-        (place.name, place.line) = (found["path"].to_owned(), Some(number));
+        let script = scripts.iter().find(|script| script.path == found["path"]);
+        let line = script.and_then(|script| script.text.lines().nth(number.checked_sub(1)?));
+        place.name = found["path"].to_owned();
+        place.line = Some(number);
+
         if line.is_some_and(|line| source_command.is_match(line)) {
             return Err(flags_error(
                 place,
@@ -175,6 +185,7 @@ fn classify_diagnostics(
             ));
         }
     }
+
     let what =
         "a command of a script wrote to stderr; source it in bash to see the message".to_owned();
     Ok(vec![ConfigWarning { place, what }])

@@ -74,6 +74,7 @@ impl ClientOptions<'_> {
         let file = self.properties_file.map(read_properties).transpose()?;
         let file = file.as_ref().map(|(name, text)| (&name[..], &text[..]));
         let mut settings = ClientSettings::read(variables, file)?;
+
         if self.cert.is_some() {
             // This property would otherwise take precedence over the option.
             settings.tls.client_key_store.location = None;
@@ -91,6 +92,7 @@ impl ClientOptions<'_> {
             }
         }
         settings.secure |= self.tls || self.ca.or(self.cert).or(self.password_file).is_some();
+
         if let Some(file) = self.jaas {
             settings.jaas = Some(file.to_owned());
             settings.logs_in = true;

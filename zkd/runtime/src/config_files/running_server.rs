@@ -36,19 +36,23 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
         .starts_with("java");
     let main = command
         .iter()
-        .position(|it| is_java && MAIN_CLASSES.contains(&it.as_str()))?;
+        .position(|argument| is_java && MAIN_CLASSES.contains(&argument.as_str()))?;
+
     let file = resolve(process, command.get(main + 1)?)?;
     let text = read_text(&file)?;
     let data_dir = system_properties(&[], &text).remove("zookeeper.dataDir");
-    let data_dir = data_dir.and_then(|it| resolve(process, &it));
+    let data_dir = data_dir.and_then(|dir| resolve(process, &dir));
     if !is_same_file(&file, Path::new(&own.config.file))
-        && !data_dir.is_some_and(|it| is_same_file(&it, &own.config.data_dir))
+        && !data_dir.is_some_and(|dir| is_same_file(&dir, &own.config.data_dir))
     {
         return None;
     }
+
     let environment = read_list(&process.join("environ"));
     let variable = |name| {
-        let value = environment.iter().find_map(|it| it.strip_prefix(name));
+        let value = environment
+            .iter()
+            .find_map(|entry| entry.strip_prefix(name));
         split_jvm_arguments(value.unwrap_or_default())
     };
     let arguments = [
@@ -59,8 +63,9 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
     ];
     let arguments = arguments.into_iter().flatten();
     let arguments: Vec<_> = arguments
-        .flat_map(|it| expand_option_file(process, it))
+        .flat_map(|argument| expand_option_file(process, argument))
         .collect();
+
     let mut differences = compare_flags(&arguments, &text, own);
     for difference in &mut differences {
         difference

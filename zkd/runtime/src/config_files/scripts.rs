@@ -19,11 +19,11 @@ pub(super) fn load_server_flags(
     directory: Option<&str>,
     variables: EnvLookup<'_>,
 ) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
-    let inherited = variables("ZOOCFGDIR").filter(|it| !it.is_empty());
+    let inherited = variables("ZOOCFGDIR").filter(|dir| !dir.is_empty());
     let mut scripts = Vec::new();
     if let Some(chosen) = inherited.as_deref().or(directory) {
         for name in ["environment", "zookeeper-env.sh", "java.env"] {
-            let beside = directory.and_then(|it| existing_path(it, name));
+            let beside = directory.and_then(|dir| existing_path(dir, name));
             if let (None, Some(path)) = (existing_path(chosen, name), beside) {
                 let reason =
                     format!("{chosen} has no {name}, so it is unclear whether {path} applies");
@@ -35,6 +35,7 @@ pub(super) fn load_server_flags(
         }
         scripts = server_scripts(chosen, variables)?;
     }
+
     let (shell, mut warnings) = evaluate(&scripts, variables, &FLAG_VARIABLES)?;
     let (flags, more) = server_flags(&shell, &scripts)?;
     warnings.extend(more);
@@ -72,7 +73,8 @@ fn server_scripts(directory: &str, variables: EnvLookup<'_>) -> Result<Vec<Scrip
         text,
     };
     let assign = |name: &str, value: &str| lines(format!("{name}={}", quote(value)));
-    let bin = Some(format!("{directory}/../bin")).filter(|it| Path::new(it).is_dir());
+
+    let bin = Some(format!("{directory}/../bin")).filter(|dir| Path::new(dir).is_dir());
     let bin = variables("ZOOBINDIR")
         .or(bin)
         .unwrap_or(directory.to_owned());
@@ -81,24 +83,22 @@ fn server_scripts(directory: &str, variables: EnvLookup<'_>) -> Result<Vec<Scrip
         assign("ZOOBINDIR", &bin),
         assign("ZOOKEEPER_PREFIX", &prefix),
     ];
+
     if let Some(script) = read_script(directory, "environment")? {
         let keep_flags = lines(format!("{DEBIAN_FLAGS_VARIABLE}=$JAVA_OPTS"));
         scripts.extend([assign("ZOOCFGDIR", directory), script, keep_flags]);
     }
+
     scripts.push(assign("ZOOCFGDIR", directory));
     let mut chosen = directory.to_owned();
     if let Some(script) = read_script(directory, "zookeeper-env.sh")? {
         // zkEnv.sh looks for java.env in the directory that this script leaves in ZOOCFGDIR.
-        let (may_change, place) = (
-            script.text.contains("ZOOCFGDIR="),
-            SourceLocation::without_line(&script.path),
-        );
+        let may_change = script.text.contains("ZOOCFGDIR=");
+        let place = SourceLocation::without_line(&script.path);
         scripts.push(script);
         if may_change {
-            evaluate(&scripts, variables, &["ZOOCFGDIR"])?
-                .0
-                .get("ZOOCFGDIR")
-                .clone_into(&mut chosen);
+            let (shell, _) = evaluate(&scripts, variables, &["ZOOCFGDIR"])?;
+            shell.get("ZOOCFGDIR").clone_into(&mut chosen);
         }
         if existing_path(&chosen, "java.env").is_none()
             && existing_path(directory, "java.env").is_some()
@@ -109,6 +109,7 @@ fn server_scripts(directory: &str, variables: EnvLookup<'_>) -> Result<Vec<Scrip
             ));
         }
     }
+
     scripts.push(assign("ZOOCFG", &format!("{chosen}/zoo.cfg")));
     scripts.extend(read_script(&chosen, "java.env")?);
     Ok(scripts)
@@ -121,8 +122,8 @@ fn evaluate(
     names: &[&str],
 ) -> Result<(ShellVariables, Vec<ConfigWarning>), ConfigError> {
     let mut shell = inherited_variables(scripts, variables, names);
-    let files = scripts.iter().filter(|it| !it.path.is_empty());
-    let files: Vec<_> = files.map(|it| Path::new(&it.path)).collect();
+    let files = scripts.iter().filter(|script| !script.path.is_empty());
+    let files: Vec<_> = files.map(|script| Path::new(&script.path)).collect();
     let obstacle = match account_for(&files) {
         Ok(_) if files.is_empty() => String::new(),
         Ok(account) => match bash::source(scripts, &shell, names, account) {
@@ -134,13 +135,17 @@ fn evaluate(
             "zkd does not run bash because {cause}; let only root or the user who runs zkd write it"
         ),
     };
+
+    // Without bash, only plain assignments can be evaluated.
     let explain = |place| {
         flags_error(
             place,
             &format!("this line is not a plain assignment, and {obstacle}"),
         )
     };
-    (scripts.iter().try_for_each(|it| shell.assign_from(it))).map_err(explain)?;
+    for script in scripts {
+        shell.assign_from(script).map_err(explain)?;
+    }
     Ok((shell, Vec::new()))
 }
 
@@ -187,6 +192,7 @@ fn read_script(directory: &str, name: &str) -> Result<Option<Script>, ConfigErro
     })?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let script = Script { path, text };
+
     for (line, number) in script.text.split('\n').zip(1..) {
         let reason = if line.contains('\0') {
             "the file is UTF-16 or binary, which bash cannot read"

@@ -90,6 +90,7 @@ fn check_ancestors(path: &Path, account: Account, depth: usize) -> Result<(), St
     for part in path.ancestors() {
         let name = part.display();
         let file = fs::symlink_metadata(part).map_err(|error| format!("{name}: {error}"))?;
+
         let is_other_owner = file.uid() != 0 && file.uid() != account.uid;
         let writable_bits = if file.gid() == account.gid {
             0o002
@@ -105,6 +106,7 @@ fn check_ancestors(path: &Path, account: Account, depth: usize) -> Result<(), St
                 false => format!("other users can write to {name}"),
             });
         }
+
         if let Ok(target) = fs::read_link(part) {
             if depth == LINK_DEPTH_MAX {
                 return Err(format!("{name} leads through too many symbolic links"));

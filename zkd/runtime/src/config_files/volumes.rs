@@ -68,6 +68,7 @@ impl Volumes {
         let official = OFFICIAL_DIRS.map(|dir| self.root.join(dir));
         let own = [config.data_dir.clone(), config.data_log_dir.clone()];
         let mut others = self.other_places();
+
         // The logs follow the snapshots into a volume, unless they are elsewhere already.
         if let Some([_, log]) = others.iter().find(|place| place[0] == own[0])
             && own[1] == official[1]
@@ -75,6 +76,7 @@ impl Volumes {
         {
             config.data_log_dir.clone_from(log);
         }
+
         others.retain(|place| !is_same_dir(&place[0], &own[0]));
         if own[0] == official[0] {
             // Bitnami's image applies ZOO_DATA_LOG_DIR too, so its logs may be in that directory.
@@ -85,12 +87,14 @@ impl Volumes {
             if let [first, second, ..] = filled[..] {
                 return Err(conflict(first, second));
             }
+
             let chosen = filled.first().copied().or(others.first());
             if let Some([data, log]) = chosen.filter(|place| **place != own) {
                 config.data_dir.clone_from(data);
                 config.data_log_dir.clone_from(own_log.unwrap_or(log));
             }
         }
+
         others.retain(|place| place[0] != config.data_dir && place[0] != config.data_log_dir);
         let warnings = others.iter().map(|[unused, _]| {
             let what = format!(

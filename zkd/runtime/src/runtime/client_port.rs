@@ -121,6 +121,7 @@ impl ClientPort {
                 return;
             }
         };
+
         let is_secure = tls_mode == Some(TlsMode::TlsOnly);
         self.status.register_client(conn, peer, is_secure);
         let client = Client {
@@ -143,10 +144,13 @@ impl Client {
     }
 
     async fn run(self, place: Place, socket: io::Result<TcpStream>, tls_mode: Option<TlsMode>) {
-        let (port, cnxn, peer) = (&self.port, &self.cnxn, self.peer);
+        let port = &self.port;
+        let cnxn = &self.cnxn;
+        let peer = self.peer;
         let socket = socket.inspect_err(
             |error| log::warn!(%peer, %error, "failed to move a connection to another thread"),
         );
+
         let mut stream = None;
         if let Ok(socket) = socket {
             match port.acceptor.accept(socket, peer, tls_mode, cnxn).await {
@@ -159,20 +163,23 @@ impl Client {
                 Err(error) => net::log_rejected("client", peer, &error),
             }
         }
-        if let Some(fault) = cnxn.take_close_reason() {
-            if fault.is_ordinary() {
-                log::info!(%peer, "client connection closed: {fault}");
+
+        if let Some(reason) = cnxn.take_close_reason() {
+            if reason.is_ordinary() {
+                log::info!(%peer, "client connection closed: {reason}");
             } else {
-                log::warn!(%peer, "client connection closed: {fault}");
+                log::warn!(%peer, "client connection closed: {reason}");
             }
         }
         if let Some(detached) = port.server.detach_connection(cnxn.id()) {
             port.driver.send_input(Input::Detached(detached));
         }
+
         // Closing the socket is the expensive part, so it is rate-limited. The connection is
         // already unregistered, so its client can reconnect meanwhile.
         port.wakeup_limiter.wait_until_may_resume().await;
         drop(stream);
+
         while port.server.remove_stale_watch_batch() {
             tokio::task::yield_now().await;
         }

@@ -129,15 +129,16 @@ impl RuntimeDriver {
         // deadline changes.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut deadline = None;
+
         while shutdown.is_none() {
             let is_transferring = || {
                 self.peer
                     .zab_leader()
                     .is_some_and(|leader| leader.step_down_reason().is_some())
             };
-            if let Some(by) = stop_deadline
+            if let Some(stop_by) = stop_deadline
                 && (self.batches_awaiting_fsync.is_empty() && !is_transferring()
-                    || StdInstant::now() >= by)
+                    || StdInstant::now() >= stop_by)
             {
                 shutdown = Some(ShutdownCause {
                     status: ExitStatus::Success,
@@ -145,8 +146,9 @@ impl RuntimeDriver {
                 });
                 break;
             }
-            let before = std::mem::replace(&mut deadline, self.peer.poll_timeout());
-            if let Some(at) = deadline.filter(|_| deadline != before || timer.is_elapsed()) {
+
+            let previous = std::mem::replace(&mut deadline, self.peer.poll_timeout());
+            if let Some(at) = deadline.filter(|_| deadline != previous || timer.is_elapsed()) {
                 timer.as_mut().reset(clock::tokio_deadline(at));
             }
             tokio::select! {
@@ -158,6 +160,7 @@ impl RuntimeDriver {
                 }
                 () = &mut timer, if deadline.is_some() => self.catch_up_after_stall(deadline).await,
             }
+
             for _ in 0..queue.begin_batch() {
                 let Some(input) = queue.pop() else { break };
                 // A stopping server accepts no new requests; otherwise a busy one would never stop.
@@ -169,17 +172,19 @@ impl RuntimeDriver {
                     InputOutcome::BeginStop => {
                         stop_deadline = Some(StdInstant::now() + SHUTDOWN_DISK_WAIT_MAX)
                     }
-                    InputOutcome::Exit(why) => {
-                        shutdown = Some(why);
+                    InputOutcome::Exit(cause) => {
+                        shutdown = Some(cause);
                         break;
                     }
                 }
             }
+
             if shutdown.is_none() {
                 self.fire_due_timeout();
                 shutdown = self.execute_ready();
             }
         }
+
         let shutdown = shutdown.unwrap_or(ShutdownCause {
             status: ExitStatus::Failure,
             reason: "the driver's input channel closed".to_owned(),
@@ -212,6 +217,7 @@ impl RuntimeDriver {
             }
         };
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, flush).await;
+
         storage.stop();
         event_log.emit(PeerEvent::Stopping {
             reason: shutdown.reason.clone(),
@@ -296,6 +302,7 @@ impl RuntimeDriver {
                 return InputOutcome::BeginStop;
             }
         }
+
         if self.count_step(0, queue)
             && let Some(cause) = self.execute_ready_and_yield(queue).await
         {
@@ -442,10 +449,11 @@ impl Driver for RuntimeDriver {
                     log::warn!(%leader, "the elected leader is not a member");
                     return;
                 };
-                let at = endpoints::of_server(spec, |at| match control {
+                let addresses = endpoints::of_server(spec, |at| match control {
                     DriverCommand::ConnectMaster(..) => config.modes.observer_master_port,
                     _ => at.quorum_port,
                 });
+
                 let (role, limit_ms, delay) = match control {
                     DriverCommand::ConnectHeartbeat(..) => (
                         LinkRole::Heartbeat,
@@ -459,7 +467,8 @@ impl Driver for RuntimeDriver {
                     ),
                 };
                 let limit = Duration::from_millis(limit_ms);
-                self.links.dial((link, role), leader, at, limit, delay);
+                self.links
+                    .dial((link, role), leader, addresses, limit, delay);
             }
             DriverCommand::ProbePorts(sid) => {
                 if let Some(spec) = self.current_config.borrow().servers.server(sid) {
@@ -469,7 +478,7 @@ impl Driver for RuntimeDriver {
             DriverCommand::CloseLeader(link) | DriverCommand::CloseLearner(link) => {
                 self.links.close(link)
             }
-            DriverCommand::Reload(mark) => self.storage.push(Job::Reload(mark)),
+            DriverCommand::Reload(batch_id) => self.storage.push(Job::Reload(batch_id)),
             DriverCommand::ReadTxns {
                 link,
                 after,

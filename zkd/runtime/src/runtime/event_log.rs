@@ -85,17 +85,17 @@ impl EventLog {
         let t_us = monotonic_us();
         log_event(&event, self.has_client_port);
         self.meter.record(&event, t_us, &self.metrics);
+
         let Some(out) = &mut self.feed_file else {
             return;
         };
-        if !is_writable(
-            out,
-            if self.dropped == 0 {
-                WRITE_TIMEOUT_MS
-            } else {
-                0
-            },
-        ) {
+        // Wait only until the first event is dropped, so that a full feed delays the server once.
+        let timeout_ms = if self.dropped == 0 {
+            WRITE_TIMEOUT_MS
+        } else {
+            0
+        };
+        if !is_writable(out, timeout_ms) {
             if self.dropped == 0 {
                 warn!("the event feed is full because it is not being read; dropping events");
             }
@@ -109,6 +109,7 @@ impl EventLog {
             );
             self.dropped = 0;
         }
+
         let line = FeedLine {
             v: 1,
             t_us,

@@ -225,6 +225,7 @@ impl QuorumLinks {
         let links = Arc::clone(self);
         let outbox = Arc::new(Outbox::new(role));
         links.outboxes.lock().insert(link, Arc::clone(&outbox));
+
         tokio::spawn(async move {
             let connecting = async {
                 if !delay.is_zero() {
@@ -233,7 +234,8 @@ impl QuorumLinks {
                 let recent = &links.handshake.recent;
                 let dialed =
                     dial_until(&addresses, recent, timeout, &links.leader_announced).await?;
-                let (address, host) = (dialed.address, dialed.host());
+                let address = dialed.address;
+                let host = dialed.host();
                 let mut stream = links.handshake.connect_tls_if_enabled(dialed).await?;
                 let handshake = &links.handshake;
                 handshake.authenticate_self(&mut stream, &host).await?;
@@ -243,6 +245,7 @@ impl QuorumLinks {
                 connected = connecting => connected,
                 () = outbox.closing.notified() => return,
             };
+
             match connected {
                 Ok((stream, peer)) => {
                     links.driver.send_input(Input::LeaderConnected(link));
@@ -288,6 +291,7 @@ impl QuorumLinks {
             }
             outboxes.insert(link, Arc::clone(&outbox));
         }
+
         let links = Arc::clone(self);
         tokio::spawn(async move {
             let opening = async {
@@ -299,6 +303,7 @@ impl QuorumLinks {
                 opened = opening => opened,
                 () = outbox.closing.notified() => return,
             };
+
             match opened {
                 Ok(stream) => {
                     links.driver.send_input(Input::LearnerConnected(link));
@@ -318,6 +323,7 @@ impl QuorumLinks {
         if let Err(error) = net::set_socket_options(stream.socket(), self.limits.user_timeout) {
             log::debug!(%peer, %error, "failed to set socket options");
         }
+
         let serving = async {
             let heartbeat = Some(packet::HEARTBEAT.to_be_bytes()[0]);
             if side == LinkRole::Heartbeat
@@ -333,6 +339,7 @@ impl QuorumLinks {
                 end = self.run_write_loop(link, &outbox, write, congestion) => end,
             }
         };
+
         // The watcher rarely wakes, so it gets its own task instead of a poll for each packet.
         let closing = Arc::clone(&outbox);
         let mut watcher = tokio::spawn(async move {
@@ -344,6 +351,7 @@ impl QuorumLinks {
             _ = &mut watcher => CloseReason::ClosedLocally,
         };
         watcher.abort();
+
         self.outboxes.lock().remove(&link);
         self.driver.send_input(match side {
             LinkRole::Leader => Input::LearnerClosed(link),
@@ -372,6 +380,7 @@ impl QuorumLinks {
         // Bytes read since a permit was last acquired.
         let mut uncharged = 0;
         let mut last_progress = Instant::now();
+
         loop {
             if side == LinkRole::Learner && self.backlog.is_full() {
                 self.backlog.wait_for_capacity().await;
@@ -382,6 +391,7 @@ impl QuorumLinks {
                 Err(error) => return CloseReason::Lost(format!("failed to read: {error}")),
             };
             uncharged += count;
+
             loop {
                 if let Some(packets) = decoder.next_batch() {
                     let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
@@ -390,6 +400,7 @@ impl QuorumLinks {
                         _ => DriverInput::LeaderPackets(link, packets, permit),
                     });
                 }
+
                 let item = decoder.next_item();
                 let is_snapshot = decoder.in_snapshot() || matches!(item, Ok(Some(_)));
                 let input = match item {
@@ -417,6 +428,7 @@ impl QuorumLinks {
                 let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
                 self.driver.send_with_permit(input, permit);
             }
+
             if decoder.in_snapshot()
                 && let Some(left) = &mut until_memory_check
             {
@@ -535,7 +547,7 @@ async fn dial_until(
 ) -> std::io::Result<DialedConnection> {
     let deadline = tokio::time::Instant::now() + timeout;
     let mut pauses = DIAL_PAUSES_MS.iter();
-    let mut pause = DIAL_PAUSES_MS[0];
+    let mut pause_ms = DIAL_PAUSES_MS[0];
     let mut refused_since = None;
     loop {
         let left = deadline.saturating_duration_since(tokio::time::Instant::now());
@@ -543,16 +555,18 @@ async fn dial_until(
             Ok(reached) => return Ok(reached),
             Err(error) => error,
         };
-        pause = *pauses.next().unwrap_or(&pause);
+
+        pause_ms = *pauses.next().unwrap_or(&pause_ms);
         let now = tokio::time::Instant::now();
         refused_since = (error.kind() != ErrorKind::TimedOut).then(|| refused_since.unwrap_or(now));
         if refused_since.is_some_and(|since| now - since >= REFUSED_DIAL_RETRY_LIMIT)
-            || now + Duration::from_millis(pause) >= deadline
+            || now + Duration::from_millis(pause_ms) >= deadline
         {
             return Err(error);
         }
-        let _ =
-            tokio::time::timeout(Duration::from_millis(pause), leader_announced.notified()).await;
+
+        let _ = tokio::time::timeout(Duration::from_millis(pause_ms), leader_announced.notified())
+            .await;
     }
 }
 
@@ -567,7 +581,7 @@ async fn write_snapshot(
     let mut bytes = QuorumPacket::without_payload(packet::SNAP, zxid).to_vec();
     let mut cursor = SnapshotCursor::new();
     loop {
-        let done = {
+        let is_complete = {
             let tree = server.tree().read();
             if outbox.is_closed() || !cursor.belongs_to(&tree) {
                 return Err(std::io::Error::other("this server no longer leads"));
@@ -576,10 +590,11 @@ async fn write_snapshot(
         };
         write.send(&bytes).await?;
         bytes.clear();
-        if done {
+        if is_complete {
             break;
         }
     }
+
     Writer::new(&mut bytes).string(SNAPSHOT_SIGNATURE);
     write.send(&bytes).await
 }

@@ -144,6 +144,7 @@ impl StatusSource {
             log::info!(%peer, "{word} is not executed because it is not in the whitelist \
                  (4lw.commands.whitelist)");
         }
+
         // `ruok` only shows that the process responds, so it does not wait for the driver.
         let peer = if word == FourLetterWord::Ruok {
             None
@@ -155,10 +156,9 @@ impl StatusSource {
         } else {
             Status::default()
         };
-        let (config, metrics) = (
-            self.current_config.borrow().clone(),
-            Arc::clone(&self.metrics),
-        );
+
+        let config = self.current_config.borrow().clone();
+        let metrics = Arc::clone(&self.metrics);
         let render = move || status::respond(word, &status, &config, &metrics);
         let (text, effect) = if query.may_have_large_response() {
             // Formatting a million watches takes long, so do it on a thread that does not serve
@@ -190,6 +190,7 @@ impl StatusSource {
             trace_mask: self.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };
+
         if query.connections {
             status.secure = self.secure_client_addresses.lock().clone();
             status.connections = self
@@ -199,6 +200,7 @@ impl StatusSource {
                 .map(|stats| self.connection(stats))
                 .collect();
         }
+
         if query.sessions {
             let expiry = peer.and_then(|peer| peer.deadlines.as_ref());
             let expiry = expiry.map(|deadlines| self.session_expiry_calculator(deadlines));
@@ -219,6 +221,7 @@ impl StatusSource {
                 .filter(|(_, paths)| !paths.is_empty())
                 .collect();
         }
+
         if query.watched {
             status.watched = self.watched_paths().await;
         }
@@ -226,6 +229,7 @@ impl StatusSource {
             let tree = self.server.tree().read();
             status.digests = vec![(tree.last_processed_zxid(), tree.digest())];
         }
+
         if query.dir_sizes {
             // Ignore an unreadable directory here; writing the transaction log will report it.
             let (snapshots, logs) = storage::disk_usage(&self.disk).unwrap_or_default();
@@ -237,6 +241,7 @@ impl StatusSource {
             status.data_dir_bytes = snapshots.max(shared);
             status.data_log_dir_bytes = logs.max(shared);
         }
+
         if query.open_files {
             status.open_files = super::os::fd_budget::open_count();
             status.open_files_max =
@@ -293,6 +298,7 @@ impl StatusSource {
             ServerState::Looking if self.server.is_read_only() => ServerMode::ReadOnly,
             ServerState::Looking => return None,
         };
+
         let stats = self.server.stats();
         let local_sessions = self.server.local_sessions();
         let watches = self.server.watches().lock().counts();
@@ -332,6 +338,7 @@ impl StatusSource {
     fn connection(&self, stats: &ConnectionStats) -> ConnectionStatus {
         let now = clock::now();
         let wall = |at: Instant| now.wall_ms - now.instant.0.cast_signed() + at.0.cast_signed();
+
         // As in Apache ZooKeeper, connection expiry is rounded to the timeout of sessionless
         // connections.
         let step_ms = self.startup_config.sessionless_timeout_ms;
@@ -341,6 +348,7 @@ impl StatusSource {
             stats.timeout_ms
         };
         let expires = session_deadline(step_ms, timeout_ms, stats.last_touch);
+
         let peer = self.client_addresses.lock().get(&stats.id).copied();
         ConnectionStatus {
             peer: peer.unwrap_or_else(|| SocketAddr::new(stats.peer, 0)),
@@ -414,12 +422,13 @@ fn last_snapshot_zxid_and_mtime(disk: &RealDisk) -> Option<(Zxid, i64)> {
 
 fn environment() -> Vec<(String, String)> {
     let uname = nix::sys::utsname::uname();
-    let of = |part: fn(&nix::sys::utsname::UtsName) -> &std::ffi::OsStr| {
+    let uname_field = |part: fn(&nix::sys::utsname::UtsName) -> &std::ffi::OsStr| {
         uname.as_ref().map_or_else(
             |_| String::new(),
             |uname| part(uname).to_string_lossy().into_owned(),
         )
     };
+
     let user = nix::unistd::User::from_uid(nix::unistd::getuid());
     let user = user
         .ok()
@@ -428,15 +437,16 @@ fn environment() -> Vec<(String, String)> {
     let dir = std::env::current_dir()
         .map(|dir| dir.display().to_string())
         .unwrap_or_default();
+
     [
-        ("host.name", of(|uname| uname.nodename())),
-        ("os.name", of(|uname| uname.sysname())),
+        ("host.name", uname_field(|uname| uname.nodename())),
+        ("os.name", uname_field(|uname| uname.sysname())),
         // Use Java's name for the architecture.
         (
             "os.arch",
-            of(|uname| uname.machine()).replace("x86_64", "amd64"),
+            uname_field(|uname| uname.machine()).replace("x86_64", "amd64"),
         ),
-        ("os.version", of(|uname| uname.release())),
+        ("os.version", uname_field(|uname| uname.release())),
         ("user.name", user),
         ("user.home", std::env::var("HOME").unwrap_or_default()),
         ("user.dir", dir),

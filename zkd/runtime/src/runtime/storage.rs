@@ -197,9 +197,11 @@ impl StorageThread {
             ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
         };
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
-        let (host, disk) = (&worker.host, worker.batch_executor.storage().disk().clone());
+        let host = &worker.host;
+        let disk = worker.batch_executor.storage().disk().clone();
         let background = (disk, host.driver.clone(), Arc::clone(&host.old_files_lock));
         let durable_zxid = Arc::clone(&host.durable_zxid);
+
         let (queue, thread) = JobQueue::spawn(worker)?;
         tokio::spawn(request_file_checks(queue.clone()));
         Ok(Self {
@@ -217,6 +219,7 @@ impl StorageThread {
         let reader = Arc::clone(&self.catch_up);
         let durable = Zxid(self.durable_zxid.load(Ordering::Acquire));
         let end = durable_end((after, until), bytes_max, durable);
+
         let read = move |disk: &RealDisk, driver: &DriverSender, old_files: &Mutex<()>| {
             let _old_files = old_files.lock();
             let txns = reader
@@ -228,13 +231,13 @@ impl StorageThread {
             });
             driver.send_input(Input::TxnsRead(link, txns));
         };
+
         if end.is_some() {
-            let ((disk, driver, old_files), read) = (self.background.clone(), read.clone());
+            let (disk, driver, old_files) = self.background.clone();
+            let read = read.clone();
             let thread = std::thread::Builder::new().name("history".to_owned());
-            if thread
-                .spawn(move || read(&disk, &driver, &old_files))
-                .is_ok()
-            {
+            let spawned = thread.spawn(move || read(&disk, &driver, &old_files));
+            if spawned.is_ok() {
                 return;
             }
         }
@@ -362,12 +365,14 @@ impl Host<RealDisk> for BatchExecutorContext {
             self.durable_zxid
                 .store(storage.last_logged_zxid().0, Ordering::Release);
         }
+
         if txns > 0 {
             self.last_fsync_duration = took;
             self.metrics.sync_processor_batch_size.record(txns);
             let flushed = &self.metrics.sync_processor_queue_flush_time_ms;
             flushed.record_us(micros(took));
         }
+
         if !storage.options().force_sync {
             return synced;
         }
@@ -511,7 +516,8 @@ impl Worker {
                 self.take_snapshot(plan);
             }
             Job::CheckFiles => {
-                let (storage, server) = (self.batch_executor.storage_mut(), &self.host.server);
+                let storage = self.batch_executor.storage_mut();
+                let server = &self.host.server;
                 let activity = self.snapshots.activity();
                 let plan = self.upkeep.check_files(storage, server, activity);
                 self.take_snapshot(plan);
@@ -533,6 +539,7 @@ impl Worker {
         let txns = writes.iter().filter(is_txn).count() as u64;
         let queued = &self.host.metrics.sync_processor_queue_time_ms;
         queued.record_us_repeated(micros(begin - queued_at), txns);
+
         self.clean_stop
             .take_if(|files| files.clear_clean_stop_before(&writes));
         if self.upkeep.must_preserve_files_from(&writes) {
@@ -541,16 +548,18 @@ impl Worker {
             self.upkeep
                 .set_files_aside(disk, &mut DiscardedDirs::default())?;
         }
-        let weight = self.backlog.accounted_bytes(&writes);
+
+        let accounted_bytes = self.backlog.accounted_bytes(&writes);
         self.batch_executor
             .submit(writes, batch_id, &mut self.host)?;
         while self.batch_executor.is_suspended() {
             self.batch_executor
                 .resume_suspended_batch(SNAPSHOT_CHUNK_NODES, &mut self.host)?;
         }
-        self.backlog.remove(weight);
-        if let Some(each) = micros(begin.elapsed()).checked_div(txns) {
-            self.host.metrics.sync_process_time.record_us(each);
+        self.backlog.remove(accounted_bytes);
+
+        if let Some(per_txn_us) = micros(begin.elapsed()).checked_div(txns) {
+            self.host.metrics.sync_process_time.record_us(per_txn_us);
         }
         Ok(())
     }

@@ -182,6 +182,7 @@ pub fn respond(
         None if command.requires_serving() => return bare_response(name, Some(NOT_SERVING)),
         serving => serving.as_ref(),
     };
+
     let body = match (command, serving) {
         (Command::Environment, _) => environment(status),
         (Command::SystemProperties, _) => properties(config),
@@ -192,6 +193,7 @@ pub fn respond(
         (_, Some(serving)) => serving_response(command, serving, status, config, metrics),
         (_, None) => json!({}),
     };
+
     let Value::Object(mut body) = body else {
         return bare_response(name, None);
     };
@@ -526,17 +528,18 @@ fn multiple_addresses_json(addresses: &[ServerAddress], port: fn(&ServerAddress)
         .collect();
     let ports: Vec<u16> = addresses.iter().map(port).collect();
     let hosts: Vec<&str> = addresses.iter().map(|at| at.host.as_str()).collect();
-    let one = all.first();
+    let first = all.first();
+
     json!({
         "empty": all.is_empty(),
         "all_addresses": all,
         "wildcard_addresses": wildcard,
         "all_ports": ports,
         "all_host_strings": hosts,
-        "reachable_address": one,
+        "reachable_address": first,
         "all_reachable_addresses": all,
         "all_reachable_addresses_or_all": all,
-        "reachable_or_one": one,
-        "one": one,
+        "reachable_or_one": first,
+        "one": first,
     })
 }

@@ -32,6 +32,7 @@ pub(super) fn render_response(
         W::Envi => return (environment(status), SideEffect::None),
         _ => {}
     }
+
     let Some(serving) = &status.serving else {
         let text = if word == W::Isro { "null" } else { NOT_SERVING };
         return (text.to_owned(), SideEffect::None);
@@ -101,6 +102,7 @@ fn server_summary(serving: &ServingStatus) -> String {
     if serving.mode == ServerMode::ReadOnly {
         line!(out, "READ-ONLY mode; serving only read-only clients");
     }
+
     let latency = serving.latency;
     line!(
         out,
@@ -116,6 +118,7 @@ fn server_summary(serving: &ServingStatus) -> String {
     line!(out, "Zxid: {}", serving.zxid);
     line!(out, "Mode: {}", serving.mode.text());
     line!(out, "Node count: {}", serving.node_count);
+
     if let Some(leader) = &serving.leader {
         let sizes = leader
             .proposal_sizes
@@ -275,6 +278,7 @@ fn configuration(status: &Status, config: &Config) -> String {
     line!(out, "maxSessionTimeout={}", config.max_session_timeout_ms);
     line!(out, "clientPortListenBacklog={backlog}");
     line!(out, "serverId={}", config.my_id.map_or(0, |id| id.0));
+
     if config.is_distributed() {
         line!(out, "initLimit={}", config.init_limit);
         line!(out, "syncLimit={}", config.sync_limit);
@@ -345,6 +349,7 @@ fn dump(status: &Status) -> String {
             }
         }
     }
+
     line!(out, "ephemeral nodes dump:");
     line!(
         out,
@@ -357,6 +362,7 @@ fn dump(status: &Status) -> String {
             line!(out, "\t{path}");
         }
     }
+
     line!(out, "Connections dump:");
     let connections = status.connections.iter().map(|connection| {
         let session = connection

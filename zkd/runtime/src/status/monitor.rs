@@ -115,6 +115,7 @@ pub(super) fn visit_numbers(
         emit("observer_master_id", Number::Integer(master.0.into()));
     }
     emit_server_gauges(serving, status, &mut typed_by(provider, emit));
+
     for (name, namespaces) in quota_totals_by_namespace(status) {
         for (namespace, number) in namespaces {
             let number = Number::Integer(number.into());
@@ -122,6 +123,7 @@ pub(super) fn visit_numbers(
         }
     }
     emit_namespaces(metrics, emit);
+
     metrics.visit(|name, value| {
         // Apache's Prometheus provider has other names for the parts of a summary.
         if matches!(value, Value::Summary(_) | Value::Histogram(..)) {
@@ -133,6 +135,7 @@ pub(super) fn visit_numbers(
     metrics.visit_per_follower(|name, key, histogram| {
         emit_metric(emit, &format!("{key}_{name}"), histogram.value());
     });
+
     for problem in crate::metrics::Problem::ALL {
         for sid in metrics.problems.servers_with(problem) {
             emit(
@@ -141,6 +144,7 @@ pub(super) fn visit_numbers(
             );
         }
     }
+
     for name in ALWAYS_ZERO_COUNTERS {
         typed_by(provider, emit)(name, Number::Integer(0));
     }
@@ -153,6 +157,7 @@ pub(super) fn visit_numbers(
         };
         emit_metric(emit, name, value);
     }
+
     // zkd's own metrics come last. zklab uses them to compare the servers' digests at one zxid.
     let zxid = Number::Integer(serving.zxid.0.into());
     emit(
@@ -206,8 +211,10 @@ pub(super) fn quota_totals_by_namespace(
         "quota_bytes_usage_per_namespace",
     ]
     .map(|name| (name, BTreeMap::new()));
+
     for quota in &status.quotas {
-        let (limits, used) = (&quota.limits, &quota.used);
+        let limits = &quota.limits;
+        let used = &quota.used;
         let limit = |hard: i64, soft: i64| if hard > -1 { hard } else { soft };
         let numbers = [
             limit(limits.count_hard, limits.count),
@@ -215,6 +222,7 @@ pub(super) fn quota_totals_by_namespace(
             used.count,
             used.bytes,
         ];
+
         let namespace = quota.path.split('/').nth(1).unwrap_or_default();
         for ((_, sums), number) in all.iter_mut().zip(numbers) {
             let sum: &mut i64 = sums.entry(namespace.to_owned()).or_default();

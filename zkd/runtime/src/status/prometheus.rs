@@ -55,14 +55,16 @@ impl PrometheusExporter {
             let numbers = TaggedDistribution::Latencies(histogram.distribution());
             recorded.push(((name, Some(key)), numbers));
         });
+
         if now_ms.saturating_sub(self.rotated_ms) >= QUANTILE_WINDOW_MS {
             self.rotated_ms = now_ms;
             self.older = std::mem::take(&mut self.newer);
-            let now = recorded.iter();
-            self.newer = now
+            self.newer = recorded
+                .iter()
                 .map(|(metric, numbers)| (*metric, numbers.distribution().clone()))
                 .collect();
         }
+
         let mut page = ResponseWriter::default();
         page.write_server_metrics(status);
         metrics.visit(|name, value| page.metric(name, &value));
@@ -85,6 +87,7 @@ impl PrometheusExporter {
             line!(page.text, "# HELP {name} {help}\n# TYPE {name} summary");
             line!(page.text, "{name}_sum 0\n{name}_count 0");
         }
+
         // The format requires all series of one metric to be adjacent.
         for group in recorded.chunk_by(|(one, _), (other, _)| one.0 == other.0) {
             page.write_distributions(group, &self.older);
@@ -150,6 +153,7 @@ impl ResponseWriter {
             monitor::Number::Integer(status.serving.is_some().into()),
         );
         monitor::emit_open_files(status, &mut emit);
+
         let Some(serving) = &status.serving else {
             return;
         };
@@ -161,6 +165,7 @@ impl ResponseWriter {
         if let Some(leader) = &serving.leader {
             monitor::emit_leader_metrics(&mut emit, leader);
         }
+
         for (name, namespaces) in monitor::quota_totals_by_namespace(status) {
             if !namespaces.is_empty() {
                 self.header(name, "gauge");
@@ -222,6 +227,7 @@ impl ResponseWriter {
                 line!(self.text, "{name}_count{{key=\"{key}\"}} {cnt}");
             }
         }
+
         for suffix in ["", "_total"] {
             let name = format!("quota_exceeded_error_per_namespace{suffix}");
             self.header(&name, "counter");
@@ -258,6 +264,7 @@ impl ResponseWriter {
             TaggedDistribution::Times(_) => (1000.0, false),
             TaggedDistribution::Latencies(_) => (1000.0, true),
         };
+
         self.header(name, "summary");
         for (metric, numbers) in group {
             let all = numbers.distribution();
@@ -269,6 +276,7 @@ impl ResponseWriter {
         if matches!(first, TaggedDistribution::Sizes(_)) {
             return;
         }
+
         // Drop the suffix of names like `fsynctime` and `election_time`, because `_seconds`
         // replaces it.
         let stem = name.trim_end_matches("_ms").trim_end_matches("time");
@@ -345,11 +353,10 @@ impl ResponseWriter {
     /// Writes the JVM metrics that dashboards query. The process's resident memory is reported as
     /// the heap, and JVM-only values as 0.
     fn write_emulated_jvm_metrics(&mut self, process: &ProcessStatus) {
-        let (used, max, threads) = (
-            process.resident_bytes,
-            process.memory_max_bytes,
-            process.threads,
-        );
+        let used = process.resident_bytes;
+        let max = process.memory_max_bytes;
+        let threads = process.threads;
+
         for (name, heap, nonheap) in [
             ("jvm_memory_bytes_used", used, "0"),
             ("jvm_memory_used_bytes", used, "0"),
@@ -363,6 +370,7 @@ impl ResponseWriter {
             line!(self.text, "{name}{{area=\"heap\"}} {heap}");
             line!(self.text, "{name}{{area=\"nonheap\"}} {nonheap}");
         }
+
         for (name, label, value) in [
             ("jvm_memory_pool_bytes_used", "{pool=\"process\"}", used),
             (
@@ -379,6 +387,7 @@ impl ResponseWriter {
             self.header(name, "gauge");
             line!(self.text, "{name}{label} {value}");
         }
+
         let name = "jvm_gc_collection_seconds";
         self.header(name, "summary");
         line!(

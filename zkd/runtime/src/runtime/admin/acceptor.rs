@@ -57,10 +57,11 @@ impl HttpAcceptor {
         if count == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
+
         let is_secure = tls::begins_handshake(first[0]);
         match &self.tls {
-            Some(side) if is_secure => {
-                let secure = side.accept(stream, TlsMode::TlsOnly).await?;
+            Some(context) if is_secure => {
+                let secure = context.accept(stream, TlsMode::TlsOnly).await?;
                 let secure = secure.expect("TLS-only mode never returns a plaintext stream");
                 let chain = tls::peer_chain(&secure).unwrap_or_default();
                 Ok(AcceptedConnection {
@@ -76,8 +77,8 @@ impl HttpAcceptor {
                 );
                 Err(io::Error::new(ErrorKind::InvalidData, what))
             }
-            side => {
-                if side.is_some() {
+            context => {
+                if context.is_some() {
                     metrics.insecure_admin_count.increment();
                 }
                 Ok(AcceptedConnection {

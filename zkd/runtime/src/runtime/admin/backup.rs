@@ -61,6 +61,7 @@ pub(super) async fn handle_snapshot_command(
     let failed =
         |status, error: &str| json_response(status, &admin::bare_response(name, Some(error)));
     let metrics = &server.status.metrics;
+
     if !server.status.startup_config.admin.snapshot_enabled {
         return failed(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -73,6 +74,7 @@ pub(super) async fn handle_snapshot_command(
              (admin.rateLimiterIntervalInMS)";
         return failed(StatusCode::TOO_MANY_REQUESTS, error);
     }
+
     let is_streaming = request
         .parameter("streaming")
         .is_none_or(|value| value.eq_ignore_ascii_case("true"));
@@ -83,7 +85,9 @@ pub(super) async fn handle_snapshot_command(
             return failed(StatusCode::INTERNAL_SERVER_ERROR, &error);
         }
     };
-    let (last_zxid, size) = (copy.last_zxid, copy.size);
+
+    let last_zxid = copy.last_zxid;
+    let size = copy.size;
     let mut response = if is_streaming {
         let body = Body::stream_file(copy.file, size);
         http::response(StatusCode::OK, "application/octet-stream", body)
@@ -132,10 +136,12 @@ pub(super) async fn handle_restore_command(
     let failed =
         |status, error: &str| json_response(status, &admin::bare_response(name, Some(error)));
     let metrics = &server.status.metrics;
+
     if !server.status.startup_config.admin.restore_enabled {
         let error = "admin.restore.enabled is false";
         return failed(StatusCode::SERVICE_UNAVAILABLE, error);
     }
+
     let peer = server.status.driver.request_status(false).await;
     let state = peer.as_ref().map(|peer| peer.state);
     if !matches!(state, Some(ServerState::Leading | ServerState::Standalone)) {
@@ -147,12 +153,14 @@ pub(super) async fn handle_restore_command(
         );
         return failed(StatusCode::CONFLICT, &error);
     }
+
     if !server.restore_rate.try_acquire() {
         metrics.restore_rate_limited_count.increment();
         let error = "rate limit exceeded: the previous restore is too recent \
              (admin.rateLimiterIntervalInMS)";
         return failed(StatusCode::TOO_MANY_REQUESTS, error);
     }
+
     let started = Instant::now();
     match restore_upload(server, request).await {
         Ok(zxid) => {
@@ -184,6 +192,7 @@ async fn restore_upload(
         .map_err(|error| internal(format!("{}: {error}", scratch.display())))?;
     let dir = ScratchDir(scratch);
     let name = save_upload(request, &dir.0).await?;
+
     let budget = MemoryBudget::from_config(&server.status.startup_config.load);
     let read = tokio::task::spawn_blocking(move || {
         let disk = ReadOnlyDisk::new(&dir.0, &dir.0);
@@ -196,6 +205,7 @@ async fn restore_upload(
         }
         Ok::<_, StorageError>(read)
     });
+
     let read = read.await.map_err(|error| internal(error.to_string()))?;
     let Some(read) = read.map_err(|error| internal(error.to_string()))? else {
         let error = "the snapshot does not fit in memory beside the current data tree \
@@ -221,6 +231,7 @@ async fn install_tree_and_await_quorum(
             format!("the snapshot's zxid {source_zxid} leaves no epoch for later transactions");
         return Err((StatusCode::BAD_REQUEST, error));
     }
+
     // The upload may have outlasted the leadership. The epoch is read first, so that it cannot be
     // later than the one whose leadership the status confirms.
     let status = &server.status;
@@ -234,18 +245,16 @@ async fn install_tree_and_await_quorum(
             return Err((StatusCode::CONFLICT, error.to_owned()));
         }
     };
+
     let restored = server.snapshots.restore(tree, epoch).await;
     let zxid = restored.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+
     // Each of the leader's three stages may take initLimit.
     let deadline =
         Instant::now() + Duration::from_millis(3 * status.startup_config.init_limit_ms());
     let reason = loop {
-        match status
-            .driver
-            .request_status(false)
-            .await
-            .and_then(|peer| peer.restore)
-        {
+        let peer = status.driver.request_status(false).await;
+        match peer.and_then(|peer| peer.restore) {
             Some(RestoreState::Committed) => return Ok(zxid),
             Some(RestoreState::Superseded) => break "another server became leader first",
             None => break "this server is stopping",
@@ -272,8 +281,10 @@ async fn save_upload(
     let internal = |error: std::io::Error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     let timeout = request.body_chunk_timeout;
     let mut body = request.inner.into_body();
-    let (mut written, bytes_max) = (0, memory_limit::process_limit());
+    let mut written = 0;
+    let bytes_max = memory_limit::process_limit();
     let mut file = None;
+
     loop {
         let frame = tokio::time::timeout(timeout, body.frame()).await;
         let frame =
@@ -284,12 +295,14 @@ async fn save_upload(
         let Ok(bytes) = frame.into_data() else {
             continue;
         };
+
         written += bytes.len() as u64;
         if written > bytes_max {
             let error =
                 format!("a snapshot of more than {bytes_max} bytes does not fit into memory");
             return Err((StatusCode::PAYLOAD_TOO_LARGE, error));
         }
+
         if file.is_none() && !bytes.is_empty() {
             let name = snapshot_file_name(&bytes).ok_or_else(|| {
                 let error = "the request body is not a ZooKeeper snapshot";
@@ -302,6 +315,7 @@ async fn save_upload(
             file.write_all(&bytes).await.map_err(internal)?;
         }
     }
+
     let Some((mut file, name)) = file else {
         return Err(bad_request(
             "expected a snapshot as the body of the request".to_owned(),

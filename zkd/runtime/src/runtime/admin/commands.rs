@@ -88,6 +88,7 @@ impl Handler for AdminServer {
             "/ready" if is_complete => return self.readiness_probe(),
             _ => {}
         }
+
         let url = &self.status.startup_config.admin.command_url;
         let name = match request.path().strip_prefix(url.as_str()) {
             Some("" | "/") => return command_index(url, is_complete),
@@ -105,6 +106,7 @@ impl Handler for AdminServer {
             Method::POST => true,
             _ => return http::text(StatusCode::METHOD_NOT_ALLOWED, "Expected GET or POST.\n"),
         };
+
         if !is_complete && is_privileged(&name) {
             let error = "this port is open only for health checks; set ZOO_ENABLE_ADMIN_SERVER=yes, or \
                          admin.enableServer=true in a mounted zoo.cfg";
@@ -113,6 +115,7 @@ impl Handler for AdminServer {
         if let Some(command) = DiagnosticCommand::find(&name) {
             return self.run_diagnostic(command, is_post, &request).await;
         }
+
         let Some(command) = Command::find(&name) else {
             let error = format!("Unknown command: {name}");
             return json_response(StatusCode::OK, &admin::bare_response(&name, Some(&error)));
@@ -129,6 +132,7 @@ impl Handler for AdminServer {
         if command.is_post() != is_post {
             return wrong_method(name, command.is_post());
         }
+
         match command {
             Command::Snapshot => backup::handle_snapshot_command(self, &request).await,
             Command::ShedConnections => self.shed_connections(request).await,
@@ -222,13 +226,15 @@ impl AdminServer {
         is_post: bool,
         request: &HttpRequest,
     ) -> Response<Body> {
-        let (name, server) = (command.name(), &self.status.server);
+        let name = command.name();
+        let server = &self.status.server;
         if !server.is_serving() && !server.is_tree_committed() {
             return error_response(
                 name,
                 (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING.to_owned()),
             );
         }
+
         let ids = match self.authorize_logged(name, request) {
             Ok(ids) => ids,
             Err(rejection) => return error_response(name, rejection),
@@ -236,6 +242,7 @@ impl AdminServer {
         if command.is_post() != is_post {
             return wrong_method(name, command.is_post());
         }
+
         let address = request.client_address(self.status.startup_config.admin.behind_proxy);
         let operator = Operator::remote(&ids, address.unwrap_or(request.peer));
         let query = request.inner.uri().query().unwrap_or_default();
@@ -268,22 +275,25 @@ impl AdminServer {
             let error = "Auth info is missing for the command";
             return Err((StatusCode::UNAUTHORIZED, error.to_owned()));
         };
+
         let server = &self.status.server;
         let ids = self
             .authenticate_header(header.as_bytes(), request)
-            .map_err(|why| {
+            .map_err(|reason| {
                 self.status.metrics.auth_failed_count.increment();
                 (
                     StatusCode::UNAUTHORIZED,
-                    format!("Not authenticated: {why}"),
+                    format!("Not authenticated: {reason}"),
                 )
             })?;
+
         let tree = server.tree().read();
         let acl = tree.node("/").map(|root| root.acl().to_vec());
         let mut acl = acl.unwrap_or_default();
         if is_world_ignored {
             acl.retain(|entry| entry.id.scheme.as_deref() != Some("world"));
         }
+
         let mut bits = (0..5)
             .map(|bit| 1 << bit)
             .filter(|bit| perms::ALL & bit != 0);
@@ -304,10 +314,12 @@ impl AdminServer {
         let expected = "expected a scheme, optionally followed by a space and credentials";
         let text = std::str::from_utf8(header).map_err(|_| expected)?;
         let mut parts = text.split(' ');
-        let (scheme, data) = (parts.next().unwrap_or_default(), parts.next());
+        let scheme = parts.next().unwrap_or_default();
+        let data = parts.next();
         if parts.next().is_some() {
             return Err(expected.to_owned());
         }
+
         match scheme {
             "ip" => {
                 let address =
@@ -351,6 +363,7 @@ impl AdminServer {
                 &admin::bare_response(name, Some(error)),
             )
         };
+
         let timeout = request.body_chunk_timeout;
         let body = Limited::new(request.inner.into_body(), BODY_MAX).collect();
         let body = match tokio::time::timeout(timeout, body).await {
@@ -361,6 +374,7 @@ impl AdminServer {
         if body.is_empty() {
             return bad_request("Request body is required");
         }
+
         let value: Value = match serde_json::from_slice(&body) {
             Ok(value) => value,
             Err(error) => return bad_request(&format!("Invalid JSON: {error}")),
@@ -372,10 +386,12 @@ impl AdminServer {
         let Some(percentage) = percentage else {
             return bad_request("Percentage must be between 0 and 100");
         };
+
         let mut prng = Prng::new(clock::monotonic_us());
         let server = &self.status.server;
         let shed = server.shed_connections(|| prng.below(100) < percentage);
         log::info!("closed {shed} client connections: shed_connections requested {percentage} %");
+
         let mut response = admin::bare_response(name, None);
         response["connections_shed"] = json!(shed);
         response["percentage_requested"] = json!(percentage);

@@ -101,6 +101,7 @@ impl Diagnostics {
             DiagnosticCommand::Top => self.top(query).await,
             DiagnosticCommand::EndSession => self.end_session(query, operator).await,
         };
+
         let name = command.name();
         match result {
             Ok(fields) => {
@@ -158,6 +159,7 @@ fn report(status: &StatusSource, sort: SortKey, limit: usize) -> ServerReport {
         connection.peer.set_port(port);
     }
     drop(peers);
+
     let config = status.current_config.borrow().clone();
     let server_id = config.my_id.map_or(0, |id| id.0);
     let members = config
@@ -174,6 +176,7 @@ fn report(status: &StatusSource, sort: SortKey, limit: usize) -> ServerReport {
         ServerState::Standalone => "standalone",
         ServerState::Looking => "not serving",
     };
+
     ServerReport {
         server_id,
         mode: mode.to_owned(),

@@ -78,15 +78,18 @@ pub(super) async fn run(
     session: SessionId,
     operator: &Operator,
 ) -> Result<(), EndSessionError> {
-    let (user, ip) = (&operator.user, operator.address.map(|it| it.to_string()));
+    let user = &operator.user;
+    let ip = operator.address.map(|address| address.to_string());
     let log_audit = |outcome| {
         if status.server.options().auth.audit.is_some() {
             audit::log_session_end(session, user, ip.as_deref().unwrap_or_default(), outcome);
         }
     };
+
     let source = ip.as_deref().unwrap_or("the local socket");
     log::info!("end_session: user {user} at {source} requests the end of session {session}");
     log_audit(Outcome::Invoked);
+
     let result = end_and_wait(status, session).await;
     match result {
         Ok(()) => {
@@ -109,6 +112,7 @@ async fn end_and_wait(status: &StatusSource, session: SessionId) -> Result<(), E
     if server.end_local_session(session) {
         return Ok(());
     }
+
     // Without a leader, the tree may contain a closeSession transaction that is never committed.
     let committed_timeout_ms = || {
         let tree = server.tree().read();
@@ -121,6 +125,7 @@ async fn end_and_wait(status: &StatusSource, session: SessionId) -> Result<(), E
         // Its tree lacks the timeout that a reconnect has negotiated.
         known_timeout_ms = known_timeout_ms.max(Some(status.startup_config.max_session_timeout_ms));
     }
+
     let started = clock::monotonic_instant();
     while clock::monotonic_instant().ms_since(started) < wait_ms_max(status, known_timeout_ms) {
         // A partitioned or lagging server may not have the session yet. Read this before the pause,
@@ -130,6 +135,7 @@ async fn end_and_wait(status: &StatusSource, session: SessionId) -> Result<(), E
             break;
         };
         requested.map_err(|_| EndSessionError::Unsupported)?;
+
         tokio::time::sleep(REPEAT_INTERVAL).await;
         match committed_timeout_ms() {
             Some(None) if known_timeout_ms.is_some() => return Ok(()),

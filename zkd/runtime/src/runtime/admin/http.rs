@@ -106,11 +106,13 @@ pub(super) fn spawn_http_server(
         idle_timeout: Duration::from_millis(status.startup_config.admin.idle_timeout_ms),
         status: Arc::clone(status),
     });
+
     tokio::spawn(async move {
         loop {
             let (stream, peer) = port.next_connection().await;
             let permit = limiter.admit().await;
-            let (server, handler) = (Arc::clone(&server), Arc::clone(&handler));
+            let server = Arc::clone(&server);
+            let handler = Arc::clone(&handler);
             tokio::spawn(async move {
                 tokio::select! {
                     () = server.serve_connection(stream, peer, &permit, &*handler) => {}
@@ -141,42 +143,45 @@ impl HttpServer {
         let timeout = self.idle_timeout;
         // Serve the connection even if its socket options cannot be set.
         let _ = net::set_socket_options(&stream, timeout);
+
         let accept = self
             .acceptor
             .detect_tls_and_handshake(stream, timeout, &self.status.metrics);
         let AcceptedConnection {
             stream,
             certificates,
-            plaintext_forbidden_by: refused,
+            plaintext_forbidden_by,
         } = match accept.await {
             Ok(accepted) => accepted,
             Err(error) => return net::log_rejected(self.acceptor.name, peer, &error),
         };
-        if let Some(line) = refused {
-            let what = format!("the client uses plain HTTP, but {line} requires TLS");
+        if let Some(setting) = plaintext_forbidden_by {
+            let what = format!("the client uses plain HTTP, but {setting} requires TLS");
             net::log_rejected(self.acceptor.name, peer, &io::Error::other(what));
         }
+
         let service = service_fn(|request| {
             let active = permit.start_request();
-            let asked = HttpRequest {
+            let request = HttpRequest {
                 inner: request,
                 peer: peer.ip(),
                 certificates: Arc::clone(&certificates),
                 body_chunk_timeout: timeout,
             };
             Box::pin(async move {
-                let response = match refused {
+                let response = match plaintext_forbidden_by {
                     Some(_) => text(StatusCode::BAD_REQUEST, "This port accepts only HTTPS.\n"),
-                    None => handler.handle(asked).await,
+                    None => handler.handle(request).await,
                 };
                 Ok::<_, Infallible>(response.map(|body| with_guard(body, active)))
             })
         });
+
         let mut connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(timeout)
             .max_buf_size(HEAD_MAX)
-            .keep_alive(refused.is_none())
+            .keep_alive(plaintext_forbidden_by.is_none())
             .serve_connection(TokioIo::new(stream), service);
         if let Err(error) = poll_fn(|cx| connection.poll_without_shutdown(cx)).await {
             log::debug!(%peer, %error, "HTTP connection closed with an error");

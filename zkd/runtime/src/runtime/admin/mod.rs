@@ -58,10 +58,12 @@ pub(super) async fn start_http_services(
     if admin.local_socket_enabled {
         local_socket::open(&diagnostics).await;
     }
+
     if admin.metrics == MetricsProvider::Prometheus {
         let address = (admin.metrics_address.clone(), admin.metrics_port);
         let port = bind("metrics", address, "metricsProvider.httpPort").await?;
         event_log.emit_listening("metrics", &port.addresses());
+
         let metrics = MetricsHandler {
             status: Arc::clone(status),
             exporter: Mutex::default(),
@@ -74,17 +76,19 @@ pub(super) async fn start_http_services(
         };
         http::spawn_http_server(port, acceptor, Arc::new(metrics), status, CONNECTIONS_MAX);
     }
+
     if admin.enabled {
         let tls = &status.startup_config.tls;
-        let side = tls
+        let context = tls
             .admin_port_settings(admin)
             .map(|settings| ReloadableTls::load_and_watch(&settings));
         let acceptor = HttpAcceptor {
             name: "admin",
-            tls: side.transpose().map_err(ServeError::invalid_config)?,
+            tls: context.transpose().map_err(ServeError::invalid_config)?,
             https_only_setting: admin.force_https.then_some("admin.forceHttps=true"),
             https_hint: "admin.portUnification, admin.forceHttps",
         };
+
         let address = (admin.address.clone(), admin.port);
         let port = match bind("admin", address, "admin.serverPort").await {
             // As in `QuorumPeer.start`. Members that share a host often leave this port alone.
@@ -104,6 +108,7 @@ pub(super) async fn start_http_services(
             admin.address,
             admin.command_url
         );
+
         let server = AdminServer::new(diagnostics, snapshots, client_trust_store(status)?);
         http::spawn_http_server(port, acceptor, Arc::new(server), status, CONNECTIONS_MAX);
     }
@@ -152,6 +157,7 @@ impl Handler for MetricsHandler {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return http::text(StatusCode::METHOD_NOT_ALLOWED, "Expected a GET.\n");
         }
+
         let query = StatusQuery {
             open_files: true,
             ..StatusQuery::default()
@@ -160,10 +166,12 @@ impl Handler for MetricsHandler {
         let status = self.status.status(query, peer.as_ref()).await;
         let process = self.status.startup_config.admin.export_process;
         let process = process.then(super::os::process_stats::status);
-        let (now, metrics) = (clock::monotonic_us() / 1000, &self.status.metrics);
-        let mut scrapes = self.exporter.lock();
+
+        let now_ms = clock::monotonic_us() / 1000;
+        let metrics = &self.status.metrics;
+        let mut exporter = self.exporter.lock();
         let budget = MemoryBudget::from_config(&self.status.startup_config.load);
-        let page = scrapes.render(&status, metrics, process.as_ref(), now)
+        let page = exporter.render(&status, metrics, process.as_ref(), now_ms)
             + &expiry_metric()
             + &budget.format_metric()
             + &format_client_metrics(self.status.server.budget());

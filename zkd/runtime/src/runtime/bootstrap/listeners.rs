@@ -52,11 +52,15 @@ pub(crate) async fn open_ensemble_ports(
             config.file
         ))
     })?;
+
     // Slow name lookups must not delay the start.
     let copy = config.clone();
     tokio::task::spawn_blocking(move || {
-        own_address_warning(&copy).map(|text| log::warn!("{text}"))
+        if let Some(warning) = own_address_warning(&copy) {
+            log::warn!("{warning}");
+        }
     });
+
     let quorum = reserve_quorum_port(config, spec, config.election_port_bind_retry).await?;
     let (election, events) = ElectionPort::open_with_handshake(
         handshake,
@@ -104,6 +108,7 @@ pub(crate) async fn open_client_port(
 ) -> Result<(), ServeError> {
     let config = &status.startup_config;
     let acceptor = ClientAcceptor::from_config(config).map_err(ServeError::invalid_config)?;
+
     let mut ports = Vec::new();
     for kind in [ClientPortKind::Plain, ClientPortKind::Secure] {
         let port = kind.open(config, 1).await?;
@@ -119,10 +124,11 @@ pub(crate) async fn open_client_port(
     if ports.iter().all(|(_, port)| port.is_none()) {
         event_log.set_no_client_port();
     }
-    let threads = config
+
+    let thread_count = config
         .client_threads
         .map_or_else(default_client_threads, |count| count as usize);
-    let threads = ClientThreads::start(threads)
+    let threads = ClientThreads::start(thread_count)
         .map_err(|error| ServeError::unexpected("failed to start a client thread", &error))?;
     let clients = ClientPort {
         server: Arc::clone(&status.server),
@@ -140,9 +146,11 @@ pub(crate) async fn open_client_port(
     };
     let clients = Arc::new(clients);
     clients.start_memory_limit_and_sweeper();
+
     let slots = ClientSlots::new(connections_max);
     for (kind, port) in ports {
-        let (slots, clients) = (slots.clone(), Arc::clone(&clients));
+        let slots = slots.clone();
+        let clients = Arc::clone(&clients);
         tokio::spawn(kind.accept_and_rebind_loop(port, slots, clients));
     }
     Ok(())
@@ -207,6 +215,7 @@ impl ClientPortKind {
                 .then_some(TlsMode::TlsOrPlain),
             Self::Secure => Some(TlsMode::TlsOnly),
         };
+
         loop {
             let accepting = async {
                 let port = match port.take() {
@@ -218,11 +227,12 @@ impl ClientPortKind {
                 }
                 std::future::pending().await
             };
-            let moved = current.wait_for(|now| self.endpoint(now) != self.endpoint(&config));
+            let moved = current.wait_for(|latest| self.endpoint(latest) != self.endpoint(&config));
             config = tokio::select! {
-                Ok(now) = moved => Arc::clone(&now),
+                Ok(latest) = moved => Arc::clone(&latest),
                 never = accepting => never,
             };
+
             if let Some((host, port)) = self.endpoint(&config) {
                 log::info!(
                     "reconfigured the {} port: binding to port {host}:{port}",

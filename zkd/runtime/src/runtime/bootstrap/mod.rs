@@ -108,6 +108,7 @@ fn serve_on(
     let my_id = config.my_id;
     MemoryBudget::from_config(&config.load).configure_allocator();
     let peer = peer_config(config, view, members.pending_reconfig.clone());
+
     let metrics = Arc::new(Metrics::default());
     let mut event_log = EventLog::open(
         my_id.map_or(0, |id| id.0),
@@ -123,10 +124,11 @@ fn serve_on(
         version,
         pid: std::process::id(),
     });
+
     if config.emulate_353_ttl_nodes && config.extended_types_enabled {
         crate::tree::emulate_353_ttl_nodes();
     }
-    let begin = StdInstant::now();
+    let load_started = StdInstant::now();
     let disk = RealDisk::open(
         &config.data_dir,
         &config.data_log_dir,
@@ -134,12 +136,14 @@ fn serve_on(
     )?;
     let dirs = database::data_dirs(config, &disk);
     let database = database::open(config, &dirs, pod.as_ref().map(Pod::stateful_set))?;
+
     if let Some(lockout) = root_acl::describe_lockout(config) {
         if root_acl::is_root_new(&database.recovered.tree) {
             return Err(ServeError::invalid_config(lockout));
         }
         log::warn!("{lockout}");
     }
+
     if let Err(error) = members.log_and_persist() {
         if !purge_if_full(&dirs, &database::start_settings(config), &error) {
             return Err(error.into());
@@ -148,7 +152,8 @@ fn serve_on(
     }
     disk.remove_initialize_marker()?;
     database.publish_state(&metrics.data);
-    emit_recovered(&mut event_log, &metrics, &database.recovered, begin);
+    emit_recovered(&mut event_log, &metrics, &database.recovered, load_started);
+
     let started = runtime.block_on(start_services(
         config, peer, dirs, database, event_log, metrics, pod,
     ));
@@ -214,15 +219,17 @@ async fn start_services(
     let (sender, inputs) = DriverSender::new();
     let server = new_zk_server(config, my_id, &metrics)?;
     let state = install_tree(&server, database.recovered, my_id.map(|_| &peer_config));
+
     let limits = link_limits(config, fd_budget);
-    let (tls, (identity_writer, clean_stop)) =
+    let (handshake, (identity_writer, clean_stop)) =
         peer_handshake(config, pod.as_ref(), database.files, &dirs, &metrics)?;
-    let identity = IdentityExchange::new(tls.identity.clone());
-    let links = QuorumLinks::new(sender.clone(), server.clone(), limits, tls.clone());
+    let identity = IdentityExchange::new(handshake.identity.clone());
+    let links = QuorumLinks::new(sender.clone(), server.clone(), limits, handshake.clone());
     let links = Arc::new(links);
     let events = &mut event_log;
-    let ports = open_ensemble_ports(config, my_id, tls, fd_budget, &links, &sender, events);
+    let ports = open_ensemble_ports(config, my_id, handshake, fd_budget, &links, &sender, events);
     let (election, quorum_port) = ports.await?;
+
     let storage = StorageThread::start(
         database.storage,
         (database.upkeep, clean_stop),
@@ -233,20 +240,24 @@ async fn start_services(
         links.backlog(),
     )
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
+
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
     let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
     let peer = peer.with_data_state(database.report.reason, database.protected);
     let status = Arc::new(StatusSource::new(
         &server, config, &metrics, &sender, &dirs.disk,
     ));
+
     let limiter = Arc::default();
     let slots = fd_budget.client_connections_max;
     open_client_port(&status, &mut event_log, slots, Arc::clone(&limiter)).await?;
     admin::start_http_services(&status, &mut event_log, storage.snapshots()).await?;
+
     start_autopurge(config, storage.purge_handle());
     start_monitors(config, &server);
     oracle::spawn_poller(config, sender.clone());
     spawn_signal_handler(sender.clone(), config.auth.server_audit_user(), pod)?;
+
     let driver = RuntimeDriver {
         peer,
         current_config: status.current_config.clone(),
@@ -359,6 +370,7 @@ fn spawn_signal_handler(
     pod: Option<Pod>,
 ) -> Result<(), ServeError> {
     use tokio::signal::unix::{SignalKind, signal};
+
     let failed = |error: std::io::Error| {
         ServeError::unexpected("failed to install the signal handlers", &error)
     };
@@ -366,12 +378,14 @@ fn spawn_signal_handler(
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
     let mut step_down = signal(SignalKind::user_defined1()).map_err(failed)?;
+
     if let Some(user) = &auditor {
         log::info!("ZooKeeper audit is enabled.");
         audit::log_server_event(user, "serverStart", Outcome::Success);
     } else {
         log::info!("ZooKeeper audit is disabled.");
     }
+
     tokio::spawn(async move {
         let mut terminated = std::pin::pin!(async {
             match pod {
@@ -394,6 +408,7 @@ fn spawn_signal_handler(
                 ),
             }
         }
+
         log::info!("Shutting down: received a stop signal; finishing the requests in flight");
         if let Some(user) = &auditor {
             audit::log_server_event(user, "serverStop", Outcome::Invoked);
@@ -414,6 +429,7 @@ fn new_zk_server(
     getrandom::fill(&mut nonce_key.0).map_err(|error| {
         ServeError::unexpected("failed to get random bytes from the system", &error)
     })?;
+
     let admin = &config.admin;
     metrics
         .activity
@@ -422,6 +438,7 @@ fn new_zk_server(
     metrics
         .namespaces
         .set_labels_max(admin.namespace_labels_max);
+
     let server = ZkServer::new(server_options(config, my_id), started)
         .with_metrics(Arc::clone(metrics))
         .with_nonce_key(nonce_key);

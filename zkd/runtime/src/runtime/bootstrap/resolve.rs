@@ -36,9 +36,12 @@ impl StoppedData {
         let mut config = config.clone();
         config.history_trust_damaged = false;
         config.my_id = config.my_id.filter(|_| config.is_distributed());
-        let (dirs, settings) = (read_only_dirs(&config), start_settings(&config));
+        let dirs = read_only_dirs(&config);
+        let settings = start_settings(&config);
+
         let elsewhere = find_database_elsewhere(&config);
-        let lacks_logs = || inspect(&config).is_ok_and(|it| it.reason == DataReason::LostLogDir);
+        let lacks_logs =
+            || inspect(&config).is_ok_and(|report| report.reason == DataReason::LostLogDir);
         let snapshots = elsewhere
             .clone()
             .unwrap_or_else(|| config.data_dir.join(VERSION_DIR));
@@ -49,12 +52,15 @@ impl StoppedData {
             || dirs.disk.clone(),
             |logs| ReadOnlyDisk::new(&snapshots, logs),
         );
+
         let files = IdentityFiles::read(&dirs, &settings);
         let source = files.with_earlier_spare_log(&source);
         let mut data = salvage::read(&source, &settings.storage, ReadMode::Salvage)?;
-        let misplaced = elsewhere.map(|dir| format!("the database is in {}", dir.display()));
-        data.findings
-            .extend(misplaced.map(|what| (DataReason::InvalidFiles, what)));
+        if let Some(dir) = elsewhere {
+            let finding = format!("the database is in {}", dir.display());
+            data.findings.push((DataReason::InvalidFiles, finding));
+        }
+
         let foreign_lists = files_of_other_ensemble(&config);
         let mut findings = data.findings.clone();
         let is_unused = findings.is_empty() && has_no_client_changes(&data.tree);
@@ -88,11 +94,13 @@ impl StoppedData {
     /// # Errors
     /// If the disk fails.
     pub fn describe_loss(&self, is_kept: bool) -> Result<String, StorageError> {
-        let (tree, last) = (&self.data.tree, self.data.last_zxid);
+        let tree = &self.data.tree;
+        let last = self.data.last_zxid;
         let readable = match has_no_client_changes(tree) {
             true => "no client writes".to_owned(),
             false => format!("{} znodes, up to transaction {last}", tree.node_count()),
         };
+
         let (newest, count) = salvage::find_txns_after(&self.source, last)?;
         let lost = match self.reason {
             _ if !is_kept && self.config.is_distributed() => "all data of this server. It will vote as an empty server, so first make sure that the \
@@ -110,6 +118,7 @@ impl StoppedData {
                  discard` on them".to_owned(),
             _ => "any write that these files lack, unless a server that has it is elected".to_owned(),
         };
+
         Ok(format!(
             "{}\nreadable: {readable}\nlost: {lost}\n",
             self.state_text
@@ -136,9 +145,10 @@ impl StoppedData {
         } else {
             self.source.put_back(disk)?;
         }
-        self.foreign_lists
-            .iter()
-            .try_for_each(|file| aside.move_path(file))?;
+        for file in &self.foreign_lists {
+            aside.move_path(file)?;
+        }
+
         // The zxids of a restored database must pass the version of the member list.
         let version = crate::ids::Zxid(latest_list_version(&self.config));
         if self.config.reconfig_enabled
@@ -146,6 +156,7 @@ impl StoppedData {
         {
             crate::storage::backup::raise_epoch_above_config(disk, &self.data.tree, version.0)?;
         }
+
         let record = &mut self.files.record;
         let dirs = data_dirs(&self.config, disk);
         record.conflict_at = None;

@@ -51,6 +51,7 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
         tls,
         ..
     } = ValidatedConfig::new(config)?;
+
     let list = &members.members;
     let servers = list.member_lines().lines().map(str::to_owned).collect();
     let title = format!(
@@ -69,6 +70,7 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
                 .expect("writing to a String cannot fail");
         }
     }
+
     let mut warnings = [
         members.warnings,
         tls.warnings,
@@ -77,13 +79,16 @@ pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
         own_address_warning(&config).into_iter().collect(),
     ]
     .concat();
+
     match super::database::inspect(&config) {
         Ok(data) if data.is_fatal => {
             return Err(ServeError::new(ExitStatus::UnusableData, data.to_string()));
         }
         Ok(data) => {
             summary += &format!("\n# {}\n", data.finding().replace(['\n', '\r'], " "));
-            warnings.extend((data.reason != DataReason::Intact).then(|| data.to_string()));
+            if data.reason != DataReason::Intact {
+                warnings.push(data.to_string());
+            }
         }
         // The server may have other permissions, or may have just purged the file.
         Err(error @ StorageError::Io { .. }) => {
@@ -119,6 +124,7 @@ impl ValidatedConfig {
             // The only server of a list runs standalone, and then has no id.
             config.my_id = None;
         }
+
         let view = View::new(members.members.clone())
             .map_err(|error| ServeError::invalid_config(format!("{}: {error}", members.source)))?;
         if config.is_distributed() && !view.verifier().is_quorum(|_| true) {
@@ -128,6 +134,7 @@ impl ValidatedConfig {
                 members.source
             )));
         }
+
         if let Some(obstacle) = config.quorum_auth_problem() {
             return Err(ServeError::invalid_config(obstacle));
         }
@@ -136,6 +143,7 @@ impl ValidatedConfig {
         {
             return Err(ServeError::invalid_config(lockout));
         }
+
         kerberos::check::require_library(&config).map_err(ServeError::invalid_config)?;
         let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
         validate_ports(&config)?;
@@ -144,6 +152,7 @@ impl ValidatedConfig {
             &config.data_log_dir,
             config.datadir_autocreate,
         )?;
+
         Ok(Self {
             config,
             members,
@@ -159,10 +168,12 @@ type ListenerAddress<'a> = (&'static str, Option<&'a str>, u16);
 /// Rejects two listeners of this server on one address and port.
 fn validate_ports(config: &Config) -> Result<(), ServeError> {
     let listeners = listeners(config);
+    // `None` stands for all addresses, and so overlaps with any host.
     let address = |host: Option<&str>| {
         let host = host.map(canonical_host);
         host.filter(|host| host != "0.0.0.0")
     };
+
     for (index, &(key, host, port)) in listeners.iter().enumerate() {
         let conflicts = |&&(other_key, other_host, other_port): &&ListenerAddress<'_>| {
             let overlaps = address(host)
@@ -184,7 +195,8 @@ fn validate_ports(config: &Config) -> Result<(), ServeError> {
 }
 
 fn listeners(config: &Config) -> Vec<ListenerAddress<'_>> {
-    let (admin, tls) = (&config.admin, &config.tls);
+    let admin = &config.admin;
+    let tls = &config.tls;
     let has_metrics = admin.metrics == MetricsProvider::Prometheus;
     let optional = [
         (
@@ -208,9 +220,11 @@ fn listeners(config: &Config) -> Vec<ListenerAddress<'_>> {
             has_metrics.then_some(admin.metrics_port),
         ),
     ];
-    let open = optional.into_iter();
-    let open = open.filter_map(|(key, host, port)| Some((key, host, port?)));
-    let mut listeners: Vec<ListenerAddress<'_>> = open.collect();
+    let mut listeners: Vec<ListenerAddress<'_>> = optional
+        .into_iter()
+        .filter_map(|(key, host, port)| Some((key, host, port?)))
+        .collect();
+
     for address in config.my_spec().iter().flat_map(|own| &own.addresses) {
         let host = Some(address.host.as_str()).filter(|_| !config.quorum_listen_on_all_ips);
         listeners.push(("the quorum port", host, address.quorum_port));

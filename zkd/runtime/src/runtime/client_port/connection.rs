@@ -54,6 +54,7 @@ pub(super) async fn serve(
     let is_tls = usize::from(matches!(stream, Stream::Tls(_)));
     let tls_connections = &port.server.budget().tls_connections;
     tls_connections.fetch_add(is_tls, Ordering::Relaxed);
+
     let mut task = ConnectionTask {
         port,
         cnxn,
@@ -77,6 +78,7 @@ pub(super) async fn serve(
     };
     let next_place = task.run(place).await;
     tls_connections.fetch_sub(is_tls, Ordering::Relaxed);
+
     match (next_place, task.stream) {
         (Some(place), Stream::Plain(socket)) => TaskEnd::Move(place, socket),
         (_, stream) => TaskEnd::Close(stream),
@@ -190,16 +192,18 @@ impl ConnectionTask<'_> {
             || interest == ReadInterest::Hold && self.cnxn.is_waiting_for_response_memory();
         let event = if self.unsent > 0 || frame_deadline.is_some() || is_held {
             let deadline = self.check_progress()?;
-            let deadline = frame_deadline.map_or(deadline, |it| it.min(deadline));
+            let deadline = frame_deadline.map_or(deadline, |frame_due| frame_due.min(deadline));
             let event = tokio::time::timeout_at(deadline, self.next_event(should_read));
             event.await.unwrap_or(TaskEvent::Woken)
         } else {
             self.next_check = None;
             self.next_event(should_read).await
         };
+
         match event {
             TaskEvent::ReadTurn => {
-                (self.read_turn, self.is_read_deferred) = (None, false);
+                self.read_turn = None;
+                self.is_read_deferred = false;
                 return Ok(true);
             }
             TaskEvent::Woken | TaskEvent::ReadableAfterIdle if self.read_turn.is_some() => {}
@@ -215,11 +219,13 @@ impl ConnectionTask<'_> {
                     .metrics()
                     .bytes_received_count
                     .add(count as u64);
+
                 if (self.input.bytes.len() - count..self.input.bytes.len()).contains(&TURN_BYTES) {
                     // If many clients send large requests at once, only one at a time gets past
                     // this point.
                     self.wait_for_turn().await;
                 }
+
                 self.is_eof = count == 0;
                 if self.is_eof {
                     let server = &self.port.server;
@@ -357,8 +363,12 @@ impl ConnectionTask<'_> {
 
     async fn next_event(&mut self, should_read: bool) -> TaskEvent {
         let mut woken = pin!(self.waker.notify.notified());
-        let (stream, input, turn) = (&mut self.stream, &mut self.input, &mut self.read_turn);
-        let (has_output, last_active) = (self.unsent > 0, self.last_active);
+        let stream = &mut self.stream;
+        let input = &mut self.input;
+        let turn = &mut self.read_turn;
+        let has_output = self.unsent > 0;
+        let last_active = self.last_active;
+
         poll_fn(|cx| {
             if turn
                 .as_mut()
@@ -372,6 +382,7 @@ impl ConnectionTask<'_> {
             if has_output && let Poll::Ready(ready) = stream.poll_write_ready(cx) {
                 return Poll::Ready(TaskEvent::Writable(ready));
             }
+
             if !should_read {
                 return Poll::Pending;
             }
@@ -405,7 +416,8 @@ impl ConnectionTask<'_> {
                 }
                 return Ok(self.pause(now.instant));
             }
-            let before = self.input.bytes.len();
+
+            let buffered_before = self.input.bytes.len();
             let interest = self.process_input(now);
             if let ReadInterest::FourLetter(word) = interest {
                 self.serve_four_letter(word).await;
@@ -415,6 +427,7 @@ impl ConnectionTask<'_> {
                 self.serve_four_letter(FourLetterWord::Stmk).await;
                 return Err(Disconnected);
             }
+
             let (state, size) = {
                 let mut out = self.cnxn.sending.lock();
                 (self.cnxn.swap_output(&mut out), out.len())
@@ -422,13 +435,16 @@ impl ConnectionTask<'_> {
             if state.given_up {
                 return Err(Disconnected);
             }
-            (self.sent, self.unsent) = (0, size);
+            self.sent = 0;
+            self.unsent = size;
             if size > 0 {
-                let (metrics, size) = (server.metrics(), size as u64);
+                let metrics = server.metrics();
+                let size = size as u64;
                 metrics.response_bytes.add(size);
                 metrics.client_response_size.record(size, size, size);
             }
-            if before - self.input.bytes.len() > TURN_BYTES {
+
+            if buffered_before - self.input.bytes.len() > TURN_BYTES {
                 self.wait_for_turn().await;
                 has_turn = true;
             }
@@ -437,8 +453,10 @@ impl ConnectionTask<'_> {
                 self.last_progress = Instant::now();
                 continue;
             }
+
             if state.close {
-                (self.read_turn, self.input.ticket) = (None, None);
+                self.read_turn = None;
+                self.input.ticket = None;
                 self.drain_and_close().await;
                 return Err(Disconnected);
             }
@@ -519,6 +537,7 @@ impl ConnectionTask<'_> {
         if self.unsent == 0 {
             return Ok(());
         }
+
         let is_large = self.unsent > TURN_BYTES;
         if (is_large || self.is_read_deferred) && !std::mem::replace(&mut self.has_sent_large, true)
         {
@@ -530,6 +549,7 @@ impl ConnectionTask<'_> {
         if is_large && !has_turn {
             self.wait_for_turn().await;
         }
+
         let mut out = self.cnxn.sending.lock();
         if out.is_empty() {
             return Err(ErrorKind::ConnectionAborted.into());
@@ -544,6 +564,7 @@ impl ConnectionTask<'_> {
                 Err(error) => return Err(error),
             }
         }
+
         if position == out.len() {
             self.unsent = 0;
             out.clear();
@@ -551,7 +572,8 @@ impl ConnectionTask<'_> {
             if position > self.sent {
                 self.last_progress = Instant::now();
             }
-            (self.sent, self.unsent) = (position, out.len() - position);
+            self.sent = position;
+            self.unsent = out.len() - position;
             out.release_sent(position);
         }
         Ok(())

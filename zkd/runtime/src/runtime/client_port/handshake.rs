@@ -65,6 +65,7 @@ impl ClientAcceptor {
             Ok(stream) => stream,
             Err(plain) => return Ok(Stream::Plain(plain)),
         };
+
         let reject = |reason: String| io::Error::new(ErrorKind::PermissionDenied, reason);
         if let Some(certificate) = tls::peer_certificate(&stream) {
             self.name_rules

@@ -146,17 +146,20 @@ impl ClientThreads {
             tokio::spawn(serve(Ok(socket)));
             return;
         }
+
         // The runtime of the thread that polls the socket must register it.
         let socket = socket.into_std();
         let task = async move { serve(socket.and_then(TcpStream::from_std)).await };
+
         let load = |thread: &&ClientThread| thread.connections.load(Ordering::Relaxed);
         let thread = self.threads.iter().min_by_key(load);
         let thread = thread.filter(|_| place == Place::ClientThread);
-        *waker.queue.lock() = thread.map(|it| it.wake_queue.clone());
+        *waker.queue.lock() = thread.map(|thread| thread.wake_queue.clone());
         let Some(thread) = thread else {
             self.driver.spawn(task);
             return;
         };
+
         let connections = Arc::clone(&thread.connections);
         connections.fetch_add(1, Ordering::Relaxed);
         // Boxed, because a future that awaits another one by value has space for it twice.

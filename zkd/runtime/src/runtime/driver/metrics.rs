@@ -198,13 +198,12 @@ impl DriverMetrics {
     #[inline]
     pub(crate) fn record_input(&mut self, input: &Input, now: Now) {
         match input {
-            Input::Wrote(mark) => self.record_batch_durable(*mark, now),
+            Input::Wrote(batch_id) => self.record_batch_durable(*batch_id, now),
             Input::LeaderPacket(_, packet) => match packet.kind {
                 packet::PROPOSAL => {
                     self.received.proposals += 1;
-                    if let Ok(header) = TxnHeader::decode(&mut Reader::new(
-                        packet.data.as_deref().unwrap_or_default(),
-                    )) {
+                    let data = packet.data.as_deref().unwrap_or_default();
+                    if let Ok(header) = TxnHeader::decode(&mut Reader::new(data)) {
                         let took_us = us_since_txn_time(header.time, now);
                         match self.received.latencies_us.last_mut() {
                             Some((last_us, count)) if *last_us == took_us => *count += 1,
@@ -254,6 +253,7 @@ impl DriverMetrics {
                 }
             }
         }
+
         if state == ServerState::Leading {
             for batch in &ready.batches {
                 self.record_proposals(&batch.write);
@@ -262,6 +262,7 @@ impl DriverMetrics {
             self.uncommitted_batch_times.clear();
             self.last_min_max_proposal_bytes = None;
         }
+
         self.record_received_packets();
         self.record_commits(&ready.deliver, state, now);
     }
@@ -334,11 +335,13 @@ impl DriverMetrics {
             _ => None,
         });
         let count = headers.clone().count() as u64;
+
         match state {
             _ if count == 0 => {}
             ServerState::Leading => {
                 metrics.outstanding_changes_removed.add(count);
                 metrics.commit_count.add(count);
+
                 let batches = &mut self.uncommitted_batch_times;
                 let proposed_us = headers.filter_map(|header| {
                     while batches

@@ -20,14 +20,16 @@ pub(crate) fn spawn_poller(config: &Config, driver: DriverSender) {
     let Some(path) = config.modes.oracle.clone() else {
         return;
     };
+
     let timeout = Duration::from_millis(config.tick_time_ms);
     tokio::spawn(async move {
         let mut previous = None;
         loop {
             let value = tokio::time::timeout(timeout, read_oracle(&path)).await;
             let value = value
-                .unwrap_or_else(|late| Err(late.into()))
+                .unwrap_or_else(|elapsed| Err(elapsed.into()))
                 .map_err(|error| error.kind());
+
             if previous.replace(value) != Some(value) {
                 let name = path.display();
                 match value {
@@ -45,6 +47,7 @@ pub(crate) fn spawn_poller(config: &Config, driver: DriverSender) {
                 }
                 driver.send_input(Input::Oracle(value == Ok(true)));
             }
+
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     });

@@ -52,6 +52,7 @@ impl RuntimeDriver {
                     .fill_wildcard_addresses_from(&before.servers),
             );
         }
+
         let config = self.current_config.borrow().clone();
         let next = next.map(|next| {
             next.members()
@@ -59,6 +60,7 @@ impl RuntimeDriver {
                 .fill_wildcard_addresses_from(&config.servers)
         });
         self.add_joining_servers(next.as_ref());
+
         let store = move || {
             let committed = is_new.then_some(&config.servers);
             dynamic_config::store(&before, committed, next.as_ref())
@@ -92,12 +94,14 @@ impl RuntimeDriver {
         let config = before.clone().with_members(servers.clone());
         let config = Arc::new(config.unwrap_or(Config { servers, ..before }));
         self.current_config.send_replace(Arc::clone(&config));
+
         let Some(election) = &mut self.election else {
             return;
         };
         for (id, server) in &config.servers.servers {
             election.set_addresses(*id, endpoints::of_server(server, |at| at.election_port));
         }
+
         let Some(my_spec) = config.my_spec().cloned() else {
             log::warn!(
                 "this server is not a member of the ensemble (member list version {:x}): it was \
@@ -107,6 +111,7 @@ impl RuntimeDriver {
             );
             return;
         };
+
         let election_moves = needs_rebind(&config, &self.own_peer_addresses, |at| at.election_port);
         let quorum_moves = needs_rebind(&config, &self.own_peer_addresses, |at| at.quorum_port);
         if election_moves || quorum_moves {

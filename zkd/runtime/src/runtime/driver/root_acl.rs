@@ -87,11 +87,13 @@ pub(crate) fn is_root_new(tree: &DataTree) -> bool {
 
 #[cold]
 fn restricting_requests(server: &ZkServer) -> Vec<Request> {
-    let (options, session) = (server.options(), server.allocate_session());
+    let options = server.options();
+    let session = server.allocate_session();
     let acl = options.auth.root_users.iter().map(|user| Acl {
         perms: perms::ALL,
         id: Id::new("sasl", user),
     });
+
     let timeout = options.max_session_timeout_ms.to_be_bytes().to_vec();
     let mut steps = vec![(OpCode::CreateSession, timeout)];
     steps.extend(PATHS.map(|path| {
@@ -104,6 +106,7 @@ fn restricting_requests(server: &ZkServer) -> Vec<Request> {
         (OpCode::SetAcl, request.to_vec())
     }));
     steps.push((OpCode::CloseSession, Vec::new()));
+
     let requests = steps
         .into_iter()
         .zip(0..)

@@ -130,17 +130,25 @@ impl SlowLog {
                 (request.was_queued && request.op != OpCode::Sync).then_some(total_ms);
             return phases;
         }
+
         let index = (self.batches).partition_point(|batch| *batch.zxids.end() < request.zxid);
         let batch = self.batches.get(index);
         let Some(batch) = batch.filter(|batch| batch.zxids.contains(&request.zxid)) else {
             return phases;
         };
-        let before = Some(batch.proposed.ms_since(request.received));
-        let after = Some(request.completed.ms_since(batch.proposed));
+
+        let until_proposal_ms = Some(batch.proposed.ms_since(request.received));
+        let since_proposal_ms = Some(request.completed.ms_since(batch.proposed));
         match self.state {
-            Some(ServerState::Standalone) => phases.queue_ms = before,
-            Some(ServerState::Leading) => (phases.queue_ms, phases.quorum_ms) = (before, after),
-            Some(ServerState::Following) => (phases.forward_ms, phases.quorum_ms) = (before, after),
+            Some(ServerState::Standalone) => phases.queue_ms = until_proposal_ms,
+            Some(ServerState::Leading) => {
+                phases.queue_ms = until_proposal_ms;
+                phases.quorum_ms = since_proposal_ms;
+            }
+            Some(ServerState::Following) => {
+                phases.forward_ms = until_proposal_ms;
+                phases.quorum_ms = since_proposal_ms;
+            }
             // An observer receives a transaction only after its commit.
             _ => return phases,
         }

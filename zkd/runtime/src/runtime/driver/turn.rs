@@ -108,10 +108,12 @@ impl RuntimeDriver {
     ) -> InputOutcome {
         self.inline_sync.record_submits(submits.len());
         let dequeued = self.metrics.record_queue_wait(submitted_us, &submits);
+
         let mut now = clock::now();
         for request in super::root_acl::due_requests(&self.server) {
             self.peer.step(now, Input::Request(request));
         }
+
         for submit in submits {
             let bytes = match &submit {
                 DriverSubmission::Request(request) => request.payload.len(),
@@ -126,6 +128,7 @@ impl RuntimeDriver {
             self.steps_since_ready += 1;
             self.peer.step(now, submit.into());
         }
+
         self.metrics.record_prepared(&dequeued, self.peer.state());
         InputOutcome::Continue
     }
@@ -148,6 +151,7 @@ impl RuntimeDriver {
                 }
                 now = clock::now();
             }
+
             self.steps_since_ready += 1;
             let input = to_input(link, packet);
             if self.screen_identity(&input) {

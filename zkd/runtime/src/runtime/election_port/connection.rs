@@ -60,18 +60,20 @@ pub(super) async fn serve_connection(
     let peer = peer.unwrap_or(([0; 4], 0).into());
     let (input, mut output) = stream.into_split();
     let mut closing = shared.closing.subscribe();
+
     // A replaced connection is read for a while, because notifications may be in flight.
     let replaced = async {
         signals.replaced.notified().await;
         tokio::time::sleep(REPLACED_DRAIN_TIMEOUT).await;
     };
     let reason = tokio::select! {
-        end = run_read_loop(&shared, sid, peer, input) => end,
-        end = run_write_loop(&shared, sid, &signals, &mut output) => end,
+        reason = run_read_loop(&shared, sid, peer, input) => reason,
+        reason = run_write_loop(&shared, sid, &signals, &mut output) => reason,
         () = replaced => CloseReason::Replaced,
         _ = closing.wait_for(|closing| *closing) => CloseReason::PortClosed,
     };
-    let in_use = shared.remove_connection(sid, &signals);
+
+    let was_current = shared.remove_connection(sid, &signals);
     if let CloseReason::OtherEnsemble = reason {
         // A frame with only the identity lets the peer log the rejection too.
         let frame = shared.handshake.identity.sign_frame(&[]);
@@ -83,7 +85,8 @@ pub(super) async fn serve_connection(
         info!(%sid, reason = %reason, "election connection closed");
     }
     drop(output);
-    if in_use {
+
+    if was_current {
         shared.emit(ElectionEvent::Unreachable(sid)).await;
         if matches!(&reason, CloseReason::Io(error) if is_no_response(error)) {
             PortState::resend_last_frame(&shared, sid);
@@ -130,12 +133,13 @@ async fn run_read_loop(
     let mut payload = Vec::new();
     let mut has_warned = false;
     loop {
-        if let Err(end) = read_frame(&mut input, &mut payload).await {
-            return end;
+        if let Err(reason) = read_frame(&mut input, &mut payload).await {
+            return reason;
         }
         if (shared.handshake.identity).rejects_frame(&payload, from, peer) {
             return CloseReason::OtherEnsemble;
         }
+
         match Notification::decode(&payload) {
             Ok(notification) => {
                 shared.reset_back_off(from);

@@ -73,14 +73,18 @@ impl InitialMessage {
         if first[0] == TLS_HANDSHAKE {
             return Err(InitialMessageError::UnexpectedTls);
         }
+
+        // The oldest format has no protocol version, and consists only of the server id.
         let protocol = i64::from_be_bytes(first);
         if protocol >= 0 {
-            let (sid, addresses) = (ServerId(protocol), Vec::new());
+            let sid = ServerId(protocol);
+            let addresses = Vec::new();
             return Ok(Some(Self { sid, addresses }));
         }
         if protocol != PROTOCOL_V1 && protocol != PROTOCOL_V2 {
             return Err(InitialMessageError::Protocol(protocol));
         }
+
         let sid = ServerId(stream.read_i64().await?);
         let length = stream.read_i32().await?;
         if !(1..=ADDRESSES_LENGTH_MAX).contains(&length) {

@@ -203,14 +203,15 @@ impl ElectionPort {
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
         let addresses = |sid: &ServerId| -> Vec<HostPort> {
             let spec = config.servers.servers.get(sid);
-            spec.map_or_else(Vec::new, |it| {
-                net::endpoints::of_server(it, |at| at.election_port)
+            spec.map_or_else(Vec::new, |spec| {
+                net::endpoints::of_server(spec, |at| at.election_port)
             })
         };
-        let mine = addresses(&my_id);
-        let listen = net::endpoints::to_bind(config, mine.clone());
+        let my_addresses = addresses(&my_id);
+        let listen = net::endpoints::to_bind(config, my_addresses.clone());
         let others = config.servers.servers.keys().filter(|&&sid| sid != my_id);
         let peers = others.map(|sid| (*sid, addresses(sid))).collect();
+
         let sync_limit = Duration::from_millis(config.sync_limit_ms());
         let silence_ms = config.load.election_silence_ms;
         let options = ElectionPortOptions {
@@ -221,8 +222,10 @@ impl ElectionPort {
             strangers_max: connections_max / 2,
             bind_attempts: config.election_port_bind_retry,
         };
+
         let (port, events) =
-            Self::start_with_handshake(handshake, my_id, &listen, peers, &mine, options).await?;
+            Self::start_with_handshake(handshake, my_id, &listen, peers, &my_addresses, options)
+                .await?;
         for (sid, peer) in &mut port.shared.peers.lock().by_id {
             peer.client_addresses = standalone::client_addresses(config, *sid);
         }
@@ -256,6 +259,7 @@ impl ElectionPort {
     ) -> Result<(Self, mpsc::Receiver<ElectionEvent>), BindError> {
         let port = PortListener::open("election", listen, BACKLOG, options.bind_attempts).await?;
         let local_addresses = port.addresses();
+
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let mut table = PeerTable::default();
         for (sid, addresses) in peers {
@@ -272,10 +276,11 @@ impl ElectionPort {
             closing: watch::Sender::new(false),
             next_anonymous_id: AtomicI64::new(-1),
         });
-        let listener = tokio::spawn(run_accept_loop(Arc::clone(&shared), port));
+
+        let accept_task = tokio::spawn(run_accept_loop(Arc::clone(&shared), port));
         let port = Self {
             shared,
-            accept_task: listener,
+            accept_task,
             local_addresses,
         };
         Ok((port, receiver))
@@ -390,6 +395,7 @@ impl PortState {
         let Some(peer) = peers.entry_within(sid, shared.options.strangers_max) else {
             return false;
         };
+
         if peer.next_frame.is_none() {
             peer.next_frame = peer.last_frame.clone();
         }
@@ -397,6 +403,7 @@ impl PortState {
             linked.notify_one();
         }
         peer.unreachable = None;
+
         let signals = Arc::<ConnectionSignals>::default();
         let serving = serve_connection(Arc::clone(shared), sid, Arc::clone(&signals), stream);
         let task = shared.runtime.spawn(serving).abort_handle();
@@ -533,6 +540,7 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
         Ok(stream) => stream,
         Err(error) => return net::log_rejected("election", peer, &error),
     };
+
     let reading = InitialMessage::read(&mut stream);
     let initial = match timeout(shared.options.handshake_timeout, reading).await {
         Ok(Ok(Some(initial))) => initial,
@@ -546,12 +554,14 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
             return;
         }
     };
+
     if let Err(error) = shared.handshake.authenticate_peer(&mut stream).await {
         // The peer sent an initial message, so an early EOF is a failure and not a port probe.
         let error = io::Error::new(io::ErrorKind::PermissionDenied, error);
         return net::log_rejected("election", peer, &error);
     }
     shared.handshake.recent.request_refresh();
+
     let sid = match initial.sid {
         initial_message::ANONYMOUS => {
             ServerId(shared.next_anonymous_id.fetch_sub(1, Ordering::Relaxed))
@@ -599,6 +609,7 @@ async fn dial(
     if (outcome.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         standalone::report_if_standalone(&shared, sid).await;
     }
+
     if shared.finish_dial(sid) {
         return;
     }
@@ -649,10 +660,12 @@ async fn send_initial_message(
     if sid > shared.my_id && shared.is_connected(sid) {
         return Ok(None);
     }
+
     stream.write_all(&message).await?;
     stream.flush().await?;
     let handshake = &shared.handshake;
     let has_authenticated = handshake.authenticate_self(&mut stream, host).await?;
+
     if sid > shared.my_id {
         if !has_authenticated {
             // Close the write side, so that a peer that expects SASL does not wait for it.
@@ -660,10 +673,14 @@ async fn send_initial_message(
         }
         return Ok(Some(stream));
     }
+
     screen::screen_replacement(shared, sid, &mut stream).await?;
-    let error = "too many connections with servers that are not in the configuration";
-    let is_registered = PortState::register_connection(shared, sid, stream, true);
-    is_registered.then_some(None).ok_or(io::Error::other(error))
+    if !PortState::register_connection(shared, sid, stream, true) {
+        return Err(io::Error::other(
+            "too many connections with servers that are not in the configuration",
+        ));
+    }
+    Ok(None)
 }
 
 /// Waits for the peer to close the connection, which shows that it has read the dial-back request.

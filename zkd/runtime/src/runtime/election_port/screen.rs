@@ -33,6 +33,7 @@ pub(super) async fn screen_replacement(
     let Some(frame) = last_frame.and_then(|frame| identity.sign_frame(&frame)) else {
         return Ok(());
     };
+
     let mut payload = Vec::new();
     let exchange = async {
         stream.write_all(&frame).await?;
@@ -44,12 +45,15 @@ pub(super) async fn screen_replacement(
         read.map_err(|reason| io::Error::other(reason.to_string()))
     };
     timeout(shared.options.handshake_timeout, exchange).await??;
+
     if identity.rejects_frame(&payload, sid, stream.socket().peer_addr()?) {
         return Err(io::Error::other("the peer belongs to another ensemble"));
     }
     if let Ok(notification) = Notification::decode(&payload) {
-        let from = sid;
-        let event = ElectionEvent::Notification { from, notification };
+        let event = ElectionEvent::Notification {
+            from: sid,
+            notification,
+        };
         shared.emit(event).await;
     }
     Ok(())

@@ -41,10 +41,12 @@ pub(super) async fn report_if_standalone(shared: &PortState, sid: ServerId) {
         }
         _ => return,
     };
+
     let result = tokio::time::timeout(PROBE_TIMEOUT, is_standalone(&addresses)).await;
     if !matches!(result, Ok(Ok(true))) {
         return;
     }
+
     let notification = Notification {
         state: ServerState::Standalone,
         vote: Vote {
@@ -56,10 +58,11 @@ pub(super) async fn report_if_standalone(shared: &PortState, sid: ServerId) {
         version: 0,
         config: None,
     };
-    let from = sid;
-    shared
-        .emit(ElectionEvent::Notification { from, notification })
-        .await;
+    let event = ElectionEvent::Notification {
+        from: sid,
+        notification,
+    };
+    shared.emit(event).await;
 }
 
 async fn is_standalone(addresses: &[HostPort]) -> io::Result<bool> {

@@ -32,21 +32,29 @@ pub(in crate::runtime) fn require_library(config: &Config) -> Result<(), String>
 /// Opens each keytab, and lets the server authenticate to itself as it would to another member,
 /// which contacts the KDC. Returns the errors.
 pub(in crate::runtime) fn credential_errors(config: &Config) -> Vec<String> {
-    let (auth, quorum) = (&config.auth, &config.quorum_auth);
-    let (mut errors, mut acceptor, mut initiator) = (Vec::new(), None, None);
+    let auth = &config.auth;
+    let quorum = &config.quorum_auth;
+
+    let mut errors = Vec::new();
+    let mut acceptor = None;
+    let mut initiator = None;
     for (section, role, login) in kerberos_sections(config) {
         let is_unused = role == JaasRole::LogsIn && !quorum.logs_in;
         if is_unused || auth.section_problem(section, role).is_some() {
             continue;
         }
+
         let helper = BlockingHelper::start(&auth.kerberos, &login, role);
-        match helper.and_then(|mut it| it.step(SELF_TEST_ID, &[]).map(|_| it)) {
+        match helper.and_then(|mut helper| helper.step(SELF_TEST_ID, &[]).map(|_| helper)) {
             Ok(helper) if role == JaasRole::LogsIn => initiator = Some(helper),
             Ok(helper) if section == quorum.server_section => acceptor = Some(helper),
             Ok(_) => {}
-            Err(why) => errors.push(format!("section {section} of {}: {why}", auth.jaas.file)),
+            Err(reason) => {
+                errors.push(format!("section {section} of {}: {reason}", auth.jaas.file))
+            }
         }
     }
+
     let own = config
         .my_spec()
         .map(|own| principal_hosts(config, &own.addresses));
@@ -54,14 +62,15 @@ pub(in crate::runtime) fn credential_errors(config: &Config) -> Vec<String> {
         (acceptor, initiator, own.as_deref())
     {
         let members = config.servers.servers.values();
-        let hosts: Vec<_> =
-            (members.flat_map(|it| principal_hosts(config, &it.addresses))).collect();
+        let hosts: Vec<_> = members
+            .flat_map(|member| principal_hosts(config, &member.addresses))
+            .collect();
         let service = names::principal_for_host(&names::quorum_service(config), host);
         let identity = authenticate(&mut initiator, &mut acceptor, &service);
-        if let Err(why) = identity.and_then(|identity| names::check_member(&identity, &hosts)) {
+        if let Err(reason) = identity.and_then(|identity| names::check_member(&identity, &hosts)) {
             errors.push(format!(
                 "Kerberos authentication between this server ({service}) and the other members \
-                 would fail: {why}"
+                 would fail: {reason}"
             ));
         }
     }

@@ -48,6 +48,7 @@ impl KerberosClient {
             format!("{}/{host}", self.settings.service_name)
         });
         let service = names::with_realm(&service, kerberos.server_realm.as_deref());
+
         let start = |source: &KerberosSource| {
             let mut login = self.login.clone();
             login.source = source.clone();
@@ -55,6 +56,7 @@ impl KerberosClient {
             let ticket = Some(helper.step(FIRST_EXCHANGE_ID, service.as_bytes())?);
             Ok::<_, String>(ClientExchange { helper, ticket })
         };
+
         // Like `Krb5LoginModule`, use the keytab only if the cache has no usable ticket.
         let exchange = match &self.login.preferred_cache {
             None => start(&self.login.source),
@@ -63,9 +65,10 @@ impl KerberosClient {
                     .map_err(|second| format!("ticket cache: {first}; {second}"))
             }),
         };
-        Ok(Box::new(exchange.map_err(|reason| {
+        let exchange = exchange.map_err(|reason| {
             format!("failed to obtain a Kerberos ticket for {service}: {reason}")
-        })?))
+        })?;
+        Ok(Box::new(exchange))
     }
 }
 

@@ -289,12 +289,15 @@ impl Credentials {
             count: 1,
             elements: &raw const mechanism,
         };
+
         let handle = null_mut();
         let mut this = Self { handle, cache };
         let entry = (this.cache.as_ref()).map(|cache| [c"ccache".as_ptr(), cache.as_ptr()]);
         let store = Array::new(entry.as_slice());
         let store = entry.map_or(null(), |_| &raw const store);
-        let (handle, none) = (&mut this.handle, null_mut());
+        let handle = &mut this.handle;
+        let none = null_mut();
+
         // SAFETY: the inputs are valid during the call, and the last two outputs are optional.
         call(|gss, minor| unsafe {
             (gss.gss_acquire_cred_from)(
@@ -369,10 +372,15 @@ impl SecurityContext {
         target: &str,
         token: &[u8],
     ) -> Result<Vec<u8>, String> {
-        let (target, mechanism) = (Name::parse(target)?, Oid::new(KERBEROS_MECHANISM));
-        let (token, flags) = (Buffer::new(token), MUTUAL_AND_INTEGRITY_FLAGS);
-        let (own, context) = (credentials.handle, &mut self.handle);
-        let (mut seconds, none) = (0, null_mut());
+        let target = Name::parse(target)?;
+        let mechanism = Oid::new(KERBEROS_MECHANISM);
+        let token = Buffer::new(token);
+        let flags = MUTUAL_AND_INTEGRITY_FLAGS;
+        let own = credentials.handle;
+        let context = &mut self.handle;
+        let mut seconds = 0;
+        let none = null_mut();
+
         // SAFETY: the inputs are valid during the call, and each `none` is an optional argument.
         let (status, reply) = call_with_output(|gss, minor, output| unsafe {
             (gss.gss_init_sec_context)(
@@ -391,6 +399,7 @@ impl SecurityContext {
                 &mut seconds,
             )
         })?;
+
         self.is_complete = status & CONTINUE_NEEDED == 0;
         self.lifetime = Duration::from_secs(seconds.into());
         Ok(reply)
@@ -398,8 +407,11 @@ impl SecurityContext {
 
     /// Processes a token of the initiator, and returns the token to send, which may be empty.
     pub(super) fn accept(&mut self, keys: &Credentials, token: &[u8]) -> Result<Vec<u8>, String> {
-        let (token, mut name) = (Buffer::new(token), Name(null_mut()));
-        let (context, none) = (&mut self.handle, null_mut());
+        let token = Buffer::new(token);
+        let mut name = Name(null_mut());
+        let context = &mut self.handle;
+        let none = null_mut();
+
         // SAFETY: the inputs are valid during the call, and each `none` is an optional argument.
         let (status, reply) = call_with_output(|gss, minor, output| unsafe {
             (gss.gss_accept_sec_context)(
@@ -419,6 +431,7 @@ impl SecurityContext {
         if status & CONTINUE_NEEDED != 0 {
             return Err("the first token is not a Kerberos ticket".to_owned());
         }
+
         self.initiator = name.text()?;
         self.is_complete = true;
         Ok(reply)

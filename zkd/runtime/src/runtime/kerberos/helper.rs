@@ -49,6 +49,7 @@ pub struct HelperOptions {
 pub fn run(task: HelperOptions) -> io::Result<()> {
     // A service manager may send the server's reload signal to all its processes.
     SigSet::from(Signal::SIGHUP).thread_block()?;
+
     let stream = io::stdin().as_fd().try_clone_to_owned()?;
     let mut stream = UnixStream::from(stream);
     let helper = Arc::new(Helper {
@@ -57,6 +58,7 @@ pub fn run(task: HelperOptions) -> io::Result<()> {
         tickets: TicketStore::default(),
         output: Mutex::new(stream.try_clone()?),
     });
+
     if helper.options.role == JaasRole::LogsIn && has_own_keytab() {
         let helper = Arc::clone(&helper);
         std::thread::spawn(move || {
@@ -64,6 +66,7 @@ pub fn run(task: HelperOptions) -> io::Result<()> {
             helper.tickets.renew_forever(&|| helper.log_in(), report)
         });
     }
+
     loop {
         let mut head = [0; HEADER_LEN];
         if stream.read_exact(&mut head).is_err() {
@@ -72,6 +75,7 @@ pub fn run(task: HelperOptions) -> io::Result<()> {
         let (exchange, length) = frame::decode_header(head)?;
         let mut token = vec![0; length];
         stream.read_exact(&mut token)?;
+
         let helper = Arc::clone(&helper);
         match helper.options.role {
             // Accepting only reads the keytab, so it does not block for long.
@@ -220,6 +224,7 @@ impl Helper {
                     .to_owned(),
             );
         }
+
         let keys = self.open_keytab()?;
         let reply = context.accept(&keys, token).or_else(|error| {
             // Like Java, accept the right key under another version number. The library tries all
@@ -231,6 +236,7 @@ impl Helper {
                 .is_ok_and(|name| keys.principal() == Ok(name));
             reply.filter(|_| is_own).ok_or(error)
         })?;
+
         if reply.is_empty() {
             return offer_layers(context);
         }

@@ -24,8 +24,9 @@ fn copy_at_depth(path: &Path, depth: usize, store: StoreText<'_>) -> io::Result<
         return Ok(None);
     };
     let text = String::from_utf8_lossy(&bytes);
-    let first_header = text.lines().find(|it| it.trim_start().starts_with('['));
+    let first_header = text.lines().find(|line| line.trim_start().starts_with('['));
     let mut needs_copy = first_header.is_some_and(|line| !line.starts_with('['));
+
     let mut lines = Vec::new();
     for line in text.lines() {
         let Some(files) = included_files(line.trim()) else {
@@ -40,9 +41,12 @@ fn copy_at_depth(path: &Path, depth: usize, store: StoreText<'_>) -> io::Result<
             lines.push(format!("include {name}"));
         }
     }
-    needs_copy
-        .then(|| store(&(lines.join("\n") + "\n")))
-        .transpose()
+
+    if !needs_copy {
+        return Ok(None);
+    }
+    let copy = lines.join("\n") + "\n";
+    store(&copy).map(Some)
 }
 
 /// Returns the files of an `include` or `includedir` line, by the rules of krb5.conf(5).

@@ -96,12 +96,16 @@ impl KerberosHelperHandle {
             .kerberos(section)
             .filter(|_| auth.section_problem(section, role).is_none())?;
         let source = format!("section {section} of {}", auth.jaas.file);
+
         let command = HelperCommand::new(&auth.kerberos, &login, role);
         let kerberos = Self::start(move || {
-            let command = command.as_ref().map_err(|it| io::Error::from(it.kind()))?;
+            let command = command
+                .as_ref()
+                .map_err(|error| io::Error::from(error.kind()))?;
             let (stream, child) = command.spawn()?;
             Ok((stream, Some(child)))
         });
+
         let self_test = GssExchange {
             requests: kerberos.requests.clone(),
             id: SELF_TEST_ID,
@@ -185,6 +189,7 @@ async fn run_helper_supervisor(
                 continue;
             }
         };
+
         let pending = PendingRequests::default();
         let (read, write) = stream.into_split();
         tokio::select! {
@@ -193,6 +198,7 @@ async fn run_helper_supervisor(
             }
             _ = send_requests(write, first, &mut requests, &pending) => {}
         }
+
         if let Some(mut child) = child {
             // The helper has exited or is about to; kill and reap it so that nothing is left.
             tokio::task::spawn_blocking(move || child.kill().and_then(|()| child.wait()));

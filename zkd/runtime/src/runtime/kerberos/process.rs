@@ -51,6 +51,7 @@ impl HelperCommand {
             files: Vec::new(),
         };
         command.set_configuration(settings, login)?;
+
         let file = |path: &Path| OsString::from_iter(["FILE:".as_ref(), path.as_os_str()]);
         let variables = &mut command.variables;
         match (&login.source, role) {
@@ -60,8 +61,9 @@ impl HelperCommand {
             (KerberosSource::KeyTab(path), JaasRole::LogsIn) => {
                 // Default to the system's service keytab, not to the library's client keytab.
                 let keytab = file(path.as_deref().unwrap_or(Path::new("/etc/krb5.keytab")));
-                variables
-                    .extend(["KRB5_KTNAME", "KRB5_CLIENT_KTNAME"].map(|it| (it, keytab.clone())));
+                variables.extend(
+                    ["KRB5_KTNAME", "KRB5_CLIENT_KTNAME"].map(|name| (name, keytab.clone())),
+                );
                 variables.push(("KRB5CCNAME", PRIVATE_CACHE.into()));
             }
             (KerberosSource::TicketCache(path), _) => {
@@ -69,6 +71,7 @@ impl HelperCommand {
             }
             (KerberosSource::Nowhere, _) => {}
         }
+
         // Like Java, keep the replay cache in memory. The library's default needs `/var/tmp`.
         let is_set = |name| std::env::var_os(name).is_some();
         if role == JaasRole::Accepts && !REPLAY_CACHE_VARIABLES.into_iter().any(is_set) {
@@ -101,6 +104,7 @@ impl HelperCommand {
             let kdcs: String = kdcs.map(|host| format!("kdc = {host}\n")).collect();
             text += &format!("default_realm = {realm}\n[realms]\n{realm} = {{\n{kdcs}}}\n");
         }
+
         let mut list = OsString::from(self.add_file(&text)?);
         let rest = settings.file.clone().map(OsString::from);
         let rest = rest.or_else(|| std::env::var_os("KRB5_CONFIG"));

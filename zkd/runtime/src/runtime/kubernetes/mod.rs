@@ -104,6 +104,7 @@ impl Pod {
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| {
             ServeError::unexpected("failed to install the signal handlers", &error)
         })?;
+
         let (my_id, candidates) = candidates(config).map_err(ServeError::invalid_config)?;
         reject_other_ordinal(config, my_id)?;
         reject_database_elsewhere(config)?;
@@ -115,6 +116,7 @@ impl Pod {
             probe_port: options.probe_port,
             default_grace: OnceLock::new(),
         });
+
         let mut config = config.clone();
         config.reconfig_enabled = true;
         config.db_autocreate = false;
@@ -123,6 +125,7 @@ impl Pod {
             prepared = startup::prepare_volume(&context, &config) => prepared?,
             _ = terminate.recv() => return Ok(None),
         }
+
         let pod = Self {
             context,
             terminate,

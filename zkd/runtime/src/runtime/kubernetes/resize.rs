@@ -53,6 +53,7 @@ async fn reconcile(
     let Some(followers) = status.followers else {
         return Ok(());
     };
+
     let size = context.api.size().await?;
     let voters = status.view.verifier().voters();
     let wanted = wanted_voters(voters, &followers, size.replicas);
@@ -62,6 +63,7 @@ async fn reconcile(
     if members.servers.is_empty() || lines == status.view.members().member_lines() {
         return Ok(());
     }
+
     let last_static = ServerId(size.static_replicas.unwrap_or(0));
     let static_voters: Vec<_> = voters.range(..=last_static).copied().collect();
     for id in static_voters {
@@ -70,6 +72,7 @@ async fn reconcile(
             return Err(ResizeError::StaticMember(id));
         }
     }
+
     let result = driver.propose_members(status.view.version(), lines).await;
     result.unwrap_or(Ok(())).map_err(ResizeError::Rejected)
 }

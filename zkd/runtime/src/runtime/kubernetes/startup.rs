@@ -87,12 +87,14 @@ impl Situation {
             }
             _ => {}
         }
+
         if !self.ready.is_empty() {
             return Ok(StartMode::Join(self.ready));
         }
         if self.my_id != FIRST || self.has_data || self.replicas == 0 {
             return Err(Obstacle::NoReadyPod);
         }
+
         let mut claims = self.claims;
         for id in (1..=self.replicas).map(ServerId) {
             claims.entry(id).or_insert(ClaimState::Unmarked);
@@ -155,7 +157,8 @@ pub(super) async fn prepare_volume(
     context: &PodContext,
     config: &Config,
 ) -> Result<(), ServeError> {
-    let (me, marker) = (context.my_id, config.data_dir.join(START_ALONE));
+    let me = context.my_id;
+    let marker = config.data_dir.join(START_ALONE);
     let mut log = WaitLog::default();
     let mut is_outdated = false;
     let mode = loop {
@@ -182,6 +185,7 @@ pub(super) async fn prepare_volume(
         } else {
             inspect(context, has_data).await.map(Situation::decide)
         };
+
         match decision {
             Ok(Ok(mode)) => {
                 if mode == StartMode::Alone {
@@ -203,6 +207,7 @@ pub(super) async fn prepare_volume(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+
     if mode == StartMode::Alone {
         create_file(&config.data_dir.join(INITIALIZE))?;
     } else {
@@ -299,7 +304,8 @@ async fn ready_pods(context: &PodContext) -> Result<BTreeSet<ServerId>, ApiError
 
 /// Collects the facts for a decision, and marks this pod's claim if it is new and empty.
 async fn inspect(context: &PodContext, has_data: bool) -> Result<Situation, ApiError> {
-    let (api, my_id) = (&context.api, context.my_id);
+    let api = &context.api;
+    let my_id = context.my_id;
     let size = api.size().await?;
     let own_claim = api.claim(my_id).await?;
     let mut own_claim = own_claim.map_or(ClaimState::Unmarked, |claim| claim.state);
@@ -307,6 +313,7 @@ async fn inspect(context: &PodContext, has_data: bool) -> Result<Situation, ApiE
         api.mark_claim_empty(my_id).await?;
         own_claim = ClaimState::Empty;
     }
+
     let ready = ready_pods(context).await?;
     let mut claims = BTreeMap::from([(my_id, own_claim)]);
     if my_id == FIRST && ready.is_empty() {
@@ -316,6 +323,7 @@ async fn inspect(context: &PodContext, has_data: bool) -> Result<Situation, ApiE
             }
         }
     }
+
     Ok(Situation {
         my_id,
         has_data,

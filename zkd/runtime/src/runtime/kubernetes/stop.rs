@@ -69,11 +69,12 @@ pub(super) async fn wait_until_dispensable(context: &PodContext, driver: &Driver
         .filter(|_| context.my_id != FIRST);
     let mut termination = Termination {
         started_at: now,
-        delay_max: grace.map_or(UNKNOWN_GRACE_DELAY, |it| {
-            it.saturating_sub(SHUTDOWN_RESERVE)
+        delay_max: grace.map_or(UNKNOWN_GRACE_DELAY, |grace| {
+            grace.saturating_sub(SHUTDOWN_RESERVE)
         }),
         voted_at: now,
     };
+
     let mut log = WaitLog::default();
     loop {
         match termination.check(context, driver).await {
@@ -98,10 +99,12 @@ impl Termination {
     ) -> Result<bool, StopObstacle> {
         let me = context.my_id;
         // Without a deletion, the signal comes from a failed probe or from a node that shuts down.
-        let Some(grace) = context.api.pod(me).await?.and_then(|it| it.deletion_grace) else {
+        let own_pod = context.api.pod(me).await?;
+        let Some(grace) = own_pod.and_then(|pod| pod.deletion_grace) else {
             return Ok(true);
         };
         self.delay_max = grace.saturating_sub(SHUTDOWN_RESERVE);
+
         let size = context.api.size().await?;
         let replicas = size.replicas;
         let Some(status) = driver.member_status().await.filter(|_| replicas > 0) else {
@@ -112,13 +115,15 @@ impl Termination {
             return Ok(self.voted_at.elapsed() >= REMOVED_DELAY);
         }
         self.voted_at = Instant::now();
+
         if rule.voters().iter().any(|id| id.0 > replicas) {
             return Err(StopObstacle::SurplusVoters);
         }
         if !status.is_serving {
             return Ok(true);
         }
-        if is_needed(rule, me, &staying_voters(context, rule, size).await?) {
+        let staying = staying_voters(context, rule, size).await?;
+        if is_needed(rule, me, &staying) {
             return Err(StopObstacle::NeededForQuorum);
         }
         Ok(true)
@@ -142,12 +147,15 @@ async fn staying_voters(
         if !pod.is_ready || pod.deletion_grace.is_some() && id > context.my_id {
             continue;
         }
+
         let name = || server.first_address().host.clone();
         let host = pod.ip.map_or_else(name, |ip| ip.to_string());
         let probed = probes::is_ready(&host, context.probe_port).await;
         // A server of a static ensemble that is being taken over has no probe port.
         let may_be_static = size.static_replicas.is_some_and(|count| id.0 <= count);
-        if probed.unwrap_or_else(|it| may_be_static && it.kind() == ErrorKind::ConnectionRefused) {
+        let is_staying = probed
+            .unwrap_or_else(|error| may_be_static && error.kind() == ErrorKind::ConnectionRefused);
+        if is_staying {
             staying.insert(id);
         }
     }

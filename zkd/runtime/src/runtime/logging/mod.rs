@@ -51,6 +51,7 @@ impl LoggingGuard {
         if !levels.contains("audit") {
             filter = filter.add_directive("audit=info".parse()?);
         }
+
         let log = Self {
             is_json,
             stderr: Arc::new(NonBlockingStderr::new()),
@@ -65,6 +66,7 @@ impl LoggingGuard {
             // Do not report write errors on stderr: if stderr is closed, that would panic.
             .log_internal_errors(false)
             .with_ansi(io::stderr().is_terminal());
+
         let rate_limit = RateLimitLayer(Arc::clone(&log.limiter));
         let layers = tracing_subscriber::registry().with(filter).with(rate_limit);
         if is_json {
@@ -72,12 +74,14 @@ impl LoggingGuard {
         } else {
             layers.with(lines).init();
         }
-        let (stderr, repeats) = (Arc::clone(&log.stderr), Arc::clone(&log.limiter));
+
+        let stderr = Arc::clone(&log.stderr);
+        let limiter = Arc::clone(&log.limiter);
         let builder = thread::Builder::new().name("log".to_owned());
         let started = builder.spawn(move || {
             loop {
                 thread::sleep(SUPPRESSED_REPORT_INTERVAL);
-                log_suppressed(&repeats, false);
+                log_suppressed(&limiter, false);
                 log_dropped(&stderr);
             }
         });
@@ -85,6 +89,7 @@ impl LoggingGuard {
             log::warn!(target: TARGET, %error, "failed to start the log reporting thread; suppressed messages will be reported \
                  only at shutdown");
         }
+
         panic_hook::install();
         Ok(log)
     }

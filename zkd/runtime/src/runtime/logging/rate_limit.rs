@@ -89,6 +89,7 @@ impl RateLimiter {
             suppressed: 0,
             last_suppressed: HostTriggeredMessage::default(),
         });
+
         if group.hosts.len() < LOGGED_HOSTS_PER_GROUP_MAX || group.hosts.contains_key(&line.host) {
             let sessions = group.hosts.entry(line.host.clone()).or_default();
             if sessions.len() < LOGGED_SESSIONS_PER_HOST_MAX
@@ -97,6 +98,7 @@ impl RateLimiter {
                 return true;
             }
         }
+
         group.suppressed += 1;
         group.last_suppressed = line;
         false

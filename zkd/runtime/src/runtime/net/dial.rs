@@ -47,11 +47,13 @@ pub(in crate::runtime) async fn connect_any(
     dial.resolve(endpoints, recent);
     let mut resolve_at = Instant::now() + RESOLVE_INTERVAL;
     let deadline = Instant::now() + timeout;
+
     loop {
         dial.start_due_attempts();
         if dial.have_all_attempts_failed() {
             return Err(dial.into_error());
         }
+
         let next = dial
             .next_attempt_at()
             .map_or(deadline, |next| next.min(deadline));
@@ -153,12 +155,10 @@ impl Dial {
                 for address in addresses {
                     let is_known = self.targets.iter().any(|target| target.address == address);
                     if !is_known && self.targets.len() < ADDRESSES_MAX {
+                        let is_name = host.parse::<std::net::IpAddr>().is_err();
                         self.targets.push(Target {
                             address,
-                            name: host
-                                .parse::<std::net::IpAddr>()
-                                .is_err()
-                                .then(|| host.clone()),
+                            name: is_name.then(|| host.clone()),
                             is_connecting: false,
                             last_error_and_time: None,
                         });
@@ -229,14 +229,13 @@ impl Dial {
                 Some(name) => format!("{name} ({})", target.address),
                 None => target.address.to_string(),
             };
-            let timed_out = || io::Error::new(ErrorKind::TimedOut, "no response");
-            tried.push((
-                address,
-                target
-                    .last_error_and_time
-                    .map_or_else(timed_out, |(error, _)| error),
-            ));
+            let error = match target.last_error_and_time {
+                Some((error, _)) => error,
+                None => io::Error::new(ErrorKind::TimedOut, "no response"),
+            };
+            tried.push((address, error));
         }
+
         let rank = |kind| match kind {
             ErrorKind::TimedOut | ErrorKind::HostUnreachable => 3,
             ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => 2,
@@ -286,6 +285,7 @@ where
         CONNECT_RETRY_INTERVAL,
     );
     retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             // An aborted attempt has no result.

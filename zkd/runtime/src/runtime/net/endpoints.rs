@@ -78,14 +78,18 @@ fn check_own_address(config: &Config, local: &[IpAddr]) -> Option<String> {
         found.flatten().map(|address| address.ip()).collect()
     };
     let is_local = |ip: &IpAddr| ip.is_loopback() || ip.is_unspecified() || local.contains(ip);
+
     let own = config.my_spec()?;
-    let (id, host, own_ips) = (own.id, &own.addresses.first()?.host, resolve(own));
+    let id = own.id;
+    let host = &own.addresses.first()?.host;
+    let own_ips = resolve(own);
     let ip = own_ips.first()?;
     let mut others = config
         .servers
         .servers
         .values()
         .filter(|other| other.id != id);
+
     if !own_ips.iter().any(is_local) {
         let other = others.find(|other| resolve(other).iter().any(is_local))?.id;
         return Some(format!(
@@ -93,6 +97,7 @@ fn check_own_address(config: &Config, local: &[IpAddr]) -> Option<String> {
              server.{other} is; check the myid file"
         ));
     }
+
     let is_hidden = own_ips.iter().all(IpAddr::is_loopback)
         && !config.quorum_listen_on_all_ips
         && others.any(|other| !resolve(other).iter().all(is_local));

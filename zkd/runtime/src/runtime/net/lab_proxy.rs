@@ -32,9 +32,11 @@ fn look_up(kind: u8, address: SocketAddr) -> io::Result<SocketAddr> {
         return Ok(address);
     };
     let lab_port: u16 = lab_port.parse().map_err(io::Error::other)?;
+
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     socket.connect((Ipv4Addr::LOCALHOST, lab_port))?;
     socket.set_read_timeout(Some(RETRY_INTERVAL))?;
+
     let request = [&[kind][..], &address.port().to_be_bytes(), &ip].concat();
     let mut response = [0; 7];
     while let Err(error) = socket
@@ -45,6 +47,7 @@ fn look_up(kind: u8, address: SocketAddr) -> io::Result<SocketAddr> {
             return Err(error);
         }
     }
+
     let [_, high, low, ip @ ..] = response;
     Ok((ip, u16::from_be_bytes([high, low])).into())
 }

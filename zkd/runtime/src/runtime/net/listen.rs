@@ -262,6 +262,7 @@ async fn bind_with_retries(
             Ok(sockets) => return Ok(sockets),
             Err(failures) => failures,
         };
+
         let error = BindError {
             port: name,
             places: format_endpoints(endpoints),
@@ -281,7 +282,9 @@ async fn bind_all(
     endpoints: &[HostPort],
     backlog: Option<i32>,
 ) -> Result<Vec<Socket>, Vec<(String, io::Error)>> {
-    let (mut sockets, mut in_use, mut absent) = (Vec::new(), Vec::new(), Vec::new());
+    let mut sockets = Vec::new();
+    let mut in_use = Vec::new();
+    let mut absent = Vec::new();
     let (addresses, unresolved) = resolve(endpoints).await;
     absent.extend(unresolved);
     for address in addresses {
@@ -293,6 +296,7 @@ async fn bind_all(
             Err(error) => absent.push((address.to_string(), error)),
         }
     }
+
     if !in_use.is_empty() {
         return Err(in_use);
     }
@@ -307,7 +311,8 @@ async fn bind_all(
 
 /// Resolves the endpoints. Returns their distinct addresses, and the names that failed to resolve.
 async fn resolve(endpoints: &[HostPort]) -> (Vec<SocketAddr>, Vec<(String, io::Error)>) {
-    let (mut found, mut unresolved) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut unresolved = Vec::new();
     for (host, port) in endpoints {
         match tokio::net::lookup_host((host.as_str(), *port)).await {
             Ok(addresses) => found.extend(addresses.map(|address| {
@@ -320,6 +325,7 @@ async fn resolve(endpoints: &[HostPort]) -> (Vec<SocketAddr>, Vec<(String, io::E
             Err(error) => unresolved.push((format_endpoints(&[(host.clone(), *port)]), error)),
         }
     }
+
     let all: Vec<SocketAddr> = found.clone();
     let mut seen = Vec::new();
     // A wildcard socket already covers each specific address with the same port.
@@ -373,6 +379,7 @@ fn diagnose_in_use(address: SocketAddr, error: io::Error) -> Vec<(String, io::Er
     if !address.ip().is_unspecified() {
         return vec![(address.to_string(), error)];
     }
+
     let families: [SocketAddr; 2] = [
         (Ipv4Addr::UNSPECIFIED, address.port()).into(),
         wildcard_address(address.port()),
@@ -382,6 +389,7 @@ fn diagnose_in_use(address: SocketAddr, error: io::Error) -> Vec<(String, io::Er
         .into_iter()
         .filter_map(|(family, error)| Some((family.to_string(), error?)))
         .collect();
+
     if let [(only, _)] = failures.as_mut_slice() {
         *only += if only.starts_with('[') {
             " (IPv6 only)"

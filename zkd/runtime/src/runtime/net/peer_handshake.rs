@@ -73,6 +73,7 @@ impl PeerHandshake {
                 ..Self::default()
             });
         }
+
         let members = config.servers.servers.values();
         let hosts = members.flat_map(|server| &server.addresses);
         let tls = QuorumTls {

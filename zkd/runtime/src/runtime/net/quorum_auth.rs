@@ -88,6 +88,7 @@ impl QuorumSasl {
         if let Some(reason) = config.quorum_auth_problem() {
             return Err(reason);
         }
+
         let jaas = &config.auth.jaas;
         let source = |section: &str| format!("section {section} of {}", jaas.file);
         let section = &settings.learner_section;
@@ -101,6 +102,7 @@ impl QuorumSasl {
             let (user, password) = account.ok_or_else(|| format!("{source} has no username"))?;
             SaslInitiator::Password(user, password, source)
         };
+
         let section = &settings.server_section;
         let acceptor = match KerberosHelperHandle::from_config(config, section, JaasRole::Accepts) {
             Some(kerberos) => {
@@ -108,6 +110,7 @@ impl QuorumSasl {
             }
             None => SaslAcceptor::Passwords(jaas.users(section), source(section)),
         };
+
         Ok(Some(Self {
             authenticates_outgoing: settings.logs_in,
             requires_incoming_auth: settings.required,
@@ -154,12 +157,14 @@ impl QuorumSasl {
             Ok(Err(error)) => return Err(error),
             Ok(Ok(Some(_))) | Err(_) => return Err(denied(SASL_REQUIRED.to_owned())),
         }
+
         let result = tokio::time::timeout(self.timeout, self.verify_peer(stream)).await;
         let error = match result {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
             Err(_) => denied("SASL authentication timed out".to_owned()),
         };
+
         // Report the failure to the peer, which may already have disconnected.
         let notify = send(stream, ERROR, Bytes::new());
         let _ = tokio::time::timeout(self.timeout, notify).await;
@@ -180,8 +185,10 @@ impl QuorumSasl {
                  (DIGEST-MD5)";
             return Err(reject(SaslError::Kerberos(what.to_owned())));
         }
+
         let challenge = Challenge::new(QUORUM_REALM, nonce()?);
         send(stream, IN_PROGRESS, challenge.token().into()).await?;
+
         let (_, token) = receive(stream).await?;
         let response = challenge.parse_response(&token).map_err(reject)?;
         let Some(password) = users.get(&response.user) else {
@@ -221,6 +228,7 @@ impl QuorumSasl {
                 tokio::time::timeout(self.timeout, exchange.authenticate(stream)).await
             }
         };
+
         match result {
             Ok(Err(error)) if is_disconnect(&error) => Err(denied(
                 "the peer closed the connection during SASL authentication; check that it has \
@@ -250,11 +258,13 @@ async fn initiate_digest(
              file lacks that user or has a different password"
         ))
     };
+
     send(stream, IN_PROGRESS, Bytes::new()).await?;
     let (status, challenge) = receive(stream).await?;
     if status != IN_PROGRESS {
         return Err(rejected());
     }
+
     let computed =
         digest_md5::compute_client_response(&challenge, QUORUM_REALM, user, password, &nonce()?);
     let (response, proof) = computed

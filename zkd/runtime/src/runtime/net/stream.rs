@@ -165,11 +165,13 @@ fn try_write_tls<D: SideData>(
                 Err(error) => return Err(error),
             }
         }
+
         sent += std::mem::take(unflushed);
         let rest = &bytes[sent..];
         if rest.is_empty() {
             return Ok(sent);
         }
+
         let batch = &rest[..rest.len().min(RECORD_BYTES)];
         for _ in 0..RECORDS_PER_WRITE {
             let unencrypted = &batch[*unflushed..];

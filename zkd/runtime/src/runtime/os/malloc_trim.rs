@@ -26,7 +26,8 @@ pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
         let mut trim_again = false;
         let unexplained = || {
             let tree = server.tree().read();
-            let (tree_bytes, sessions) = (tree.memory().allocated, tree.sessions().len() as u64);
+            let tree_bytes = tree.memory().allocated;
+            let sessions = tree.sessions().len() as u64;
             drop(tree);
             let needed = tree_bytes
                 + server.stats().connections * BYTES_PER_CONNECTION
@@ -35,15 +36,17 @@ pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
                 + server.watches().lock().memory_bytes() as u64;
             private_rss_bytes().unwrap_or(0).saturating_sub(needed)
         };
+
         // The minimum since the last trim of the memory that nothing accounts for.
         let mut baseline = unexplained();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let now = unexplained();
-            baseline = baseline.min(now);
-            let is_significant = now > baseline + GROWTH_BEFORE_TRIM_BYTES;
-            let has_grown =
-                is_significant && (now > baseline + baseline / 4 || !budget.is_below_soft_limit());
+            let current = unexplained();
+            baseline = baseline.min(current);
+            let is_significant = current > baseline + GROWTH_BEFORE_TRIM_BYTES;
+            let has_grown = is_significant
+                && (current > baseline + baseline / 4 || !budget.is_below_soft_limit());
+
             // Trim once more at the next check, because the memory may still have been in use.
             if std::mem::replace(&mut trim_again, has_grown) || has_grown {
                 let _ = tokio::task::spawn_blocking(trim).await;

@@ -97,6 +97,8 @@ fn limit_files(groups: &str, root: &Path) -> Vec<PathBuf> {
         else {
             continue;
         };
+
+        // The line of cgroup v2 lists no controllers.
         let (root, names): (_, &[&str]) = if controllers.is_empty() {
             // Above `memory.high`, the kernel stalls the process for seconds at a time.
             (root.to_owned(), &["memory.max", "memory.high"])
@@ -108,6 +110,7 @@ fn limit_files(groups: &str, root: &Path) -> Vec<PathBuf> {
         } else {
             continue;
         };
+
         files.extend(names.iter().map(|name| root.join(name)));
         let mut group = root;
         for part in path

@@ -33,6 +33,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
     if let Some(bytes) = private_rss_bytes() {
         set_client_ceiling(&server, budget, bytes);
     }
+
     tokio::spawn(async move {
         let mut limit = SoftLimit::new(limit);
         let mut refreshed_at = Instant::now();
@@ -44,9 +45,11 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
                 pause = INTERVAL_MAX;
                 continue;
             };
+
             if refreshed_at.elapsed() >= REFRESH_INTERVAL {
                 let before = budget;
-                (budget, refreshed_at) = (budget.refreshed(), Instant::now());
+                budget = budget.refreshed();
+                refreshed_at = Instant::now();
                 if sizes_client_budget && budget != before {
                     let bytes = usize::try_from(budget.default_client_memory_max());
                     server.set_client_memory_max(bytes.unwrap_or(usize::MAX));
@@ -59,13 +62,14 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
                     limit.limit
                 );
             }
+
             let tree = server.tree().read();
             let data = tree.memory().used + tree.acl_bytes();
             drop(tree);
             if sizes_client_budget {
                 let watches = server.watches().lock().memory_bytes() as u64;
-                let (heap, connections) =
-                    (heap_limit(budget.available), server.stats().connections);
+                let heap = heap_limit(budget.available);
+                let connections = server.stats().connections;
                 let tls = server.budget().tls_connections.load(Ordering::Relaxed) as u64;
                 let bytes = default_client_budget(heap, data + watches, connections, tls);
                 server
@@ -73,6 +77,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
                     .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
             }
             set_client_ceiling(&server, budget, bytes);
+
             let is_full = limit.update_and_check_limit(bytes, data);
             pause = limit.next_check_delay(bytes);
             if is_full != server.is_over_memory_limit() {

@@ -50,6 +50,7 @@ impl IdentityWriter {
         if !files.has_anything_to_record() {
             return Ok((Self(None), None));
         }
+
         let has_clean_stop = files.record.stopped_at.is_some();
         let files = SharedIdentityFiles {
             files: Arc::new(Mutex::new(files)),
@@ -58,6 +59,7 @@ impl IdentityWriter {
         };
         files.update();
         let clean_stop = has_clean_stop.then(|| files.clone());
+
         let (sender, wakeups) = channel();
         let thread = std::thread::Builder::new()
             .name("identity".to_owned())

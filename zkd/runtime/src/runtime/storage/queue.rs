@@ -36,29 +36,29 @@ impl JobQueue {
             worker: Mutex::new(Some((worker, waiting))),
             inline_trigger: Notify::new(),
         });
-        let theirs = Arc::clone(&shared);
+
+        let state = Arc::clone(&shared);
         let running = thread::Builder::new()
             .name("storage".to_owned())
             .spawn(move || {
                 loop {
                     // Drain the queue before parking, because a wait inside a round may have
                     // consumed the unpark token.
-                    while run_queued(&mut theirs.worker.lock(), false) {}
-                    if theirs.worker.lock().is_none() {
+                    while run_queued(&mut state.worker.lock(), false) {}
+                    if state.worker.lock().is_none() {
                         return;
                     }
                     thread::park();
                 }
             })?;
+
         let thread = running.thread().clone();
-        Ok((
-            Self {
-                jobs,
-                shared,
-                thread,
-            },
-            running,
-        ))
+        let queue = Self {
+            jobs,
+            shared,
+            thread,
+        };
+        Ok((queue, running))
     }
 
     pub(in crate::runtime) fn push(&self, job: Job) {

@@ -32,6 +32,7 @@ impl DiscardedDirs {
             .parent()
             .filter(|_| from.ends_with("version-2"))
             .unwrap_or(from);
+
         let mut attempt = |parent: &Path| {
             let dir = self.directory_in(parent)?;
             let result = transfer(&dir.join(file.file_name().unwrap_or_default()));
@@ -40,6 +41,7 @@ impl DiscardedDirs {
             }
             result.and_then(|()| fsync(&dir)).and_then(|()| fsync(from))
         };
+
         let result = attempt(beside).or_else(|_| attempt(from));
         result.map_err(|source| StorageError::Io {
             action: "set aside",

@@ -43,15 +43,18 @@ impl SnapshotTask {
         if reply.is_some() {
             self.plan.use_zxid_of_clients();
         }
+
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
         let spawned = thread.spawn(move || {
             self.wait_for_start();
-            let result = self.run_with(if reply.is_some() {
+            let cursor = if reply.is_some() {
                 // A small configured budget is no reason to fail while much memory is free.
                 SnapshotCursor::exact(self.server.budget().ceiling())
             } else {
                 SnapshotCursor::new()
-            });
+            };
+            let result = self.run_with(cursor);
+
             let pause = SnapshotPause {
                 _snapshot_lock: self.lock,
             };
@@ -87,8 +90,10 @@ impl SnapshotTask {
 
     fn run_with(&self, cursor: SnapshotCursor) -> Result<Option<WrittenSnapshot>, StorageError> {
         let _guard = self.lock.lock();
-        let (begin, metrics) = (Instant::now(), self.server.metrics());
+        let begin = Instant::now();
+        let metrics = self.server.metrics();
         let result = self.write(cursor);
+
         match &result {
             Ok(None) => log::info!("abandoned the snapshot"),
             Ok(Some(written)) => {

@@ -122,6 +122,7 @@ impl Certificate {
             CertificateRole::Server => ("server", "serverAuth"),
             CertificateRole::Client => ("client", "clientAuth"),
         };
+
         for extension in self.fields().extensions() {
             let (extension, usage) = match extension.parsed_extension() {
                 ParsedExtension::KeyUsage(usage) if !usage.digital_signature() => {
@@ -154,8 +155,10 @@ impl Certificate {
         if fields.extensions_map().is_err() {
             return Err(CertificateDefect::RepeatedExtension);
         }
+
         for extension in fields.extensions() {
-            let (id, parsed) = (&extension.oid, extension.parsed_extension());
+            let id = &extension.oid;
+            let parsed = extension.parsed_extension();
             let is_processed = PROCESSED_EXTENSIONS.contains(id);
             if is_processed && parsed.error().is_some() {
                 return Err(CertificateDefect::MalformedExtension {
@@ -169,7 +172,9 @@ impl Certificate {
             }
             if let ParsedExtension::CertificatePolicies(policies) = parsed
                 && extension.critical
-                && policies.iter().any(|p| p.policy_qualifiers.is_some())
+                && policies
+                    .iter()
+                    .any(|policy| policy.policy_qualifiers.is_some())
             {
                 return Err(CertificateDefect::QualifiedPolicies);
             }
@@ -223,6 +228,7 @@ impl Certificate {
             nid if [Id::ED25519, Id::ED448].contains(&Id::from_raw(nid.as_raw())) => return Ok(()),
             _ => None,
         };
+
         match digest {
             Some(Nid::SHA1) if !policy.allows_weak => Err(CertificateDefect::WeakSignature {
                 prefix: policy.prefix,

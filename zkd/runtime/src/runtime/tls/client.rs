@@ -76,12 +76,14 @@ impl TlsClient {
         let name = name.unwrap_or_else(|_| ServerName::IpAddress(address.into()));
         let session = ClientConnection::new(Arc::clone(&self.config), name);
         let mut session = session.map_err(io::Error::other)?;
+
         let mut stream = &socket;
         while session.is_handshaking() {
             session
                 .complete_io(&mut stream)
                 .map_err(|error| self.explain(&error))?;
         }
+
         if self.verifies_hostname {
             let leaf = session.peer_certificates().and_then(<[_]>::first);
             let leaf = leaf.map_or(&[][..], |leaf| leaf);
@@ -93,6 +95,7 @@ impl TlsClient {
                 io::Error::new(ErrorKind::PermissionDenied, message)
             })?;
         }
+
         Ok(SecureStream {
             socket,
             session: Arc::new(Mutex::new(session)),
@@ -204,6 +207,7 @@ impl Read for SecureStream {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
+
             if self.unread.is_empty() {
                 // Wait without the lock, so that clones can write meanwhile.
                 self.unread = 0..self.socket.read(&mut self.input)?;
@@ -211,15 +215,16 @@ impl Read for SecureStream {
                     return Ok(0);
                 }
             }
+
             let mut session = self.session.lock();
             let mut input = &self.input[self.unread.clone()];
             self.unread.start += session.read_tls(&mut input)?;
-            let read = session.process_new_packets();
+            let processed = session.process_new_packets();
             // Send an alert or the response to a key update.
             while session.wants_write() {
                 session.write_tls(&mut self.socket)?;
             }
-            read.map_err(|error| {
+            processed.map_err(|error| {
                 let message = describe(&error, &self.key_store, self.has_certificate);
                 io::Error::new(ErrorKind::InvalidData, message)
             })?;

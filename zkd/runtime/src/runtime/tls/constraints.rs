@@ -18,10 +18,12 @@ pub(super) fn check_common_names(
     subject: &Certificate,
     ca: &Certificate,
 ) -> Result<(), CertificateDefect> {
-    let (fields, ca_fields) = (subject.fields(), ca.fields());
+    let fields = subject.fields();
+    let ca_fields = ca.fields();
     let Ok(Some(constraints)) = ca_fields.name_constraints() else {
         return Ok(());
     };
+
     let alternatives = alternative_names(&fields);
     for attribute in fields.subject().iter_common_name() {
         // Without its NUL bytes, ASCII text in a BMPString or UniversalString is ASCII.
@@ -29,12 +31,18 @@ pub(super) fn check_common_names(
         let Some(host) = HostLikeCommonName::parse(&text) else {
             continue;
         };
-        if alternatives.iter().any(|it| host.is_within(it).is_some()) {
+        let is_exempt = alternatives
+            .iter()
+            .any(|name| host.is_within(name).is_some());
+        if is_exempt {
             continue;
         }
+
         let matches = |subtrees: &Option<Vec<GeneralSubtree<'_>>>| -> Vec<bool> {
             let subtrees = subtrees.iter().flatten();
-            subtrees.filter_map(|it| host.is_within(&it.base)).collect()
+            subtrees
+                .filter_map(|subtree| host.is_within(&subtree.base))
+                .collect()
         };
         let permitted = matches(&constraints.value.permitted_subtrees);
         let is_permitted = permitted.is_empty() || permitted.contains(&true);

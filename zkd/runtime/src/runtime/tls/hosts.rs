@@ -76,15 +76,19 @@ impl HostnameRules {
         if !settings.hostname_verification || !settings.client_hostname_verification {
             return Ok(());
         }
-        let (hosts, address) = (self.hosts(certificate), address.to_canonical());
+
+        let hosts = self.hosts(certificate);
+        let address = address.to_canonical();
         if hosts.has_address(address) {
             return Ok(());
         }
+
         members.retain(|member| hosts.contains(member));
         let mut literals = members.iter().filter_map(|member| member.parse().ok());
         if literals.any(|member| can_originate_from(address, member)) {
             return Ok(());
         }
+
         let mismatch = hosts.mismatch_message(certificate, &address.to_string());
         if settings.allow_reverse_dns_lookup && !hosts.names.is_empty() {
             let lookup = tokio::task::spawn_blocking(move || {
@@ -111,7 +115,11 @@ impl HostnameRules {
         let Ok(alternatives) = certificate.subject_alternative_name() else {
             return hosts;
         };
-        for name in alternatives.iter().flat_map(|it| &it.value.general_names) {
+
+        let names = alternatives
+            .iter()
+            .flat_map(|extension| &extension.value.general_names);
+        for name in names {
             match name {
                 GeneralName::DNSName(name) => hosts.names.push((*name).to_owned()),
                 GeneralName::IPAddress(bytes) => hosts.addresses.extend(match bytes.len() {
@@ -121,6 +129,7 @@ impl HostnameRules {
                 _ => {}
             }
         }
+
         let common = certificate.subject().iter_common_name().last();
         if let Some(common) = common.and_then(|name| name.as_str().ok())
             && hosts.names.is_empty()

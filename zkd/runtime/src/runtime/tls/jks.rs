@@ -21,11 +21,11 @@ const HASH_LEN: usize = 20;
 /// Reads a store. Without a password, its integrity is not checked.
 pub(super) fn read(bytes: &[u8], password: &str) -> Result<StoreContents, StoreError> {
     let secret: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
-    let body = bytes
+    let body_len = bytes
         .len()
         .checked_sub(HASH_LEN)
         .ok_or(StoreError::Truncated)?;
-    let (body, hash) = bytes.split_at(body);
+    let (body, hash) = bytes.split_at(body_len);
     let digest = Sha1::new()
         .chain_update(&secret)
         .chain_update(INTEGRITY_SALT)
@@ -33,12 +33,14 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<StoreContents, StoreE
     if !password.is_empty() && digest.finalize()[..] != *hash {
         return Err(StoreError::WrongPassword);
     }
+
     let mut reader = JksReader(body);
     reader.take(MAGIC.len())?;
     let version = reader.read_u32()?;
     if !matches!(version, 1 | 2) {
         return Err(StoreError::UnknownJksVersion(version));
     }
+
     let mut contents = StoreContents::default();
     for _ in 0..reader.read_u32()? {
         let kind = reader.read_u32()?;
@@ -111,7 +113,9 @@ fn decrypt_key(encrypted: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
     if encrypted.len() < 2 * HASH_LEN {
         return Err(StoreError::Truncated);
     }
-    let (mut keystream, rest) = (encrypted[..HASH_LEN].to_vec(), &encrypted[HASH_LEN..]);
+
+    let mut keystream = encrypted[..HASH_LEN].to_vec();
+    let rest = &encrypted[HASH_LEN..];
     let (ciphertext, hash) = rest.split_at(rest.len() - HASH_LEN);
     let mut key = Vec::with_capacity(ciphertext.len());
     for part in ciphertext.chunks(HASH_LEN) {
@@ -123,6 +127,7 @@ fn decrypt_key(encrypted: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
                 .map(|(mixed, mask)| mixed ^ mask),
         );
     }
+
     let check = Sha1::new().chain_update(secret).chain_update(&key);
     if check.finalize()[..] != *hash {
         return Err(StoreError::WrongKeyPassword);

@@ -77,6 +77,7 @@ pub(super) fn read_private_keys(
         bytes.push(b'\n');
         bytes.extend(more);
     }
+
     let password = password(file, key)?;
     let entries = if is_binary(&bytes) {
         match decode_store(&bytes, &password) {
@@ -205,8 +206,10 @@ fn from_pkcs12(archive: &Pkcs12Archive) -> StoreContents {
             let mut bags = bags.iter();
             bags.find(|bag| bag.local_key_id.as_deref() == Some(id.as_ref()))
         });
+
         let mut chain = Vec::new();
         let mut next = own.or(bags.first());
+        // The limit on the length ends a cycle of issuers.
         while let Some(bag) = next.filter(|_| chain.len() < bags.len()) {
             let certificate = &bag.cert;
             chain.push(certificate.as_der().to_vec());
@@ -216,6 +219,7 @@ fn from_pkcs12(archive: &Pkcs12Archive) -> StoreContents {
         }
         KeyEntry::decode(key.key.as_der(), chain)
     });
+
     let trusted = bags.iter().filter(|bag| bag.trusted || trusts_all);
     StoreContents {
         keys: keys.collect(),

@@ -160,14 +160,16 @@ impl ReloadableTls {
                     TlsMode::TlsOnly => Err(error::tls_required_error(self.settings())),
                 };
             }
+
             let explain = |error| error::explain(&error, self.settings(), CertificateRole::Server);
             let start = LazyConfigAcceptor::new(Acceptor::default(), stream);
             let start = start.await.map_err(explain)?;
             let context = self.current();
             let is_status = (start.client_hello().alpn())
-                .is_some_and(|mut protocols| protocols.any(|it| it == STATUS_PROTOCOL));
+                .is_some_and(|mut protocols| protocols.any(|protocol| protocol == STATUS_PROTOCOL));
             let status = context.status_alpn_config.as_ref().filter(|_| is_status);
             let config = Arc::clone(status.unwrap_or(&context.server));
+
             // `into_stream` already computes a signature, so it must also run under the limiter.
             let finish = Box::pin(async { start.into_stream(config).await });
             let mut secure = context
@@ -318,8 +320,9 @@ impl FromFiles for TlsContext {
         let is_mandatory = settings.client_auth == ClientAuth::Need;
         let verifier = validator
             .clone()
-            .map(|it| PeerVerifier::new(it, is_mandatory));
+            .map(|validator| PeerVerifier::new(validator, is_mandatory));
         let server = server_config(settings, verifier, &identities)?;
+
         let status = settings.is_for_clients().then(|| {
             let verifier =
                 PeerVerifier::new(own_certificates_validator(&identities, settings), true);
@@ -327,6 +330,7 @@ impl FromFiles for TlsContext {
             config.alpn_protocols = vec![STATUS_PROTOCOL.to_vec()];
             Ok::<_, TlsLoadError>(config)
         });
+
         let mut context = Self {
             server: Arc::new(server),
             status_alpn_config: status.transpose()?.map(Arc::new),
@@ -458,6 +462,7 @@ fn load_validator(
     let prefix = settings.prefix;
     let NamedStore { key, file } = NamedStore::trust_store(settings, peer_role);
     let trusted = keystore::read_trusted_certificates(file, &key)?;
+
     let mut revocations = None;
     if settings.crl {
         let mut lists = keystore::read_revocation_lists(file.location.as_deref(), &key)?;
@@ -474,6 +479,7 @@ fn load_validator(
         }
         revocations = Some(RevocationLists::new(prefix, lists));
     }
+
     let source = keystore::describe_store_setting(file, &key);
     Validator::new(source, trusted, revocations, algorithm_policy(settings))
 }
@@ -496,6 +502,7 @@ fn provider_and_versions(
         let suite = all.find(|suite| java_name(suite.suite()) == name);
         provider.cipher_suites.extend(suite);
     }
+
     let versions = settings.enabled_tls_versions().into_iter();
     let versions = versions.map(|name| match name {
         "TLSv1.3" => &version::TLS13,

@@ -121,16 +121,18 @@ impl<T: FromFiles> Reloadable<T> {
     ) -> Result<Arc<Self>, TlsLoadError> {
         let (key_stores, trust_stores) = NamedStore::all_of_server(settings);
         let stores = key_stores.iter().chain(&trust_stores);
-        let stores = stores.flat_map(|it| [&it.file.location, &it.file.password_path]);
+        let stores = stores.flat_map(|store| [&store.file.location, &store.file.password_path]);
         let key_files = key_stores
             .iter()
-            .filter_map(|it| keystore::key_path_of_tls_secret(it.file));
+            .filter_map(|store| keystore::key_path_of_tls_secret(store.file));
         let files: Vec<PathBuf> = stores
             .chain([&settings.crl_location])
             .flatten()
             .cloned()
             .chain(key_files)
             .collect();
+
+        // Take the stamps first, so that a change during the read is detected later.
         let stamps = files.iter().map(|file| FileStamp::of(file)).collect();
         let current = Arc::new(T::read(settings)?);
         let reloadable = Arc::new(Self {
@@ -143,6 +145,7 @@ impl<T: FromFiles> Reloadable<T> {
                 logged: (Vec::new(), SystemTime::now()),
             }),
         });
+
         let hangup = signal(SignalKind::hangup()).map_err(TlsLoadError::SignalHandler)?;
         reloadable.log_warnings();
         let weak = Arc::downgrade(&reloadable);
@@ -181,13 +184,15 @@ impl<T: FromFiles> Reloadable<T> {
     /// Reloads the files on SIGHUP, after a failed reload, or if they have changed and automatic
     /// reloading is on.
     pub(super) fn reload_if_needed(&self, trigger: ReloadTrigger) {
-        let now: Vec<FileStamp> = self.files.iter().map(|file| FileStamp::of(file)).collect();
-        let has_changed = std::mem::replace(&mut self.state.lock().stamps, now.clone()) != now;
+        let stamps: Vec<FileStamp> = self.files.iter().map(|file| FileStamp::of(file)).collect();
+        let has_changed =
+            std::mem::replace(&mut self.state.lock().stamps, stamps.clone()) != stamps;
         let previous_failure = self.state.lock().failure.clone();
         let is_requested = trigger == ReloadTrigger::Hangup || previous_failure.is_some();
         if !has_changed && !is_requested {
             return;
         }
+
         let TlsSettings { prefix, with, .. } = self.settings;
         if !is_requested && !self.settings.reloads {
             let key = self.settings.reload_key;
@@ -197,6 +202,7 @@ impl<T: FromFiles> Reloadable<T> {
             );
             return;
         }
+
         let read = T::read(&self.settings).map_err(|error| error.to_string());
         let read = read.and_then(|read| match read.objection(&self.current()) {
             Some(reason) if trigger != ReloadTrigger::Hangup => Err(reason),
@@ -205,7 +211,8 @@ impl<T: FromFiles> Reloadable<T> {
         match read {
             Ok(read) => {
                 let mut state = self.state.lock();
-                (state.current, state.failure) = (Arc::new(read), None);
+                state.current = Arc::new(read);
+                state.failure = None;
                 state.logged.0.clear();
                 drop(state);
                 info!("reloaded the TLS files of {prefix}* for new connections with {with}");

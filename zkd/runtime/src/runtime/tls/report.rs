@@ -34,12 +34,14 @@ pub fn check_tls(config: &Config) -> Result<TlsReport, String> {
         for_clients.then_some(&tls.clients),
         admin.as_ref().filter(|_| !for_servers),
     ];
+
     let mut report = TlsReport::default();
     for side in sides.into_iter().flatten() {
         let context = TlsContext::read(side)?;
         report.add_stores(side, &context);
         report.warnings.extend(context.warnings());
     }
+
     // The admin server takes `x509` identities from the clients' trust store.
     let is_loaded = for_clients && tls.clients.needs_trust();
     let is_needed = admin.is_some() && config.admin.need_client_auth;
@@ -63,11 +65,10 @@ pub(in crate::runtime) fn own_certificate_errors(config: &Config) -> Vec<String>
     let explain = |source: &str, reason: String| {
         format!("{source}: the other members would reject this server: {reason}")
     };
+
     let rejection = |own: OwnCertificate<'_>| {
-        let (error, leaf) = (
-            own.rejection()?,
-            &own.identities.preferred_chain(own.role)[0],
-        );
+        let error = own.rejection()?;
+        let leaf = &own.identities.preferred_chain(own.role)[0];
         // With self-signed certificates, a trust store needs only those of the other members.
         let is_untrusted = !matches!(error, ChainError::Certificate(_));
         (!is_untrusted || !leaf.is_signed_by(leaf))
@@ -75,17 +76,20 @@ pub(in crate::runtime) fn own_certificate_errors(config: &Config) -> Vec<String>
     };
     let mut errors: Vec<_> = context.own_certificates().filter_map(rejection).collect();
     errors.dedup();
+
     let leaf = &context.identities.preferred_chain(CertificateRole::Server)[0].der;
     let rules = HostnameRules::from_config(config);
     let own = config.my_spec().filter(|_| settings.hostname_verification);
-    for host in own.iter().flat_map(|it| &it.addresses).map(|it| &it.host) {
+    let addresses = own.iter().flat_map(|spec| &spec.addresses);
+    for host in addresses.map(|address| &address.host) {
         if !rules.matches(leaf, host) {
             let mut found = (host.as_str(), 0).to_socket_addrs().into_iter().flatten();
             let address = found
                 .next()
-                .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
-            let mismatch = rules.verify_server(leaf, host, address).err();
-            errors.extend(mismatch.map(|it| explain(&context.identities.source, it)));
+                .map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
+            if let Err(mismatch) = rules.verify_server(leaf, host, address) {
+                errors.push(explain(&context.identities.source, mismatch));
+            }
         }
     }
     errors

@@ -137,7 +137,9 @@ impl RevocationLists {
                 && order.is_ok_and(std::cmp::Ordering::is_eq)
                 && list.crl.verify(key).unwrap_or(false)
         });
-        let (mut is_covered, mut is_current) = (false, false);
+
+        let mut is_covered = false;
+        let mut is_current = false;
         for list in lists {
             let status = list.crl.get_by_serial(certificate.x509.serial_number());
             if matches!(status, CrlStatus::Revoked(_)) {
@@ -152,7 +154,9 @@ impl RevocationLists {
         if is_current {
             return Ok(());
         }
-        let (prefix, issuer) = (self.prefix, issuer.to_string());
+
+        let prefix = self.prefix;
+        let issuer = issuer.to_string();
         Err(match is_covered {
             true => CertificateDefect::OutdatedCrl { prefix, issuer },
             false => CertificateDefect::MissingCrl { prefix, issuer },

@@ -131,12 +131,14 @@ impl Validator {
         let presented = std::iter::once(leaf).chain(intermediates);
         let presented: Option<Vec<_>> = presented.map(|der| Certificate::parse(der)).collect();
         let presented = presented.ok_or(ChainError::Malformed)?;
+
         let leaf = &presented[0];
         leaf.checked_public_key(self.policy)
             .map_err(prefix_error_with_subject(leaf))?;
         if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
             return Ok(());
         }
+
         let mut failure = None;
         for (anchor, store) in &self.anchors {
             if !presented.iter().any(|own| own.issuer_is_subject_of(anchor)) {
@@ -172,6 +174,7 @@ impl Validator {
             for candidate in candidates {
                 untrusted.push(candidate.x509.clone())?;
             }
+
             X509StoreContext::new()?.init(store, &leaf.x509, &untrusted, |context| {
                 if context.verify_cert()? {
                     let path = context.chain().into_iter().flatten();
@@ -184,6 +187,7 @@ impl Validator {
         let verified: Result<_, ErrorStack> = verify();
         // A failed signature check leaves entries in this thread's OpenSSL error queue.
         drop(ErrorStack::get());
+
         let (culprit, reason) = match verified {
             Ok(Ok(Some(path))) if path.len() > 1 => return Ok(path),
             Ok(Err(failure)) => failure,
@@ -220,6 +224,7 @@ impl Validator {
             };
             check().map_err(prefix_error_with_subject(subject))?;
         }
+
         for (index, subject) in path.iter().enumerate() {
             // Java ignores the anchor's constraints, so they are not held against the common name
             // of an intermediate CA. A self-issued CA is exempt from all constraints.
@@ -233,6 +238,7 @@ impl Validator {
                     .map_err(prefix_error_with_subject(subject))?;
             }
         }
+
         path[0]
             .check_purpose(purpose)
             .map_err(prefix_error_with_subject(path[0]))

@@ -48,6 +48,7 @@ pub(super) fn newer_dynamic_file_holding(
             return Ok(Some((members, path.clone())));
         }
     }
+
     match newer.last() {
         Some((_, path)) if !last.has_same_servers(&config.servers) => {
             Err(MemberListError::Ambiguous {

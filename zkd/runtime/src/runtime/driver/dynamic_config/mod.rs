@@ -85,6 +85,7 @@ impl StartupMemberList {
             keep_list_in_data_dir(&mut config);
             return Self::resolve(&config);
         }
+
         let mut list = Self {
             members: config.servers.clone(),
             pending_reconfig: None,
@@ -98,6 +99,7 @@ impl StartupMemberList {
             list.ignore_stored_lists();
             return Ok(list);
         }
+
         if StateFile::is_only_source(config) {
             let path = StateFile::path(config);
             let state = StateFile::read(config)?.ok_or_else(|| MemberListError::StateFile {
@@ -105,12 +107,14 @@ impl StartupMemberList {
                 source: std::io::Error::from(std::io::ErrorKind::NotFound).into(),
             })?;
             reject_other_ensembles_data(config, &state.members, &[])?;
-            (list.members, list.origin) = (state.members, MemberListOrigin::Stored);
+            list.members = state.members;
+            list.origin = MemberListOrigin::Stored;
         } else if let Some(last) = migration::legacy_last_committed_list(config)? {
             list.migrate(&last)?;
         } else if let Some(state) = StateFile::read(config)? {
             list.compare_with(&state)?;
         }
+
         list.warn_of_unused_dynamic_file();
         list.read_pending_reconfig();
         Ok(list)
@@ -256,10 +260,8 @@ impl StartupMemberList {
     /// Reads the pending reconfiguration. As in Apache, a list in `zoo.cfg` itself has none.
     fn read_pending_reconfig(&mut self) {
         let config = &self.loaded_config;
-        let (beside, stored) = (
-            config_path_with_suffix(config, NEXT_SUFFIX),
-            in_data_dir(config, NEXT_SUFFIX),
-        );
+        let beside = config_path_with_suffix(config, NEXT_SUFFIX);
+        let stored = in_data_dir(config, NEXT_SUFFIX);
         let is_dynamic = config.dynamic_config_file.is_some();
         let candidates: Vec<PathBuf> = match self.origin {
             MemberListOrigin::Stored => vec![stored],
@@ -268,6 +270,7 @@ impl StartupMemberList {
             MemberListOrigin::ConfiguredOverStored if is_dynamic => vec![beside],
             MemberListOrigin::Configured | MemberListOrigin::ConfiguredOverStored => Vec::new(),
         };
+
         for path in candidates {
             let newest = self
                 .pending_reconfig

@@ -64,12 +64,14 @@ fn store_committed(config: &Config, members: &Membership) -> Result<(), StorageE
         state.add_earlier_list(list);
     }
     state.add_earlier_list(&config.servers);
+
     let path = StateFile::path(config);
     if StateFile::is_only_source(config) {
         return state
             .write(config)
             .map_err(|error| write_error(&path, error));
     }
+
     match point_config_to(config, &mut state) {
         Ok(dynamic) => {
             info!("stored the member list in {}", dynamic.display());
@@ -80,6 +82,7 @@ fn store_committed(config: &Config, members: &Membership) -> Result<(), StorageE
         Err(reason) => {
             let failed = |source| write_error(&path, source);
             state.write(config).map_err(failed)?;
+
             // A copy in Apache's format, for operators who need to configure the list by hand.
             let copy = in_data_dir(config, &dynamic_file_name("", members.version));
             write_atomically(&copy, &dynamic_text(members), None)
@@ -105,6 +108,7 @@ fn point_config_to(config: &Config, state: &mut StateFile) -> io::Result<PathBuf
     let mut dynamic =
         config_path_with_suffix(config, &dynamic_file_name("", state.members.version));
     write_atomically(&dynamic, &dynamic_text(&state.members), None)?;
+
     let mut own = own_server_spec(config, state)
         .ok_or_else(|| io::Error::other("this server's addresses are unknown"))?;
     let is_member = state.members.server(own.id).is_some();
@@ -116,17 +120,17 @@ fn point_config_to(config: &Config, state: &mut StateFile) -> io::Result<PathBuf
         write_atomically(&dynamic, &dynamic_text(&joining), None)?;
         state.add_earlier_list(&joining);
     }
-    let (text, like) = (fs::read_to_string(&file)?, fs::metadata(&file)?);
+
+    let text = fs::read_to_string(&file)?;
+    let metadata = fs::metadata(&file)?;
     let backup = config_path_with_suffix(config, BACKUP_SUFFIX);
     if config.dynamic_config_file.is_none() && !backup.exists() {
-        write_atomically(&backup, &text, Some(&like))?;
+        write_atomically(&backup, &text, Some(&metadata))?;
     }
     let name = std::path::absolute(&dynamic)?.display().to_string();
-    write_atomically(
-        &file,
-        &rewrite_static_config(&text, &name, &own),
-        Some(&like),
-    )?;
+    let rewritten = rewrite_static_config(&text, &name, &own);
+    write_atomically(&file, &rewritten, Some(&metadata))?;
+
     state.overrides_config = !is_member;
     if is_member {
         remove_or_warn(&config_path_with_suffix(config, NON_MEMBER_SUFFIX));

@@ -145,6 +145,7 @@ impl ExchangeWithTicket {
                 }
             };
             send(stream, IN_PROGRESS, token.into()).await?;
+
             let (status, token) = receive(stream).await?;
             match status {
                 SUCCESS if is_last => return Ok(()),

@@ -46,6 +46,7 @@ impl InlineSyncPolicy {
                 let Write::Txn(Proposal { txn, .. }) = write else {
                     return false;
                 };
+                // A serialized transaction starts with its session id.
                 let session = txn.first_chunk().copied();
                 others +=
                     u64::from(std::mem::replace(&mut self.last_writer_session, session) != session);
@@ -54,11 +55,10 @@ impl InlineSyncPolicy {
         if !is_small || others.saturating_mul(CONTENTION_WINDOW_US) > now_us - self.last_batch_us {
             self.contended_until_us = now_us + CONTENTION_WINDOW_US;
         }
-        (
-            self.submits_since_last_batch,
-            self.received_at_last_batch,
-            self.last_batch_us,
-        ) = (0, received, now_us);
+
+        self.submits_since_last_batch = 0;
+        self.received_at_last_batch = received;
+        self.last_batch_us = now_us;
         in_flight == 0 && now_us >= self.contended_until_us
     }
 }

@@ -38,13 +38,14 @@ pub(crate) fn run_with_watchdog<T, R>(
     mut blocking_call: impl FnMut() -> R,
 ) -> std::io::Result<T> {
     let shared = Arc::new((runtime, BlockingCalls::default()));
-    let theirs = Arc::clone(&shared);
+    let for_watchdog = Arc::clone(&shared);
     // The watchdog keeps the runtime alive until the process exits; connection tasks need no
     // cleanup.
     let watchdog = thread::Builder::new()
         .name("watchdog".to_owned())
         .stack_size(MAIN_STACK_BYTES)
-        .spawn(move || run_watchdog(&theirs.0, &theirs.1))?;
+        .spawn(move || run_watchdog(&for_watchdog.0, &for_watchdog.1))?;
+
     let (runtime, calls) = &*shared;
     let mut result = None;
     loop {
@@ -59,6 +60,8 @@ pub(crate) fn run_with_watchdog<T, R>(
         if let Some(ended) = ended {
             return Ok(ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
         }
+
+        // The count is odd during the call.
         calls.entry_exit_count.fetch_add(1, Ordering::SeqCst);
         watchdog.thread().unpark();
         result = Some(blocking_call());
