@@ -97,29 +97,31 @@ impl AuthToLocalRules {
             Rule::Custom {
                 parts,
                 format,
-                pattern: fits,
-                substitution: change,
+                pattern,
+                substitution,
             } => {
                 let base =
                     (*parts + 1 == values.len()).then(|| expand_format(format, &values))??;
-                if fits
+                if pattern
                     .as_ref()
-                    .is_some_and(|fits| !fits.is_match(base.as_bytes()))
+                    .is_some_and(|pattern| !pattern.is_match(base.as_bytes()))
                 {
                     return None;
                 }
+
                 let Some(Substitution {
                     from,
                     to,
-                    is_global: everywhere,
-                }) = change
+                    is_global,
+                }) = substitution
                 else {
                     return Some(base);
                 };
-                let count = usize::from(!everywhere); // 0 replaces all matches
+                let count = usize::from(!is_global); // 0 replaces all matches
                 String::from_utf8(from.replacen(base.as_bytes(), count, to.as_bytes()).into()).ok()
             }
         });
+
         found.filter(|name| !name.contains(['/', '@']))
     }
 }

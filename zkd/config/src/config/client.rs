@@ -73,6 +73,7 @@ impl ClientSettings {
             })?;
             found.extend(from_file);
         }
+
         let mut config = Config::default();
         let mut client = Self::default();
         let invalid = found.iter().filter_map(|property| {
@@ -89,6 +90,7 @@ impl ClientSettings {
         if !problems.is_empty() {
             return Err(ConfigError { problems });
         }
+
         client.tls = TlsSettings {
             prefix: client.tls.prefix,
             ..config.tls.clients
@@ -105,6 +107,7 @@ impl ClientSettings {
             "false" => Ok(false),
             _ => Err("expected true or false".to_owned()),
         };
+
         // The JVM's trust store properties are aliases for ZooKeeper's.
         let key = match property.key.as_str() {
             key if key.starts_with("java.security.") => key,
@@ -117,6 +120,7 @@ impl ClientSettings {
                 None => key,
             },
         };
+
         match key {
             "java.security.auth.login.config" => self.jaas = Some(value.into()),
             "java.security.krb5.conf" => self.kerberos.file = Some(value.into()),

@@ -145,14 +145,19 @@ impl ParsedConfig {
     /// Marks the lines that have no effect in this configuration, with one warning for each cause.
     /// Call it once the member list and the server's id are known.
     pub fn mark_inactive_lines(&mut self) {
-        let (config, defaults) = (&self.config, Config::default());
-        for dependency in DEPENDENCIES.iter().filter(|it| !(it.is_active)(config)) {
+        let config = &self.config;
+        let defaults = Config::default();
+        for dependency in DEPENDENCIES
+            .iter()
+            .filter(|dependency| !(dependency.is_active)(config))
+        {
             let mut affected = Vec::new();
             for line in &mut self.lines {
                 if line.effect != LineStatus::Used || !dependency.lists_key(&line.key) {
                     continue;
                 }
                 line.effect = LineStatus::Idle(dependency.reason.to_owned());
+
                 let is_default = settings::find(&line.key).is_some_and(|setting| {
                     let value = (setting.format_value)(config);
                     value.is_some() && value == (setting.format_value)(&defaults)
@@ -164,6 +169,7 @@ impl ParsedConfig {
                     affected.push((line.place.clone(), line.key.as_str()));
                 }
             }
+
             if let Some((place, _)) = affected.first() {
                 let keys: Vec<&str> = affected.iter().map(|(_, key)| *key).collect();
                 let verb = if keys.len() == 1 { "has" } else { "have" };

@@ -52,11 +52,13 @@ pub fn rewrite_static_config(text: &str, dynamic_file: &str, own_spec: &ServerSp
             .iter()
             .any(|family| key.starts_with(family)),
     });
+
     let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
     if text.trim_end().ends_with('\\') {
         // A trailing backslash would continue the value onto the appended line.
         text.push_str(newline);
     }
+
     if let Some((host, port)) = own_spec
         .client
         .as_ref()

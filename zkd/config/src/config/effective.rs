@@ -102,11 +102,13 @@ impl Config {
         };
         let (explicit, defaults): (Vec<_>, Vec<_>) =
             settings::all().partition(|setting| is_explicit(setting.key));
+
         let mut out = String::from("# Used:\n");
         for line in explicit.iter().filter_map(|setting| setting.line(self)) {
             writeln!(out, "{line}").expect("writing to a String cannot fail");
         }
         out += &self.member_text();
+
         // Also list accepted keys outside the settings table, such as `syncEnabled=true`.
         let harmless = lines.iter().filter(|line| {
             let is_member = ["server.", "group.", "weight."]
@@ -117,6 +119,7 @@ impl Config {
         for line in harmless {
             writeln!(out, "{}", line.text).expect("writing to a String cannot fail");
         }
+
         let ignored: Vec<&ConfigLine> = lines
             .iter()
             .filter(|line| line.effect != LineStatus::Used)
@@ -134,6 +137,7 @@ impl Config {
             writeln!(out, "# {}: {}: {why}", line.place, line.text)
                 .expect("writing to a String cannot fail");
         }
+
         out += "\n# Defaults:\n";
         let default_config = Self::default();
         let is_default = |setting: &&&settings::Setting| {
@@ -150,12 +154,14 @@ impl Config {
     /// Describes the users that this configuration defines, one line for each source. No line
     /// contains a password or a digest.
     pub fn describe_defined_users(&self) -> Vec<String> {
-        let (auth, mut lines) = (&self.auth, Vec::new());
+        let auth = &self.auth;
+        let mut lines = Vec::new();
         let mut add = |title: &str, names: Vec<String>| {
             if !names.is_empty() {
                 lines.push(format!("{title}: {}", escaped(&names.join(", "))));
             }
         };
+
         for section in self.jaas_sections() {
             let title = format!("{}, section {section}", auth.jaas.file);
             let mut names: Vec<String> = auth.jaas.users(section).into_keys().collect();
@@ -164,13 +170,21 @@ impl Config {
                 .username_and_password(section)
                 .map(|(name, _)| name);
             names.extend(account.filter(|_| section == self.quorum_auth.learner_section));
-            names.extend(auth.jaas.kerberos(section).and_then(|it| it.principal));
+            names.extend(
+                auth.jaas
+                    .kerberos(section)
+                    .and_then(|login| login.principal),
+            );
             add(&title, names);
         }
+
         let mut sasl: Vec<String> = auth.super_users.values().cloned().collect();
         sasl.extend(auth.sasl_super_password.iter().map(|_| "super".to_owned()));
         add("super user (sasl)", sasl);
-        let digest = self.super_digest.iter().filter_map(|it| it.split_once(':'));
+        let digest = self
+            .super_digest
+            .iter()
+            .filter_map(|entry| entry.split_once(':'));
         let digest = digest.map(|(name, _)| name.to_owned());
         add("super user (digest)", digest.collect());
         add(

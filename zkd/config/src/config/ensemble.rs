@@ -96,6 +96,7 @@ fn check_member_counts(config: &Config, diagnostics: &mut Diagnostics) {
             "observers require at least two participants, or one with standaloneEnabled=false",
         );
     }
+
     match voters {
         1 if config.standalone_enabled => diagnostics.warn(
             "only one participant: running in standalone mode; set standaloneEnabled=false for an \
@@ -178,6 +179,7 @@ pub(super) fn with_dynamic(
             }],
         });
     }
+
     let suffix = file.rsplit_once('.').map_or("", |(_, suffix)| suffix);
     membership.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
     config.servers = membership;
@@ -197,6 +199,7 @@ pub(super) fn with_my_id(
             "{first:?} is not a server id: expected one line with an integer, such as 1"
         ))
     })?;
+
     let (id_max, key) = if config.emulate_353_ttl_nodes {
         (SERVER_ID_MAX_WITH_TTL_353, "emulate353TTLNodes")
     } else {
@@ -207,6 +210,7 @@ pub(super) fn with_my_id(
             "id {id} is too large: with {key}=true the maximum is {id_max}"
         )));
     }
+
     let mut diagnostics = Diagnostics::new(file);
     if !(0..=SERVER_ID_MAX_FOR_SESSIONS).contains(&id.0) {
         diagnostics.warn(format!(
@@ -214,6 +218,7 @@ pub(super) fn with_my_id(
              ids"
         ));
     }
+
     config.my_id = Some(id);
     match config.servers.servers.get(&id).cloned() {
         Some(server) => {
@@ -323,6 +328,7 @@ fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), 
     let Some(line) = &server.secure_client else {
         return Ok(());
     };
+
     let host = config.tls.client_port_address.as_deref();
     let configured = config.tls.client_port.map(|port| {
         let host = canonical_host(host.unwrap_or(ANY_ADDRESS));
@@ -338,14 +344,16 @@ fn adopt_secure_address(config: &mut Config, server: &ServerSpec) -> Result<(), 
             text(&of_file)
         ));
     }
+
     let (host, port) = line.clone();
     config.tls.client_port = Some(port);
     config.tls.client_port_address = Some(host).filter(|host| host != ANY_ADDRESS);
+
     let mut findings = settings::tls::validate(config).into_iter();
-    let missing = findings.find(|remark| remark.is_fatal);
-    missing.map_or(Ok(()), |missing| {
-        Err(format!("{}: {}", missing.key, missing.message))
-    })
+    match findings.find(|finding| finding.is_fatal) {
+        Some(fatal) => Err(format!("{}: {}", fatal.key, fatal.message)),
+        None => Ok(()),
+    }
 }
 
 /// Returns true if a `server.N` line conflicts with `clientPort` and `clientPortAddress`. A

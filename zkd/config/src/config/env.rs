@@ -145,6 +145,7 @@ impl ContainerEnvConfig {
         if names.all(|name| variables(name).is_none()) {
             return Ok(None);
         }
+
         let mut found = Vec::new();
         for (name, key, default) in IMAGE_VARIABLES {
             found.push(Property {
@@ -154,6 +155,7 @@ impl ContainerEnvConfig {
                 is_jvm_flag: false,
             });
         }
+
         let servers = get(SERVERS_VAR).unwrap_or_else(|| DEFAULT_SERVERS.to_owned());
         let whitelist = get(WHITELIST_VAR).map(|words| format!("4lw.commands.whitelist={words}"));
         let extra = get(CFG_EXTRA_VAR).unwrap_or_default();
@@ -176,6 +178,7 @@ impl ContainerEnvConfig {
                 ..property
             }));
         }
+
         Ok(Some(Self {
             folder: get(CONF_DIR_VAR).unwrap_or_else(|| "/conf".to_owned()),
             properties: found,

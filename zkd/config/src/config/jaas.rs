@@ -247,6 +247,7 @@ impl<'a> Parser<'a> {
                 message: what,
             });
         }
+
         let mut options = BTreeMap::new();
         while *self.peek()? != Token::Punct(';') {
             let key = self.expect_word("an option of a login module, or ; after the last one")?;
@@ -269,6 +270,7 @@ impl<'a> Parser<'a> {
                 None => {}
             }
         }
+
         self.expect_punct(';', "after the last option")?;
         Ok(LoginModule { class, options })
     }
@@ -380,6 +382,7 @@ impl<'a> Parser<'a> {
         let Some(c) = self.chars.peek().copied() else {
             return Ok(Token::End);
         };
+
         if is_word_char(c) {
             let mut word = String::new();
             while let Some(c) = self.chars.next_if(|c| is_word_char(*c)) {
@@ -387,6 +390,7 @@ impl<'a> Parser<'a> {
             }
             return Ok(Token::Word(word));
         }
+
         self.advance();
         match c {
             '{' | '}' | '=' | ';' => Ok(Token::Punct(c)),
@@ -429,6 +433,7 @@ impl<'a> Parser<'a> {
                     message: what,
                 });
             };
+
             word.push(match c {
                 'a' => '\u{7}',
                 'b' => '\u{8}',

@@ -49,15 +49,20 @@ pub fn server_flags(
     shell: &ShellVariables,
     scripts: &[Script],
 ) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
-    let (mut flags, mut warnings) = (Vec::new(), Vec::new());
+    let mut flags = Vec::new();
+    let mut warnings = Vec::new();
     for name in FLAG_VARIABLES {
         let arguments = arguments_in(shell, name);
         let mut arguments = arguments.iter().filter(|argument| !argument.is_empty());
         while let Some(argument) = arguments.next() {
-            if OPTIONS_WITH_VALUE.split(' ').any(|it| it == argument) {
+            if OPTIONS_WITH_VALUE
+                .split(' ')
+                .any(|option| option == argument)
+            {
                 arguments.next();
                 continue;
             }
+
             let is_output = argument.starts_with(UNKNOWN_TEXT_PLACEHOLDER);
             let place = origin(scripts, if is_output { name } else { argument });
             let place = place.unwrap_or(SourceLocation::without_line(name));
@@ -71,6 +76,7 @@ pub fn server_flags(
             }
         }
     }
+
     warnings.dedup();
     Ok((flags, warnings))
 }
@@ -146,10 +152,11 @@ fn parse_property_flag(
     {
         return Err("contains the output of a command, and zkd cannot run this script with bash");
     }
-    let names_setting = ["zookeeper.", "java.security."].map(|it| argument.contains(it));
+    let names_setting = ["zookeeper.", "java.security."].map(|prefix| argument.contains(prefix));
     if !argument.starts_with('-') && argument.contains('=') && names_setting.contains(&true) {
         return Err("contains a setting that is not an option (look for a stray space or quote)");
     }
+
     match env::parse_jvm_flag(argument, place.clone()) {
         Some(flag) if !is_unknown(argument) => Ok(Some(flag)),
         Some(flag) if is_unknown(&flag.key) || !unknown_keys::is_ignored(&flag) => Err(
@@ -177,21 +184,25 @@ pub fn compare_flags(
     zoo_cfg: &str,
     own: &ParsedConfig,
 ) -> Vec<FlagDifference> {
-    let to_flag = |it: &String| env::parse_jvm_flag(it, SourceLocation::without_line(""));
+    let to_flag =
+        |argument: &String| env::parse_jvm_flag(argument, SourceLocation::without_line(""));
     let flags = properties::keep_last_per_key(arguments.iter().filter_map(to_flag).collect());
     let lines = properties::parse(zoo_cfg, "").unwrap_or_default();
+
     let mut found = Vec::new();
     let mut report = |is_error, message| found.push(FlagDifference { is_error, message });
     for flag in &flags {
-        let (name, mut changed) = (&flag.key, own.config.clone());
+        let name = &flag.key;
+        let mut changed = own.config.clone();
         // A line of `zoo.cfg` overrides the property with the prefix.
         if lines
             .iter()
-            .any(|it| name.strip_prefix("zookeeper.") == Some(&it.key))
+            .any(|line| name.strip_prefix("zookeeper.") == Some(&line.key))
             && matches!(unknown_keys::classify(flag), KeyScope::Key(_))
         {
             continue;
         }
+
         match (
             unknown_keys::classify(flag),
             unsupported::startup_rejection_reason(flag, &changed),
@@ -210,16 +221,25 @@ pub fn compare_flags(
             }
         }
     }
-    for agent in arguments.iter().filter(|it| it.starts_with("-javaagent:")) {
+
+    for agent in arguments
+        .iter()
+        .filter(|argument| argument.starts_with("-javaagent:"))
+    {
         let agent = agent.split('=').next().unwrap_or_default();
         report(
             false,
             format!("has {agent}, and zkd cannot load Java agents"),
         );
     }
-    for line in own.lines.iter().filter(|it| it.effect == LineStatus::Used) {
+
+    for line in own
+        .lines
+        .iter()
+        .filter(|line| line.effect == LineStatus::Used)
+    {
         let is_shared = (flags.iter().chain(&lines))
-            .any(|it| unknown_keys::canonical_name(&it.key) == line.key);
+            .any(|property| unknown_keys::canonical_name(&property.key) == line.key);
         if !is_shared && unknown_keys::is_about_security(&line.key) {
             report(
                 false,

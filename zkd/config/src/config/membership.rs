@@ -96,6 +96,7 @@ impl ServerSpec {
                 "more than two ';': expected at most two client parts, [host:]port, the second for TLS".into(),
             );
         }
+
         let mut addresses = Vec::new();
         let mut roles = BTreeSet::new();
         for text in servers.split('|') {
@@ -111,6 +112,7 @@ impl ServerSpec {
                     .into(),
             );
         }
+
         addresses.sort_by(|a, b| a.host.cmp(&b.host));
         Ok(Self {
             id,
@@ -485,6 +487,7 @@ fn parse_address(text: &str) -> Result<(ServerAddress, Option<LearnerType>), Str
             ));
         }
     };
+
     let quorum_port = parse_port(quorum, "quorum")?;
     let election_port = parse_port(election, "election")?;
     if quorum_port == election_port {
@@ -492,6 +495,7 @@ fn parse_address(text: &str) -> Result<(ServerAddress, Option<LearnerType>), Str
             "the quorum and election ports are both {quorum_port}: they must differ"
         ));
     }
+
     let role = role.map(|role| {
         LearnerType::parse(role.trim())
             .ok_or_else(|| format!("{role:?} is not a role: expected participant or observer"))

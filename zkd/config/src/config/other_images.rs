@@ -320,6 +320,7 @@ impl ImageVariables {
                 found.push(property(name, key, value));
             }
         }
+
         let bitnami = self
             .get(SERVERS_VAR)
             .filter(|_| found.is_empty() && !self.has_official_members());
@@ -328,11 +329,13 @@ impl ImageVariables {
         if bitnami.len() == 1 {
             return found;
         }
+
         for (entry, position) in bitnami.into_iter().zip(1..) {
             let explicit = entry.rsplit_once("::");
             let explicit = explicit.and_then(|(address, id)| Some((address, id.parse().ok()?)));
             let (address, id): (&str, u64) = explicit.unwrap_or((entry, position));
-            let (key, value) = (format!("server.{id}"), format!("{address};{port}"));
+            let key = format!("server.{id}");
+            let value = format!("{address};{port}");
             found.push(property(SERVERS_VAR, &key, &value));
         }
         found
@@ -353,6 +356,7 @@ impl ImageVariables {
         if authentication::is_credential(name) || name == CLIENT_SWITCH {
             return self.reason_to_ignore_credential(name, config);
         }
+
         let key = key_of(name).unwrap_or_default();
         let differs = |actual: Option<String>| actual.as_deref() != Some(value);
         if ID_VARIABLES[1..].contains(&name) {

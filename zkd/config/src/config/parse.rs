@@ -43,6 +43,7 @@ pub(super) fn build_config(
 ) -> Result<ParsedConfig, ConfigError> {
     secrets::conceal_password_fragments(&mut properties)?;
     let mut reader = ConfigBuilder::new(file);
+
     let mut winners: BTreeMap<&str, usize> = BTreeMap::new();
     for (index, property) in properties.iter().enumerate() {
         if let KeyScope::Key(key) = unknown_keys::classify(property) {
@@ -52,6 +53,7 @@ pub(super) fn build_config(
             }
         }
     }
+
     let mut effects = Vec::new();
     for (index, property) in properties.iter().enumerate() {
         let effect = match unknown_keys::classify(property) {
@@ -76,6 +78,7 @@ pub(super) fn build_config(
         };
         effects.push((index, effect));
     }
+
     let lines = effects.into_iter().map(|(index, effect)| {
         let property = &properties[index];
         ConfigLine::new(property, effect)
@@ -144,12 +147,14 @@ impl ConfigBuilder {
                 self.reject(property, why.to_owned());
             }
         }
+
         if let Some(setting) = settings::find(key) {
             return self.apply_setting(setting, property);
         }
         if settings::auth::apply_prefixed_key(&mut self.config, key, &property.value) {
             return LineStatus::Used;
         }
+
         let named = format!(
             "{} ({})",
             property.key,
@@ -182,13 +187,15 @@ impl ConfigBuilder {
         setting: &'static settings::Setting,
         property: &Property,
     ) -> LineStatus {
-        let (key, value) = (setting.key, &property.value);
+        let key = setting.key;
+        let value = &property.value;
         if key == "4lw.commands.whitelist" {
             for name in Whitelist::parse(value).1 {
                 let what = format!("{name:?} is not a four-letter word and is ignored");
                 self.warn(&property.place, what);
             }
         }
+
         let expected = setting.expected_value_text;
         self.locations.insert(key, property.place.clone());
         if (setting.parse_and_store)(&mut self.config, value).is_none() {
@@ -199,6 +206,7 @@ impl ConfigBuilder {
                 self.reject(property, format!("expected {expected}"));
                 return LineStatus::Idle(format!("expected {expected}"));
             }
+
             self.locations.remove(key);
             let default = (setting.format_value)(&self.config);
             let default = default.as_deref().unwrap_or("not set");
@@ -209,6 +217,7 @@ impl ConfigBuilder {
             self.warn(&property.place, what);
             return LineStatus::Idle(format!("expected {expected}"));
         }
+
         let shown = (setting.format_value)(&self.config).unwrap_or_default();
         if setting.is_misleading_boolean(value, &shown) {
             let what = format!(
@@ -313,6 +322,7 @@ impl ConfigBuilder {
         self.validate_auth();
         self.validate_limits();
         self.warn_about_settings();
+
         let from_file = self.config.dynamic_config_file.is_some();
         if from_file && !self.members.is_empty() {
             self.add_problem(
@@ -324,6 +334,7 @@ impl ConfigBuilder {
         let (membership, problems) = std::mem::take(&mut self.members).finish(file);
         self.problems.extend(problems);
         self.config.servers = membership;
+
         for property in properties::keep_last_per_key(properties) {
             if let Some(reason) = unsupported::startup_rejection_reason(&property, &self.config) {
                 self.reject(&property, reason.to_owned());
@@ -334,6 +345,7 @@ impl ConfigBuilder {
             self.problems.extend(diagnostics.problems);
             self.warnings.extend(diagnostics.warnings);
         }
+
         if self.problems.is_empty() {
             self.warnings
                 .sort_by_key(|warning| warning.place.sort_key());
@@ -343,6 +355,7 @@ impl ConfigBuilder {
                 lines,
             });
         }
+
         self.add_typo_hints();
         self.problems
             .sort_by_key(|problem| problem.place.sort_key());
@@ -438,18 +451,22 @@ impl ConfigBuilder {
         }
         let extra = config.jute_max_buffer_extra.max(1024);
         config.jute_max_buffer_extra = extra.min(int_max - config.jute_max_buffer);
+
         let ticks = |count: u64| {
             let ms = config.tick_time_ms.saturating_mul(count);
             i32::try_from(ms).unwrap_or(i32::MAX)
         };
-        let (min, max) = (ticks(2), ticks(20));
+        let default_min = ticks(2);
+        let default_max = ticks(20);
         if config.min_session_timeout_ms == -1 {
-            config.min_session_timeout_ms = min;
+            config.min_session_timeout_ms = default_min;
         }
         if config.max_session_timeout_ms == -1 {
-            config.max_session_timeout_ms = max;
+            config.max_session_timeout_ms = default_max;
         }
-        let (min, max) = (config.min_session_timeout_ms, config.max_session_timeout_ms);
+
+        let min = config.min_session_timeout_ms;
+        let max = config.max_session_timeout_ms;
         if min > max {
             let key = if self.locations.contains_key("minSessionTimeout") {
                 "minSessionTimeout"
@@ -462,6 +479,7 @@ impl ConfigBuilder {
             );
             self.add_problem(key, &what);
         }
+
         if self.config.min_notification_interval_ms > self.config.max_notification_interval_ms {
             let what = "exceeds fastleader.maxNotificationInterval";
             self.add_problem("fastleader.minNotificationInterval", what);
@@ -506,11 +524,13 @@ impl ConfigBuilder {
                  autopurge.purgeInterval=1 removes them hourly",
             ),
         ];
+
         let file = SourceLocation::without_line(&config.file);
         for (_, key, what) in checks.into_iter().filter(|(applies, _, _)| *applies) {
             let place = self.locations.get(key).cloned();
             self.warn(&place.unwrap_or_else(|| file.clone()), what.to_owned());
         }
+
         for (keys, why) in [
             (
                 std::mem::take(&mut self.unimplemented),

@@ -173,6 +173,7 @@ fn unescape(text: &str, place: &SourceLocation) -> Result<String, Problem> {
     if !text.contains('\\') {
         return Ok(text.to_owned());
     }
+
     // Java escapes UTF-16 units, so a character outside the basic plane is two escapes.
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut chars = text.chars();

@@ -73,7 +73,8 @@ impl ShellVariables {
 
     /// Evaluates the input up to the next newline or semicolon outside quotes.
     fn run_command(&mut self, input: &mut Input<'_>) -> Option<()> {
-        let (mut command, mut exports) = (None::<String>, Vec::new());
+        let mut command: Option<String> = None;
+        let mut exports = Vec::new();
         let mut has_assignment = false;
         while skip_to_word(input) {
             let name = read_name(input);
@@ -82,6 +83,7 @@ impl ShellVariables {
             let mut value = if appends { self.get(&name) } else { "" }.to_owned();
             let is_skipped = SKIPPED_COMMANDS.contains(&command.as_deref().unwrap_or_default());
             value += &self.read_word(input, is_skipped)?;
+
             match command.as_deref() {
                 None if is_assignment => {
                     has_assignment = true;
@@ -97,13 +99,15 @@ impl ShellVariables {
                 _ => return None,
             }
         }
+
         for (name, value) in exports {
-            self.values.extend(value.map(|it| (name.clone(), it)));
+            self.values.extend(value.map(|value| (name.clone(), value)));
             self.exported.insert(name);
         }
+
         let mut known = SKIPPED_COMMANDS.iter().chain(&["export", "unset", "set"]);
         command
-            .is_none_or(|name| known.any(|it| *it == name))
+            .is_none_or(|name| known.any(|known_name| *known_name == name))
             .then_some(())
     }
 
@@ -142,8 +146,9 @@ impl ShellVariables {
             })?;
             return Some(UNKNOWN_TEXT_PLACEHOLDER.into());
         }
+
         let has_braces = input.next_if_eq(&'{').is_some();
-        let name = Some(read_name(input)).filter(|it| !it.is_empty())?;
+        let name = Some(read_name(input)).filter(|name| !name.is_empty())?;
         let mut value = self.get(&name).to_owned();
         if value.is_empty() && ["HOSTNAME", "PWD", "UID", "RANDOM"].contains(&name.as_str()) {
             value.push(UNKNOWN_TEXT_PLACEHOLDER);
@@ -151,12 +156,14 @@ impl ShellVariables {
         if !has_braces || input.next_if_eq(&'}').is_some() {
             return Some(value);
         }
+
         input.next_if_eq(&':')?;
         let assigns = input.next_if(|c| "-=".contains(*c))? == '=';
         let default: String = input.take_while(|c| *c != '}').collect();
         if default.contains(['$', '`', '"', '\'', '\\', '~']) {
             return None;
         }
+
         let value = if value.is_empty() { default } else { value };
         self.values.extend(assigns.then(|| (name, value.clone())));
         Some(value)

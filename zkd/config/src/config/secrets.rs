@@ -18,7 +18,7 @@ pub(super) fn conceal_password_fragments(properties: &mut [Property]) -> Result<
         let key = unknown_keys::canonical_name(&property.key);
         let is_secret = settings::is_secret(key);
         let markers = ["Store.password=", "superPassword=", "superDigest="];
-        if !is_secret && markers.iter().any(|it| property.value.contains(it)) {
+        if !is_secret && markers.iter().any(|marker| property.value.contains(marker)) {
             let what = "the value contains a password setting; a line break or space is missing";
             return Err(ConfigError {
                 problems: vec![Problem {
@@ -29,6 +29,7 @@ pub(super) fn conceal_password_fragments(properties: &mut [Property]) -> Result<
                 }],
             });
         }
+
         // A password on a line of its own, or one without a separator after its key.
         let is_suspect = follows_secret || is_secret && !key.ends_with("assword");
         if is_suspect && !property.is_jvm_flag && is_unknown_and_not_typo(property) {

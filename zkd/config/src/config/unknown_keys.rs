@@ -312,6 +312,7 @@ pub(super) fn classify(property: &Property) -> KeyScope<'_> {
             KeyScope::Misplaced(name, why)
         };
     }
+
     if !property.is_jvm_flag {
         let mut ignored = IGNORED_WITH_PREFIX.split(' ');
         return if has_prefix && ignored.any(|listed| listed_entry_matches_key(listed, name)) {
@@ -323,6 +324,7 @@ pub(super) fn classify(property: &Property) -> KeyScope<'_> {
             KeyScope::Key(name)
         };
     }
+
     let source = settings::find(name).map(|setting| setting.source);
     let is_jvm = source == Some(SettingSource::UnprefixedProperty) || JVM_ONLY.contains(&name);
     if !has_prefix {
@@ -339,6 +341,7 @@ pub(super) fn classify(property: &Property) -> KeyScope<'_> {
             KeyScope::NotForZooKeeper
         };
     }
+
     if is_jvm {
         return KeyScope::Misplaced(
             name,
@@ -430,6 +433,7 @@ pub(super) fn most_similar_known_key(key: &str) -> Option<&'static str> {
         .chain(UNIMPLEMENTED.iter().map(|(name, _)| *name))
         .chain(NOT_APPLICABLE.iter().copied())
         .chain(ALIASES.iter().map(|(alias, _)| *alias));
+
     let length = key.chars().count();
     let distance_max = (length / 3).max(1);
     // Filter cheaply before computing edit distances: a file that is not a configuration may have
@@ -440,6 +444,7 @@ pub(super) fn most_similar_known_key(key: &str) -> Option<&'static str> {
         })
     };
     let typed = letters(key);
+
     let (distance, name) = known
         .filter(|name| name.len().abs_diff(length) <= distance_max)
         .filter(|name| (letters(name) & !typed).count_ones() as usize <= distance_max)

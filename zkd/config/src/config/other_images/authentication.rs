@@ -96,8 +96,11 @@ impl ImageVariables {
         if !self.is_source_of_users(&config) {
             return Ok((config, Vec::new()));
         }
-        let (mut text, mut values, mut problems) = (String::new(), BTreeMap::new(), Vec::new());
-        for section in SECTIONS.iter().filter(|it| self.is_on(it.switch)) {
+
+        let mut text = String::new();
+        let mut values = BTreeMap::new();
+        let mut problems = Vec::new();
+        for section in SECTIONS.iter().filter(|section| self.is_on(section.switch)) {
             let options = self.options(section);
             let options = options.map_err(|error| problems.extend(error.problems));
             text += section.name;
@@ -109,6 +112,7 @@ impl ImageVariables {
             }
             text += "; };\n";
         }
+
         match problems.is_empty() {
             true => config.with_expanded_jaas(&text, GENERATED_JAAS, &values),
             false => Err(ConfigError { problems }),

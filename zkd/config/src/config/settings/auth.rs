@@ -258,6 +258,7 @@ impl AuthSettings {
             let what = kerberos::login_problem(&login, role)?;
             return Some(format!("section {section} of {file} {what}"));
         }
+
         // Like Apache, take names and passwords from the options of any login module.
         let has_passwords = !self.jaas.users(section).is_empty()
             || self.jaas.username_and_password(section).is_some();
@@ -271,6 +272,7 @@ impl AuthSettings {
                 other.class
             ));
         }
+
         (self.fips_mode == Some(true)).then(|| {
             "fips-mode=true forbids DIGEST-MD5, the SASL mechanism for user names and passwords; \
              set fips-mode=false to allow it"
@@ -324,6 +326,7 @@ pub(in crate::config) fn resolve_and_validate_auth(
     } else {
         "enforce.auth.schemes"
     };
+
     let enabled = config.auth.schemes();
     let mut problems = Vec::new();
     for name in &config.enforced_schemes {
@@ -339,6 +342,7 @@ pub(in crate::config) fn resolve_and_validate_auth(
             }
         }
     }
+
     if problems.is_empty() && config.needs_sasl() && config.auth.jaas_file.is_none() {
         problems.push((source_key, JAAS_MISSING.to_owned()));
     }
@@ -393,6 +397,7 @@ impl Config {
         if let Some(what) = quorum_auth::jaas_problem(&self) {
             return Err(error(what));
         }
+
         let auth = &self.auth;
         let section = &auth.sasl_section;
         let has_provider = auth.schemes().has(Scheme::Sasl);
@@ -418,6 +423,7 @@ impl Config {
             ),
             None => None,
         };
+
         let place = SourceLocation::without_line(file);
         let warnings = warning.map(|what| ConfigWarning { place, what });
         Ok((self, warnings.into_iter().collect()))

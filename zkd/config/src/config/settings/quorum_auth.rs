@@ -77,6 +77,7 @@ pub(in crate::config) fn jaas_problem(config: &Config) -> Option<String> {
     if !config.quorum_auth.enabled || !config.is_distributed() {
         return None;
     }
+
     let what = if auth.jaas_file.is_none() && auth.jaas.sections.is_empty() {
         format!(
             "java.security.auth.login.config is missing: expected the path of a JAAS file with the sections {learner_section} \

@@ -531,17 +531,19 @@ pub(in crate::config) struct TlsFinding {
 pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
     let tls = &config.tls;
     let mut findings = Vec::new();
-    let mut report = |stops, key, what: String| {
+    let mut report = |is_fatal, key, message: String| {
         findings.push(TlsFinding {
             key,
-            is_fatal: stops,
-            message: what,
+            is_fatal,
+            message,
         })
     };
+
     if tls.client_port_address.is_some() && tls.client_port.is_none() {
         let what = "requires secureClientPort".to_owned();
         report(true, "secureClientPortAddress", what);
     }
+
     let for_clients = tls.client_port.is_some() || tls.client_port_unification;
     let for_servers = tls.quorum || tls.port_unification;
     let admin = tls
@@ -575,6 +577,7 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
             };
             report(true, keys.key_store, what);
         }
+
         if has_trust && side.trust_store.location.is_none() {
             let what = "missing: expected the file with the trusted CA certificates";
             let alternative = if side.is_for_clients() {
@@ -588,6 +591,7 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
             };
             report(true, keys.trust_store, format!("{what}{alternative}"));
         }
+
         if has_keys && side.context_supplier.is_some() {
             let what = "zkd cannot load Java classes; remove this key and configure a key store \
                         and a trust store";
@@ -640,6 +644,7 @@ fn validate_algorithms(
         if unsupported.is_empty() {
             continue;
         }
+
         let unsupported = unsupported.join(", ");
         if supported.is_empty() {
             let known = known.join(", ");
