@@ -243,11 +243,13 @@ impl AdminClient {
             }
             Err(error) => to.url.as_ref().ok_or(error)?,
         };
+
         if url.is_https && self.tls.is_none() {
             return Err(AdminError::NeedsTls);
         }
         let stream = self.connect(url);
         let stream = stream.map_err(|error| AdminError::Connect(url.authority(), error))?;
+
         // With HTTP/1.0, the response is not chunked and ends with the connection.
         let head = format!(
             "{} {}/{} HTTP/1.0\r\nHost: {}\r\nAuthorization: {}\r\nContent-Length: 0\r\n\r\n",

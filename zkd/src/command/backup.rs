@@ -40,9 +40,10 @@ pub(crate) fn run_backup(args: &BackupArgs) -> ExitStatus {
         Some(target) => (Some(args.first.as_path()), target),
         None => (None, &args.first),
     };
+
     let copied = DataDirs::find(source).and_then(|from| {
         if storage::log_names(&from.open_read_only())?.is_empty() {
-            if let Some(dir) = source.filter(|it| it.is_dir())
+            if let Some(dir) = source.filter(|path| path.is_dir())
                 && from.logs == from.data
             {
                 return Err(missing_logs_error(dir));
@@ -53,10 +54,12 @@ pub(crate) fn run_backup(args: &BackupArgs) -> ExitStatus {
                 from.logs.display()
             ));
         }
+
         let tree = match args.until.map(Selection::At) {
             Some(point) => SourceArgs::of(source).load_tree(point)?.0,
             None => load_database(&from)?,
         };
+
         let disk = lock_and_mark_incomplete(&DataDirs::from_dir(target))?;
         let name = backup::finish(&disk, &tree, false)?;
         Ok(describe_snapshot(&disk, &name, &tree))

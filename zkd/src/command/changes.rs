@@ -81,12 +81,14 @@ impl<'a> Change<'a> {
             Txn::Delete(t) => return Some(Self::delete(&t.path)),
             _ => return None,
         };
+
         let parent_cversion = match txn {
             Txn::Create(t) => Some(t.parent_cversion),
             Txn::CreateTtl(t) => Some(t.parent_cversion),
             Txn::CreateContainer(t) => Some(t.parent_cversion),
             _ => None,
         };
+
         Some(Self {
             kind,
             path,

@@ -30,6 +30,7 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
     for warning in &parsed.warnings {
         print_stderr(&format!("warning: {warning}"));
     }
+
     let mut errors = Vec::new();
     for difference in config_files::compare_with_running_apache(&parsed) {
         match difference.is_error {
@@ -37,6 +38,7 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
             false => print_stderr(&format!("warning: {}", difference.message)),
         }
     }
+
     let report = zkd::runtime::validate(&parsed.config)?;
     for warning in &report.warnings {
         print_stderr(&format!("warning: {warning}"));

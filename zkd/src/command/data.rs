@@ -74,6 +74,7 @@ fn resolve(action: &DataAction) -> Result<ExitStatus, CommandError> {
     if target.dry_run || status != ExitStatus::Success {
         return Ok(status);
     }
+
     let (verb, place) = match (action, data) {
         (DataAction::Keep { new_ensemble, .. }, Some(data)) => {
             ("kept", data.keep(&disk, *new_ensemble)?)

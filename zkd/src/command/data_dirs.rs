@@ -159,6 +159,7 @@ pub(super) fn resolve_files(
         }
         return Ok((disk, names));
     }
+
     let dir = path.parent().unwrap_or(Path::new(""));
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
         return Err(CommandError::invalid(format!(
@@ -207,6 +208,7 @@ fn describe_writing_process(dir: &Path) -> Option<String> {
         .filter_map(|entry| entry.metadata().ok())
         .map(identity)
         .collect();
+
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let process = process.path();
         // Skip entries that are not processes, and processes of other users.

@@ -195,10 +195,12 @@ fn measure(args: &DuArgs) -> Result<ExitStatus, CommandError> {
     while !totals.open.is_empty() {
         totals.close_subtree();
     }
+
     if totals.total.znodes == 0 {
         let message = format!("{} does not exist", args.path);
         return Err(CommandError::new(ExitStatus::Failure, message));
     }
+
     let unreadable_count = totals.unreadable_count;
     let mut out = znode_text::buffered_stdout();
     if args.json {
@@ -207,6 +209,7 @@ fn measure(args: &DuArgs) -> Result<ExitStatus, CommandError> {
         write_tables(totals, &mut out)?;
     }
     out.flush()?;
+
     if unreadable_count == 0 {
         return Ok(ExitStatus::Success);
     }
@@ -236,26 +239,25 @@ fn add_live_znodes(totals: &mut Totals<'_>, servers: &ConnectString) -> Result<(
 
 fn write_tables(totals: Totals<'_>, out: &mut impl Write) -> io::Result<()> {
     let SubtreeSize { znodes, bytes, .. } = totals.total;
-    let (znodes, bytes) = (counted(znodes, "znode"), counted(bytes, "byte"));
+    let znodes = counted(znodes, "znode");
+    let bytes = counted(bytes, "byte");
     writeln!(out, "{}: {znodes}, {bytes} of data", totals.args.path)?;
+
     writeln!(
         out,
         "\n{:>12}  {:>9}  {:>12}  LARGEST SUBTREES",
         "BYTES", "ZNODES", "MEMORY"
     )?;
-    for (
-        _,
-        path,
-        SubtreeSize {
+    for (_, path, size) in totals.subtrees.into_rows() {
+        let SubtreeSize {
             znodes,
             bytes,
             memory,
-        },
-    ) in totals.subtrees.into_rows()
-    {
+        } = size;
         let path = format::escape_control(&path);
         writeln!(out, "{bytes:>12}  {znodes:>9}  {memory:>12}  {path}")?;
     }
+
     for (unit, title, ranking) in [
         ("BYTES", "LARGEST ZNODES", totals.largest),
         ("CHILDREN", "WIDEST PARENTS", totals.widest),
@@ -284,6 +286,7 @@ fn write_json(totals: Totals<'_>, out: &mut impl Write) -> io::Result<()> {
             json!({"path": path, "znodes": znodes, "bytes": bytes, "memory": memory})
         })
         .collect();
+
     let report = json!({
         "path": totals.args.path,
         "znodes": totals.total.znodes,

@@ -60,6 +60,7 @@ fn end_session(args: &EndSessionArgs) -> Result<(), CommandError> {
     if io::stderr().is_terminal() {
         print_stderr("ending a session takes as long as its timeout, so that its locks stay safe");
     }
+
     let request = AdminRequest {
         method: "POST",
         command: &format!("end_session?session={}", args.session),

@@ -28,10 +28,13 @@ impl Progress {
     pub(super) fn start(step: impl Into<String>, total_count: Option<u64>) -> Self {
         let (stop, stopped) = mpsc::channel::<()>();
         let done_count = Arc::new(AtomicU64::new(0));
-        let (step, counter) = (step.into(), Arc::clone(&done_count));
+        let step = step.into();
+        let counter = Arc::clone(&done_count);
+
         // The command also works without reports, so a failure to start the thread is ignored.
         let _ = thread::Builder::new().spawn(move || {
-            let (mut delay, mut reported) = (FIRST_DELAY, None);
+            let mut delay = FIRST_DELAY;
+            let mut reported = None;
             while stopped.recv_timeout(delay) == Err(RecvTimeoutError::Timeout) {
                 delay = INTERVAL;
                 let done = counter.load(Relaxed);
@@ -46,6 +49,7 @@ impl Progress {
                 });
             }
         });
+
         Self {
             done_count,
             _stop: stop,

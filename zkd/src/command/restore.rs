@@ -107,6 +107,7 @@ impl<'a> RestoreJob<'a> {
             owner.switch_permanently()?;
             return Ok(self.write(&disk, &tree)?);
         };
+
         let tree = load_source(&self.args.from)?;
         self.check_layout()?;
         if self.check_name(&tree)? == IdUse::NeverServed {
@@ -126,6 +127,7 @@ impl<'a> RestoreJob<'a> {
         let Some(name) = &self.args.new_ensemble else {
             return Ok(IdUse::Unused);
         };
+
         let parents = ReadOnlyDisk::new(&self.target.dirs.data, &self.target.dirs.logs);
         let dirs = self.dirs(self.read_only_disk(), parents);
         let use_of = |name: &str| restore::find_id_use(&dirs, &restored_ensemble_id(tree, name));
@@ -133,10 +135,11 @@ impl<'a> RestoreJob<'a> {
         if id_use != IdUse::MayHaveServed {
             return Ok(id_use);
         }
+
         // A counter could suggest the name of a restore that this server has missed.
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let mut names = (now_s..).map(|seconds| format!("restore-{seconds}"));
-        let free_name = names.find(|it| use_of(it) != IdUse::MayHaveServed);
+        let free_name = names.find(|name| use_of(name) != IdUse::MayHaveServed);
         Err(CommandError::invalid(format!(
             "{}: this backup was already restored under this name. Servers with data from that \
              restore would have the same ensemble id, {}, and could join. Choose a new NAME, \
@@ -164,21 +167,20 @@ impl<'a> RestoreJob<'a> {
                 self.target.dirs.data.display()
             )));
         }
+
         let dirs = self.version_dirs();
         let mut entries = dirs.iter().flat_map(fs::read_dir).flatten().flatten();
-        let subdirectory = entries.find(|it| {
-            it.path().is_dir()
-                && !it
-                    .file_name()
-                    .to_string_lossy()
-                    .starts_with(SET_ASIDE_PREFIX)
+        let subdirectory = entries.find(|entry| {
+            let name = entry.file_name();
+            entry.path().is_dir() && !name.to_string_lossy().starts_with(SET_ASIDE_PREFIX)
         });
-        subdirectory.map_or(Ok(()), |it| {
-            Err(CommandError::invalid(format!(
+        if let Some(subdirectory) = subdirectory {
+            return Err(CommandError::invalid(format!(
                 "{}: this directory is not part of a database; move it away first",
-                it.path().display()
-            )))
-        })
+                subdirectory.path().display()
+            )));
+        }
+        Ok(())
     }
 
     /// Makes root continue as the owner of the data, and rejects directories that this user cannot
@@ -308,6 +310,7 @@ fn check_source(source: &Path) -> Result<(), CommandError> {
     if !metadata.is_dir() || !storage::log_names(&from.open_read_only())?.is_empty() {
         return Ok(());
     }
+
     match backup::classify(&from.open_read_only())? {
         SnapshotOnlyDirKind::Backup => Ok(()),
         SnapshotOnlyDirKind::Unmarked if !from.data.join("myid").exists() => {

@@ -77,14 +77,15 @@ impl SecurityArgs {
         };
         let settings = options.load_settings(&env_var);
         let settings = settings.map_err(|error| CommandError::invalid(error.to_string()))?;
-        let caller = settings.secure.then(|| {
-            let caller = TlsClient::from_settings(&settings.tls, self.key.as_deref());
+
+        let tls = settings.secure.then(|| {
+            let tls = TlsClient::from_settings(&settings.tls, self.key.as_deref());
             // Name the option that the user typed, not the property.
-            caller.map_err(|what| self.replace_keys_with_options(what))
+            tls.map_err(|what| self.replace_keys_with_options(what))
         });
         let kerberos = load_kerberos(&settings)?;
         Ok(ClientSecurity {
-            tls: caller.transpose().map_err(CommandError::invalid)?,
+            tls: tls.transpose().map_err(CommandError::invalid)?,
             login: if kerberos.is_some() {
                 None
             } else {

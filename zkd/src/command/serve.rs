@@ -80,6 +80,7 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
             return ExitStatus::InvalidInput;
         }
     };
+
     #[cfg(feature = "planted")]
     if let Ok(name) = std::env::var("ZKD_PLANTED")
         && let Err(error) = zkd::planted::plant(&name)
@@ -93,9 +94,10 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
         "this is a test build with planted bugs, which ZKD_PLANTED enables; do not use it in \
          production"
     );
+
     let file = args.file.as_deref();
     let parsed = match config_files::load(file, LoadMode::Start, &config_files::env_var) {
-        Ok(reading) => reading,
+        Ok(parsed) => parsed,
         Err(error) => {
             for problem in error.to_string().lines() {
                 log.report_fatal(problem);
@@ -106,10 +108,12 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
     for warning in parsed.warnings {
         tracing::warn!("{warning}");
     }
+
     if let Err(failure) = DataDirs::from_config(&parsed.config).ensure_no_apache_server() {
         log.report_fatal(&failure.problems);
         return ExitStatus::UnusableData;
     }
+
     let options = ServeOptions {
         events: args.events.clone(),
     };

@@ -138,11 +138,13 @@ fn show_text(read: &SalvagedSnapshot, with_data: bool, out: &mut dyn Write) -> i
             writeln!(out, "  dataLength = {length}")?;
         }
     }
+
     writeln!(out, "----\nSession Details (sid, timeout, ephemeralCount):")?;
     for (session, timeout_ms) in tree.sessions() {
         let count = tree.ephemerals(*session).count();
         writeln!(out, "{session}, {timeout_ms}, {count}")?;
     }
+
     if let Some((zxid, digest)) = read.digest {
         writeln!(out, "Target zxid digest is: {:x}, {digest}", zxid.0)?;
     }
@@ -168,6 +170,7 @@ fn show_json(tree: &DataTree, out: &mut dyn Write) -> io::Result<()> {
         });
         writeln!(out, "{line}")?;
     }
+
     for (session, timeout_ms) in tree.sessions() {
         let ephemerals: Vec<_> = tree.ephemerals(*session).collect();
         let line = json!({"session": session.to_string(), "timeout": timeout_ms, "ephemerals": ephemerals});
@@ -215,7 +218,9 @@ fn verify_one(
         }
         read => read?,
     };
-    let (znodes, sessions) = (tree.node_count(), tree.sessions().len());
+
+    let znodes = tree.node_count();
+    let sessions = tree.sessions().len();
     let zxid = tree.last_processed_zxid();
     let until = digest.map(|(until, _)| until).filter(|until| *until > zxid);
     if as_json {
@@ -233,6 +238,7 @@ fn verify_one(
         writeln!(out, "{line}")?;
         return Ok(damage.is_none());
     }
+
     if let Some((offset, what)) = damage {
         writeln!(
             out,
@@ -240,6 +246,7 @@ fn verify_one(
         )?;
         return Ok(false);
     }
+
     write!(out, "{name}: intact, {znodes} znodes, {sessions} sessions")?;
     if let Some(until) = until {
         write!(
@@ -254,11 +261,10 @@ fn verify_one(
 fn diff(args: &DiffArgs) -> Result<ExitStatus, CommandError> {
     let (left, left_status) = load_newest(&args.left)?;
     let (right, right_status) = load_newest(&args.right)?;
+
     let mut out = BufWriter::new(io::stdout().lock());
-    let (mut left_nodes, mut right_nodes) = (
-        left.tree.znodes().peekable(),
-        right.tree.znodes().peekable(),
-    );
+    let mut left_nodes = left.tree.znodes().peekable();
+    let mut right_nodes = right.tree.znodes().peekable();
     let mut differ = false;
     loop {
         let order = match (left_nodes.peek(), right_nodes.peek()) {
@@ -279,6 +285,7 @@ fn diff(args: &DiffArgs) -> Result<ExitStatus, CommandError> {
         let Some(path) = path.filter(|_| sign != '!' || !fields.is_empty()) else {
             continue;
         };
+
         differ = true;
         if args.json {
             let side = match sign {
@@ -301,6 +308,7 @@ fn diff(args: &DiffArgs) -> Result<ExitStatus, CommandError> {
         }
     }
     out.flush()?;
+
     Ok(match (left_status, right_status) {
         (ExitStatus::Success, ExitStatus::Success) if differ => ExitStatus::Failure,
         (ExitStatus::Success, status) | (status, _) => status,

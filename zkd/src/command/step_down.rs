@@ -62,6 +62,7 @@ fn step_down(args: &StepDownArgs) -> Result<String, CommandError> {
              member",
         ));
     }
+
     let dir = config.data_dir.join(VERSION_DIR);
     let server = find_server_pid(&dir).ok_or_else(|| {
         CommandError::invalid(format!(
@@ -70,6 +71,7 @@ fn step_down(args: &StepDownArgs) -> Result<String, CommandError> {
             dir.display()
         ))
     })?;
+
     if let Ok(mode) = query_mode(&config, args.timeout)
         && mode != "leader"
     {
@@ -79,6 +81,7 @@ fn step_down(args: &StepDownArgs) -> Result<String, CommandError> {
     }
     kill(server, Signal::SIGUSR1)
         .map_err(|error| CommandError::invalid(format!("process {server}: {error}")))?;
+
     let deadline = Instant::now() + args.timeout;
     loop {
         std::thread::sleep(POLL_INTERVAL);

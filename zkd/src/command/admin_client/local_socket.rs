@@ -26,6 +26,7 @@ pub(super) fn connect(local_socket_addresses: &[(String, u16)]) -> Result<UnixSt
         .first()
         .map(|(host, _)| bracket_host(host));
     let mut error = AdminError::NoSocket(host.unwrap_or_default());
+
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     let table = String::from_utf8_lossy(&table);
     // The path is the last column, and the only one with a slash.
@@ -33,10 +34,11 @@ pub(super) fn connect(local_socket_addresses: &[(String, u16)]) -> Result<UnixSt
         .lines()
         .filter_map(|line| Some(&line[line.find(" /").or(line.find(" @"))? + 1..]));
     let paths: BTreeSet<&str> = paths.collect();
+
     for name in local_socket_addresses.iter().flat_map(socket_names) {
         let has_name = |path: &&&str| {
             path.strip_suffix(&name)
-                .is_some_and(|it| it.ends_with(['/', '@']))
+                .is_some_and(|prefix| prefix.ends_with(['/', '@']))
         };
         for path in paths.iter().filter(has_name) {
             let path = (*path).to_owned();
@@ -47,6 +49,7 @@ pub(super) fn connect(local_socket_addresses: &[(String, u16)]) -> Result<UnixSt
                     continue;
                 }
             };
+
             let peer = getsockopt(&stream, sockopt::PeerCredentials);
             let uid = peer.map_err(io::Error::from)?.uid();
             if uid == 0 || uid == nix::unistd::geteuid().as_raw() || owns_client_port(uid, &name) {

@@ -202,6 +202,7 @@ impl Connection {
                 batch_bytes <= READ_BYTES_MAX
             });
             let batch = &requests[..fitting.count().max(1)];
+
             let received = self.session.request_all(batch)?;
             if received.len() < batch.len() {
                 attempts_left -= 1;
@@ -209,6 +210,7 @@ impl Connection {
                     return Err(ConnectionError::Lost);
                 }
             }
+
             requests = &requests[received.len()..];
             responses.extend(received);
         }
@@ -228,13 +230,15 @@ impl Connection {
         roots: Vec<String>,
         on_batch: impl Fn(usize),
     ) -> Result<Vec<(String, Option<Stat>)>, ConnectionError> {
-        let (mut pending, mut found) = (roots, Vec::new());
+        let mut pending = roots;
+        let mut found = Vec::new();
         while !pending.is_empty() {
             let paths = pending.split_off(pending.len().saturating_sub(BATCH_ZNODES));
             let requests: Vec<_> = (paths.iter())
                 .map(|path| read_request(OpCode::GetChildren2, path))
                 .collect();
             on_batch(paths.len());
+
             for (path, response) in paths.into_iter().zip(self.read_all(&requests)?) {
                 match Lookup::<ChildrenStatResponse>::new(&response, &path)? {
                     Lookup::Found(ChildrenStatResponse { children, stat }) => {
@@ -247,6 +251,7 @@ impl Connection {
                 }
             }
         }
+
         found.sort_unstable_by(|a, b| walk::compare_paths(&a.0, &b.0));
         Ok(found)
     }

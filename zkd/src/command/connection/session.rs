@@ -132,6 +132,7 @@ impl Session {
         if let Some(login) = &options.security.login {
             client.set_sasl_login(login.clone());
         }
+
         let shared = Arc::new(SharedSession {
             state: Mutex::new(SessionInner {
                 client,
@@ -148,6 +149,7 @@ impl Session {
             options: options.clone(),
             on_event,
         });
+
         let background = Arc::clone(&shared);
         thread::spawn(move || background.run_connection_loop());
         Self { shared }
@@ -386,6 +388,7 @@ impl SharedSession {
                 Ok(stream) => self.run_connection(stream, host),
                 Err(error) => Some(error.to_string()),
             };
+
             let mut state = self.state.lock();
             if matches!(
                 state.status,
@@ -396,6 +399,7 @@ impl SharedSession {
             let Some(failure) = failure else {
                 continue; // a session was established, so try the next server without delay
             };
+
             state.consecutive_failures += 1;
             state.last_error = format!("{host}:{port}: {failure}");
             let tried_all = state
@@ -416,6 +420,7 @@ impl SharedSession {
                 Err(reason) => return Some(reason),
             }
         }
+
         let mut reader = match stream.try_clone() {
             Ok(reader) => reader,
             Err(error) => return Some(error.to_string()),
@@ -429,7 +434,9 @@ impl SharedSession {
             state.client.on_connected();
             state.flush();
         }
+
         let close_reason = self.read_loop(&mut reader);
+
         let mut state = self.state.lock();
         let had_session = state.status != SessionStatus::Connecting;
         state.disconnect();
@@ -444,6 +451,7 @@ impl SharedSession {
                 self.emit_state("Disconnected");
             }
         }
+
         self.process_events(&mut state);
         let is_expired = std::mem::take(&mut state.is_expired);
         (!had_session && !is_expired).then_some(close_reason)
@@ -466,6 +474,7 @@ impl SharedSession {
                 };
                 (wait, timeout)
             };
+
             let wait = wait.max(Duration::from_millis(1));
             let count = match reader.read_within(wait, &mut buffer) {
                 Ok(0) if reader.is_secure() => {
@@ -480,6 +489,7 @@ impl SharedSession {
                 Err(error) if is_timeout(&error) => 0,
                 Err(error) => return error.to_string(),
             };
+
             let mut state = self.state.lock();
             if count > 0 {
                 last_received = Instant::now();
@@ -490,6 +500,7 @@ impl SharedSession {
             } else if last_received.elapsed() >= timeout * 2 / 3 {
                 return "timed out waiting for a response".to_owned();
             }
+
             if state.client.is_attached() && state.last_sent.elapsed() >= timeout / 3 {
                 state.client.ping();
             }
@@ -504,14 +515,13 @@ impl SharedSession {
                 ClientEvent::Attached { .. } if state.status == SessionStatus::Closed => {}
                 ClientEvent::Attached { read_only, .. } => {
                     state.consecutive_failures = 0;
-                    (state.status, _) = if read_only {
-                        (
-                            SessionStatus::ConnectedReadOnly,
-                            self.emit_state("ConnectedReadOnly"),
-                        )
+                    if read_only {
+                        self.emit_state("ConnectedReadOnly");
+                        state.status = SessionStatus::ConnectedReadOnly;
                     } else {
-                        (SessionStatus::Connected, self.emit_state("SyncConnected"))
-                    };
+                        self.emit_state("SyncConnected");
+                        state.status = SessionStatus::Connected;
+                    }
                 }
                 ClientEvent::Expired => {
                     state.is_expired = true;

@@ -33,6 +33,7 @@ impl Transport {
             };
             stream.set_nodelay(true)?;
             stream.set_write_timeout(Some(timeout))?;
+
             let Some(connector) = tls else {
                 return Ok(Self::Plain(stream));
             };

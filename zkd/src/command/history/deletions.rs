@@ -153,7 +153,9 @@ impl<'a> DeleteTracker<'a> {
         if !walk::is_within(change.path, self.root) {
             return;
         }
-        let (session, stamp) = (txn.header.client_id, Stamp::from(&txn.header));
+
+        let session = txn.header.client_id;
+        let stamp = Stamp::from(&txn.header);
         if change.kind == ChangeKind::Delete {
             self.totals.growth -= 1;
             if session != SessionId::NONE && !matches!(txn.txn, Txn::CloseSession(_)) {
@@ -161,6 +163,7 @@ impl<'a> DeleteTracker<'a> {
             }
             return;
         }
+
         self.totals.write_count += 1;
         let activity = self.sessions.entry(session).or_default();
         self.finished.extend(activity.take_series());
@@ -170,7 +173,8 @@ impl<'a> DeleteTracker<'a> {
             self.totals.growth += 1;
             activity.created_path.push_str(change.path);
             if change.path == self.root {
-                (self.attempts_since, self.logs_start) = (stamp.zxid, None);
+                self.attempts_since = stamp.zxid;
+                self.logs_start = None;
             }
         }
     }
@@ -183,6 +187,7 @@ impl<'a> DeleteTracker<'a> {
         if activity.series.is_some_and(has_ended) {
             self.finished.extend(activity.take_series());
         }
+
         let depth = path.matches('/').count();
         let recent_start = (self.logs_start).filter(|start| elapsed_ms(*start) <= RETRY_WINDOW_MS);
         let series = activity.series.get_or_insert(DeleteSeries {
@@ -200,10 +205,13 @@ impl<'a> DeleteTracker<'a> {
             deletes_root: false,
             is_recursive: false,
         });
+
         series.is_recursive |= series.count > 0 && depth < activity.last_depth;
         series.deletes_root = path == self.root;
-        (series.last, series.after) = (stamp, self.totals);
+        series.last = stamp;
+        series.after = self.totals;
         series.count += 1;
+
         activity.is_own_znode = activity.created_path == path;
         activity.created_path.clear();
         activity.last_depth = depth;
@@ -227,7 +235,8 @@ impl RestorePoint {
     /// result of [`DeleteTracker::finish`].
     pub(super) fn new(series: DeleteSeries, all: &[DeleteSeries]) -> Self {
         let preceding = &all[..all.partition_point(|s| s.first.zxid < series.first.zxid)];
-        let (mut start, mut attempts) = (series, Vec::new());
+        let mut start = series;
+        let mut attempts = Vec::new();
         for own in preceding
             .iter()
             .rev()
@@ -239,6 +248,7 @@ impl RestorePoint {
             start = *own;
             attempts.push(start);
         }
+
         let before = start.first.zxid;
         let earlier = &preceding[..preceding.partition_point(|s| s.first.zxid < before)];
         Self {
@@ -274,7 +284,8 @@ pub(in crate::command) fn report_omissions(
     let total_count = timeline.txn_count(Zxid::ZERO, timeline.end());
     let progress = Progress::start("searching for later writes", Some(total_count));
     let mut tracker = DeleteTracker::new(root);
-    let (mut later_count, mut later) = (0_u64, Vec::new());
+    let mut later_count = 0_u64;
+    let mut later = Vec::new();
     timeline.read_txns(Zxid::ZERO, timeline.end(), |record| {
         progress.add(1);
         let txn = timeline::decode(record)?;
@@ -286,8 +297,9 @@ pub(in crate::command) fn report_omissions(
             {
                 later_count += 1;
                 if later_count <= WRITES_SHOWN {
-                    let (stamp, path) = (Stamp::from(&txn.header), change.path);
-                    let (name, path) = (change.kind.name(), format::escape_control(path));
+                    let stamp = Stamp::from(&txn.header);
+                    let name = change.kind.name();
+                    let path = format::escape_control(change.path);
                     later.push(format!("\n  {stamp} {name} {path}"));
                 }
             }
@@ -295,6 +307,7 @@ pub(in crate::command) fn report_omissions(
         })
     })?;
     drop(progress);
+
     if later_count > 0 {
         print_stderr(&format!(
             "note: this point lacks {} in {root}. `zkd history -R` lists all; the first are:{}",
@@ -302,6 +315,7 @@ pub(in crate::command) fn report_omissions(
             later.concat()
         ));
     }
+
     let is_in_progress = |s: &DeleteSeries| (s.first.zxid..s.last.zxid).contains(&position.zxid);
     let in_progress = tracker.finish().into_iter().filter(is_in_progress);
     if let Some(series) = in_progress.max_by_key(DeleteSeries::severity) {

@@ -160,6 +160,7 @@ fn list_changes(args: &HistoryArgs) -> Result<ExitStatus, CommandError> {
         previous: None,
         has_reported_unlisted: false,
     };
+
     let progress = Progress::start("reading transactions", Some(total_count));
     let mut previous_end = None;
     for segment in timeline.segments() {
@@ -167,6 +168,7 @@ fn list_changes(args: &HistoryArgs) -> Result<ExitStatus, CommandError> {
         previous_end = Some(segment.end());
     }
     drop(progress);
+
     let Listing {
         mut printer,
         mut involved,
@@ -178,11 +180,13 @@ fn list_changes(args: &HistoryArgs) -> Result<ExitStatus, CommandError> {
         args.check_coverage(&timeline)?;
         printer.notice(&Notice::NoChanges)?;
     }
+
     if let Some(session) = args.session {
         involved.entry(session).or_default();
     }
     sessions::report(&timeline, args, involved, &deletes.finish(), &mut printer)?;
     printer.flush()?;
+
     Ok(if timeline.has_corruption() {
         ExitStatus::UnusableData
     } else {
@@ -215,6 +219,7 @@ impl<W: Write> Listing<'_, W> {
             let before = segment.start();
             self.printer.notice(&Notice::Gap { after, before })?;
         }
+
         let mut replica = Replica::new(timeline, segment);
         let start = match previous_end {
             Some(_) => LogsStart::Gap,
@@ -231,6 +236,7 @@ impl<W: Write> Listing<'_, W> {
         } else {
             self.printer.notice(&Notice::NoLogs(segment.end()))?;
         }
+
         self.list_unlogged_value(&replica, segment, previous_end)?;
         timeline.read_txns(segment.start(), segment.end(), |record| {
             let txn = timeline::decode(record)?;
@@ -241,6 +247,7 @@ impl<W: Write> Listing<'_, W> {
             progress.add(1);
             Ok(())
         })?;
+
         if let Some(notice) = replica.finish() {
             self.printer.notice(&notice)?;
         }
@@ -275,13 +282,15 @@ impl<W: Write> Listing<'_, W> {
     }
 
     fn list_txn(&mut self, txn: &TxnRecord, replica: &Replica<'_>) -> Result<(), CommandError> {
-        let (header, stamp) = (&txn.header, Stamp::from(&txn.header));
+        let header = &txn.header;
+        let stamp = Stamp::from(header);
         if let Some(earlier) = self.previous.replace(stamp)
             && stamp.time < earlier.time
         {
             let later = stamp;
             self.printer.notice(&Notice::Clock { earlier, later })?;
         }
+
         changes::for_each(&txn.txn, header.zxid, |change| self.list(txn, &change))?;
         let Txn::CloseSession(close) = &txn.txn else {
             return Ok(());

@@ -203,10 +203,13 @@ impl<W: Write> Printer<W> {
     }
 
     pub(super) fn change(&mut self, txn: &TxnRecord, change: &Change<'_>) -> io::Result<()> {
-        let (header, kind) = (&txn.header, change.kind);
+        let header = &txn.header;
+        let kind = change.kind;
         let has_data = matches!(kind, ChangeKind::Create | ChangeKind::SetData);
         let has_acl = matches!(kind, ChangeKind::Create | ChangeKind::SetAcl);
-        let (session, cause) = (header.client_id.to_string(), cause(txn));
+        let session = header.client_id.to_string();
+        let cause = cause(txn);
+
         if self.as_json {
             let line = ChangeLine {
                 kind: kind.name(),
@@ -223,9 +226,11 @@ impl<W: Write> Printer<W> {
             };
             return znode_text::write_json_line(&mut self.out, &line);
         }
+
         let is_server = header.client_id == SessionId::NONE;
         let actor = if is_server { "server" } else { &session };
         self.start_row(header.into(), actor, kind.name(), change.path)?;
+
         let out = &mut self.out;
         if has_data {
             let data = DataPreview::new(change.data, self.shows_all_data);

@@ -95,6 +95,7 @@ pub(super) fn report(
     let mut summaries: Vec<_> = ids
         .map(|(id, _)| (*id, SessionSummary::default()))
         .collect();
+
     let total_count = timeline.txn_count(Zxid::ZERO, timeline.end());
     let progress = Progress::start("searching transactions", Some(total_count));
     for segment in timeline.segments() {
@@ -108,6 +109,7 @@ pub(super) fn report(
         })?;
     }
     drop(progress);
+
     for ((id, summary), (_, involvement)) in summaries.iter().zip(&ranked) {
         let point = (involvement.series).map(|series| RestorePoint::new(series, all_series));
         let mut text = summary.text(*id);
@@ -119,6 +121,7 @@ pub(super) fn report(
         }
         printer.either(&text, &object)?;
     }
+
     let omitted_count = ranked.len() - summaries.len();
     let mut text = String::from("\n");
     if omitted_count > 0 {
@@ -189,10 +192,12 @@ impl SessionSummary {
             Some((stamp, false)) => format!("  ended:    {stamp}, expired or ended by a server"),
             None => "  ended:    not in these logs".to_owned(),
         });
+
         let counts = self.counts_by_operation.iter();
         let mut writes: Vec<_> = counts.map(|(name, n)| format!("{n} {name}")).collect();
         writes.push(format!("{} rejected", self.rejected_count));
         lines.push(format!("  writes:   {}", writes.join(", ")));
+
         let subtrees: Vec<_> = (self.busiest_subtrees().iter())
             .map(|(path, count)| format!("{} ({count})", format::escape_control(path)))
             .collect();
@@ -224,9 +229,11 @@ impl SessionSummary {
 /// Describes a series, the point that undoes it, and what the tree at that point lacks.
 fn restore_text(point: &RestorePoint, root: &str) -> String {
     let DeleteSeries { first, last, .. } = point.series;
-    let (count, before) = (counted(point.series.count, "znode"), point.before);
+    let count = counted(point.series.count, "znode");
+    let before = point.before;
     let root = format::escape_control(root);
     let indented = |text: String| format!("            {text}");
+
     let mut lines = vec![format!(
         "  deleted:  {count} in {root}, from {first} to {last}"
     )];
@@ -235,6 +242,7 @@ fn restore_text(point: &RestorePoint, root: &str) -> String {
     lines.push(indented(format!(
         "to get them back, use `zkd tree restore` with --before {before}"
     )));
+
     if point.earlier_delete_count > 0 {
         let znodes = counted(point.earlier_delete_count, "znode");
         lines.push(format!(

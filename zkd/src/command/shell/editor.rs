@@ -114,6 +114,7 @@ impl Terminal {
         let history = MemHistory::with_config(&config);
         let mut editor = Editor::with_history(config, history)?;
         editor.set_helper(Some(ShellCompleter::default()));
+
         let mut printer = editor.create_external_printer()?;
         // Queue the events: the editor prints nothing while it completes a path, and completion
         // needs the connection thread to keep running.
@@ -125,6 +126,7 @@ impl Terminal {
                 }
             }
         });
+
         let on_event: EventCallback = Arc::new(move |notice| {
             if let Some(text) = show(&notice) {
                 // The receiver is gone when the shell exits.

@@ -101,6 +101,7 @@ pub(crate) fn normalize_options(args: impl IntoIterator<Item = OsString>) -> Vec
     if args.get(1).is_none_or(|command| command != "cli") {
         return args;
     }
+
     let options = ShellArgs::augment_args(clap::Command::new("cli"));
     let mut is_value = false;
     for arg in args.iter_mut().skip(2) {
@@ -110,6 +111,7 @@ pub(crate) fn normalize_options(args: impl IntoIterator<Item = OsString>) -> Vec
         let Some(word) = arg.to_str().filter(|word| word.starts_with('-')) else {
             break;
         };
+
         let name = word.trim_start_matches('-');
         let mut known = options.get_opts();
         let option = known.find(|option| option.get_long() == Some(name));
@@ -117,6 +119,7 @@ pub(crate) fn normalize_options(args: impl IntoIterator<Item = OsString>) -> Vec
         if option.is_none() || word.starts_with("--") {
             continue;
         }
+
         let mut long = OsString::from("-");
         long.push(&*arg);
         *arg = long;
@@ -137,6 +140,7 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
         Ok(access) => access,
         Err(error) => return error.report(),
     };
+
     let is_interactive =
         args.command.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal();
     let prints_watches = Arc::new(AtomicBool::new(true));
@@ -159,6 +163,7 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
     if is_interactive {
         return shell.run_interactive();
     }
+
     shell.on_event = Arc::new(move |notice| {
         // Omit connection state events, which would mix with the results on stdout.
         if notice.state == "Expired" {
@@ -167,10 +172,12 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
             let _ = io::stdout().write_all(notice.text().as_bytes());
         }
     });
+
     if !args.command.is_empty() {
         shell.run(&args.command);
         return shell.finish();
     }
+
     for line in io::stdin().lock().lines() {
         match line {
             Ok(line) => shell.run_line(&line),
@@ -234,6 +241,7 @@ impl Shell {
                 return ExitStatus::Failure;
             }
         };
+
         print_stderr(&format!(
             "Connecting to {}; type help for a list of commands",
             escape_control(&self.connect_string)
@@ -241,11 +249,12 @@ impl Shell {
         if let Err(error) = self.session_or_open().wait_connected() {
             print_stderr(&ShellError::from(error).message);
         }
+
         while !self.should_quit {
             let status = self
                 .session
                 .as_ref()
-                .map_or("CLOSED", |link| link.status_name());
+                .map_or("CLOSED", |session| session.status_name());
             let prompt = format!(
                 "[zk: {}({status}) {}] ",
                 self.connect_string,

@@ -45,6 +45,7 @@ pub(super) fn set(requests: TypedRequests<'_>, set: &SetQuota) -> ShellResult {
     if !requests.has_node(&resolve_path(requests, path)?)? {
         return Err(ShellError::new(format!("{path} does not exist.")));
     }
+
     // Nested quotas are not tracked, so reject a quota on an ancestor or a descendant.
     let mut above = parent(&quota_node);
     while let Some(node) = above.filter(|node| *node != QUOTA) {
@@ -62,11 +63,14 @@ pub(super) fn set(requests: TypedRequests<'_>, set: &SetQuota) -> ShellResult {
             "{path} has a child {other} which has a quota"
         )));
     }
+
     for (at, _) in quota_node.match_indices('/').skip(3) {
         requests.create_if_missing(&quota_node[..at], None)?;
     }
     requests.create_if_missing(&quota_node, None)?;
-    let (limits_path, stats_path) = (join(&quota_node, LIMITS), join(&quota_node, STATS));
+
+    let limits_path = join(&quota_node, LIMITS);
+    let stats_path = join(&quota_node, STATS);
     let is_new = !requests.has_node(&limits_path)?;
     let mut limits = QuotaValues::NONE;
     if !is_new {
@@ -81,12 +85,14 @@ pub(super) fn set(requests: TypedRequests<'_>, set: &SetQuota) -> ShellResult {
     for (field, wanted) in fields {
         *field = wanted.unwrap_or(*field);
     }
+
     if is_new {
         requests.create_if_missing(&limits_path, Some(&limits_text(&limits)))?;
         requests.create_if_missing(&stats_path, Some("count=0,bytes=0"))?;
     } else {
         requests.set(&limits_path, limits_text(&limits), -1)?;
     }
+
     let used = QuotaValues::parse(&requests.get(&stats_path, false)?.data.unwrap_or_default());
     for (name, used, limits) in [
         ("count", used.count, [limits.count, limits.count_hard]),
@@ -141,6 +147,7 @@ pub(super) fn delete(requests: TypedRequests<'_>, args: &DelQuota) -> ShellResul
             args.path
         )));
     }
+
     let mut limits =
         QuotaValues::parse(&requests.get(&limits_path, false)?.data.unwrap_or_default());
     let fields = [
@@ -161,9 +168,11 @@ pub(super) fn delete(requests: TypedRequests<'_>, args: &DelQuota) -> ShellResul
             .set(&limits_path, limits_text(&limits), -1)
             .map(drop);
     }
+
     for name in requests.children_or_empty(&quota_node, false)? {
         requests.delete(&join(&quota_node, &name), -1)?;
     }
+
     // Also delete the ancestors that are now empty.
     let mut empty = Some(quota_node.as_str());
     while let Some(node) = empty.filter(|node| *node != QUOTA) {

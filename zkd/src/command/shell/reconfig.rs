@@ -62,18 +62,20 @@ pub(super) fn change(
         let members = members.map_err(|error| ShellError::usage(error.to_string()))?;
         new_members = Some(members.member_lines().trim_end().replace('\n', ","));
     }
+
     let request = ReconfigRequest {
         joining: lower(&args.add),
         leaving: lower(&args.remove),
         new_members,
         config_id: args.version.unwrap_or(-1),
     };
-    let answer = requests.send(OpCode::Reconfig, "", None, &|out| request.encode(out))?;
-    let answer: DataResponse = answer.read()?;
+    let response = requests.send(OpCode::Reconfig, "", None, &|out| request.encode(out))?;
+    let response: DataResponse = response.read()?;
+
     out.write_unescaped("Committed new configuration:\n")?;
-    out.write_znode_data(&answer.data.unwrap_or_default())?;
+    out.write_znode_data(&response.data.unwrap_or_default())?;
     if args.stat {
-        out.stat(&answer.stat)?;
+        out.stat(&response.stat)?;
     }
     Ok(())
 }

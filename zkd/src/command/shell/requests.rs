@@ -164,6 +164,7 @@ impl TypedRequests<'_> {
             }
             MultiHeader::END.encode(out);
         })?;
+
         let mut reader = Reader::new(&response.body);
         for path in paths {
             if reader.is_empty() {
@@ -180,6 +181,7 @@ impl TypedRequests<'_> {
                 err => return Err(ShellError::from_code(err, &self.session.user_path(path))),
             }
         }
+
         match response.err {
             0 => Ok(true),
             err => Err(ShellError::from_code(err, &self.session.user_path(first))),

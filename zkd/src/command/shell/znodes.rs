@@ -44,6 +44,7 @@ fn invalid_path_message(path: &str) -> Option<String> {
     if names.ends_with('/') {
         return Some("Path must not end with / character".to_owned());
     }
+
     let mut at = 1;
     let mut reason = "invalid character".to_owned();
     for name in names.split('/') {
@@ -82,10 +83,13 @@ pub(super) fn ls(requests: TypedRequests<'_>, out: &mut Output, ls: &Ls) -> Shel
         }
         return Ok(());
     }
+
     requests.get(&path, watch)?;
     out.write_escaped_line(&requests.session.user_path(&path))?;
+
     // List all children of a znode before descending into the first one.
-    let (mut stack, mut errors) = (vec![path], Vec::new());
+    let mut stack = vec![path];
+    let mut errors = Vec::new();
     while let Some(parent) = stack.pop() {
         let children = match requests.children_or_empty(&parent, watch) {
             Err(error) if error.status == ExitStatus::Failure => {
@@ -100,6 +104,7 @@ pub(super) fn ls(requests: TypedRequests<'_>, out: &mut Output, ls: &Ls) -> Shel
         }
         stack.extend(children.into_iter().rev());
     }
+
     if errors.is_empty() {
         Ok(())
     } else {
@@ -149,6 +154,7 @@ pub(super) fn create(
         None if create.sequential && create.path == "/" => requests.session.server_path("") + "/",
         None => resolve_path(requests, &create.path)?,
     };
+
     let text = create.data.as_deref();
     let data = text
         .map(|text| parse_data(text, create.base64))
@@ -163,6 +169,7 @@ pub(super) fn create(
             "ttl must be positive and cannot be larger than: {TTL_MAX}"
         )));
     }
+
     let (op, flags) = match (create.ttl, create.sequential) {
         (Some(_), false) => (OpCode::CreateTtl, 5),
         (Some(_), true) => (OpCode::CreateTtl, 6),
@@ -172,8 +179,11 @@ pub(super) fn create(
             (OpCode::Create, flags)
         }
     };
+
     let response = requests.send(op, &path, None, &|out| {
-        let (path, data, acl) = (path.clone(), data.clone(), Some(acl.clone()));
+        let path = path.clone();
+        let data = data.clone();
+        let acl = Some(acl.clone());
         if op == OpCode::CreateTtl {
             CreateTtlRequest {
                 path,
@@ -193,6 +203,7 @@ pub(super) fn create(
             .encode(out);
         }
     })?;
+
     let created: PathResponse = response.read()?;
     let created = created.path.unwrap_or_default();
     Ok(out.write_escaped_line(&format!("Created {}", requests.session.user_path(&created)))?)
@@ -214,6 +225,7 @@ pub(super) fn delete_all(requests: TypedRequests<'_>, args: &DeleteAll) -> Shell
             "cannot delete the root; specify a path below it",
         ));
     }
+
     let mut all = vec![top];
     let mut at = 0;
     while let Some(parent) = all.get(at).cloned() {
@@ -225,6 +237,7 @@ pub(super) fn delete_all(requests: TypedRequests<'_>, args: &DeleteAll) -> Shell
         all.extend(children.iter().map(|name| join(&parent, name)));
         at += 1;
     }
+
     // Delete children before their parents.
     all.reverse();
     for batch in all.chunks(args.batch.max(1)) {
@@ -284,6 +297,7 @@ fn parse_acl(text: &str) -> Result<Vec<Acl>, ShellError> {
         });
         let (scheme, id, letters) =
             parts.ok_or_else(|| format!("{text} does not have the form scheme:id:perm"))?;
+
         let mut entry = Acl {
             perms: 0,
             id: Id::new(scheme, id),
@@ -304,6 +318,7 @@ fn parse_acl(text: &str) -> Result<Vec<Acl>, ShellError> {
         }
         Ok(entry)
     };
+
     let acl: Result<Vec<Acl>, String> = split_acl_entries(text)
         .iter()
         .map(|text| entry(text))
@@ -354,10 +369,12 @@ pub(super) fn print_ephemerals(
         Some(prefix) => requests.session.server_path(prefix),
         None => requests.session.server_path("/"),
     };
-    let answer = requests.send(OpCode::GetEphemerals, &prefix, None, &|out| {
+
+    let response = requests.send(OpCode::GetEphemerals, &prefix, None, &|out| {
         out.string(&prefix)
     })?;
-    let mut reader = Reader::new(&answer.body);
+
+    let mut reader = Reader::new(&response.body);
     let paths: Vec<String> = reader.vector("ephemerals")?.unwrap_or_default();
     let paths: Vec<String> = paths
         .iter()

@@ -76,12 +76,14 @@ pub(crate) fn run(args: &StatusArgs) -> ExitStatus {
             return ExitStatus::InvalidInput;
         }
     };
+
     let status = query(&target, tls.as_ref(), args.timeout);
     let exit_status = if status.is_serving() {
         ExitStatus::Success
     } else {
         ExitStatus::Failure
     };
+
     if args.json {
         return print(&format!("{}\n", status.json()), exit_status);
     }
@@ -174,8 +176,10 @@ fn query_host(
             ));
         }
     };
+
     for address in found {
-        let (results, tls) = (results.clone(), tls.cloned());
+        let results = results.clone();
+        let tls = tls.cloned();
         thread::spawn(move || {
             let tls = tls.as_ref();
             let answer = match query_address(address, tls, "srvr", deadline) {

@@ -41,6 +41,7 @@ impl SrvrResult {
         if text.is_empty() {
             return Self::no_response(address, CLOSED_WITHOUT_REPLY_MESSAGE.to_owned());
         }
+
         let lines: Vec<(String, String)> = text
             .lines()
             .filter_map(|line| line.split_once(": "))
@@ -62,6 +63,7 @@ impl SrvrResult {
             }
             None => Err("sent a response that is not from a ZooKeeper server".to_owned()),
         };
+
         Self {
             address,
             outcome,
@@ -144,9 +146,11 @@ impl SrvrResult {
                     .collect::<String>(),
             )
         };
+
         let zxid = value("Zxid");
         let hex = zxid.as_deref().and_then(|zxid| zxid.strip_prefix("0x"));
         let epoch = hex.and_then(|hex| u64::from_str_radix(hex, 16).ok());
+
         let count = |count: String, what: &str| {
             let plural = if count == "1" { "" } else { "s" };
             format!("{count} {what}{plural}")
@@ -155,6 +159,7 @@ impl SrvrResult {
             .sessions
             .clone()
             .map(|sessions| count(sessions, "session"));
+
         let parts = [
             value("Mode"),
             epoch.map(|zxid| format!("epoch {}", zxid >> 32)),
@@ -183,6 +188,7 @@ impl SrvrResult {
             }
             Ok(lines) => lines,
         };
+
         let text = |name: &str| {
             let line = lines.iter().find(|(key, _)| key == name);
             line.map(|(_, value)| value.as_str())
@@ -191,6 +197,7 @@ impl SrvrResult {
         let latency = text("Latency min/avg/max").unwrap_or_default();
         let mut latency = latency.split('/').map(|ms| ms.parse::<f64>().ok());
         let mut latency = || latency.next().flatten();
+
         json!({
             "address": self.address,
             "serves": true,

@@ -69,6 +69,7 @@ impl Target {
                 "invalid address {text:?}: expected HOST:PORT, HOST, PORT or the path of a zoo.cfg"
             )
         };
+
         if let Ok(address) = text.parse::<SocketAddr>() {
             return Ok(Self::new(&address.ip().to_string(), address.port()));
         }
@@ -76,6 +77,7 @@ impl Target {
         if bare.parse::<IpAddr>().is_ok() {
             return Ok(Self::new(bare, DEFAULT_PORT));
         }
+
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) => (host, port.parse().map_err(|_| invalid())?),
             None => match text.parse() {

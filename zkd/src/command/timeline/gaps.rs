@@ -22,7 +22,8 @@ impl Timeline {
     /// that provably were never committed. Both can only occur where the epoch changes.
     pub(super) fn examine_gaps(&mut self) -> Result<(), CommandError> {
         for index in (1..self.segments.len()).rev() {
-            let (before, after) = (&self.segments[index - 1], &self.segments[index]);
+            let before = &self.segments[index - 1];
+            let after = &self.segments[index];
             let (Some(base), Some(snapshot)) = (after.base, self.snapshots_in(after).first())
             else {
                 continue;
@@ -33,6 +34,7 @@ impl Timeline {
             let Some(loaded) = self.load_or_warn(snapshot) else {
                 continue;
             };
+
             let is_unchanged = base.counter() == 0
                 && self.position_of(before.end())?.digest == Some(loaded.tree.digest());
             if is_unchanged {
@@ -43,6 +45,7 @@ impl Timeline {
                 self.segments[index - 1] = trimmed;
             }
         }
+
         self.segments
             .retain(|segment| segment.base.is_some() || !segment.ranges.is_empty());
         Ok(())
@@ -58,6 +61,7 @@ impl Timeline {
         let Some(range) = segment.ranges.last() else {
             return Ok(None);
         };
+
         let newest_snapshot = self.snapshots_in(segment).last();
         let first = newest_snapshot.map_or(range.first.zxid, |s| s.zxid.max(range.first.zxid));
         let mut evidence = LaterTree {
@@ -65,7 +69,8 @@ impl Timeline {
             gap_start: range.last.zxid,
             new_child_counts: HashMap::new(),
         };
-        let (mut last_kept, mut first_discarded) = (None, None);
+        let mut last_kept = None;
+        let mut first_discarded = None;
         self.read_txns(first, range.last.zxid, |record| {
             let txn = decode(record)?;
             // The first transaction that is read is kept, unless it also starts the range.
@@ -83,6 +88,7 @@ impl Timeline {
         let Some(first_discarded) = first_discarded else {
             return Ok(None);
         };
+
         let mut trimmed = segment.clone();
         trimmed.discarded = Some((first_discarded, range.last.zxid));
         trimmed.ranges.pop();
@@ -126,8 +132,10 @@ impl LaterTree<'_> {
         };
         // Versions wrap around.
         let is_below = |found: i32, least: i32| found.wrapping_sub(least) < 0;
+
         let parent_path = path::parent(change.path).unwrap_or_default();
-        let (own, parent) = (stat_of_survivor(change.path), stat_of_survivor(parent_path));
+        let own = stat_of_survivor(change.path);
+        let parent = stat_of_survivor(parent_path);
         match (change.kind, own, change.version) {
             (ChangeKind::Delete, Some(_), _) => true,
             (ChangeKind::Create | ChangeKind::Delete, ..) => parent.is_some_and(|parent| {

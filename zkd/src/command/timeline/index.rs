@@ -42,6 +42,7 @@ impl Timeline {
                 print_stderr(&format!("warning: ignoring {path}, which is incomplete"));
             }
         }
+
         let names = storage::log_names(&disk)?;
         let progress = Progress::start("scanning transaction logs", Some(names.len() as u64));
         let mut scan = LogScan::default();
@@ -50,11 +51,13 @@ impl Timeline {
             progress.add(1);
         }
         drop(progress);
+
         let segments = divide(&scan.ranges, &snapshots);
         let Some(end) = segments.last().map(Segment::end) else {
             return Err(TimelineError::NoDatabase(disk.path(Dir::Snap, "")).into());
         };
         warn_of_missing_logs(&disk, end)?;
+
         let mut timeline = Self {
             disk,
             logs: scan.logs,
@@ -89,12 +92,14 @@ impl LogScan {
                     print_stderr(&format!(
                         "warning: {path} at offset {offset}: {what}; transactions may be missing there"
                     ));
-                    (self.has_corruption, self.follows_corruption) = (true, true);
+                    self.has_corruption = true;
+                    self.follows_corruption = true;
                 }
                 // A torn write was never acknowledged, or a running server is still writing it.
                 LogItem::End { .. } => {}
             }
         }
+
         if let Some((first, last)) = contributed {
             self.logs.push(IndexedLog { name, first, last });
         }
@@ -139,6 +144,7 @@ fn divide(ranges: &[ScannedRange], snapshots: &[SnapshotName]) -> Vec<Segment> {
         ranges,
         discarded: None,
     };
+
     for scanned in ranges.iter().map(Some).chain([None]) {
         let precedes = |zxid: &Zxid| scanned.is_none_or(|next| *zxid < next.range.first.zxid);
         while let Some(zxid) = snapshots.next_if(precedes) {
@@ -146,6 +152,7 @@ fn divide(ranges: &[ScannedRange], snapshots: &[SnapshotName]) -> Vec<Segment> {
                 segments.push(new_segment(Some(zxid), Vec::new()));
             }
         }
+
         let Some(&ScannedRange { range, required }) = scanned else {
             break;
         };
@@ -156,6 +163,7 @@ fn divide(ranges: &[ScannedRange], snapshots: &[SnapshotName]) -> Vec<Segment> {
             _ => segments.push(new_segment(None, vec![range])),
         }
     }
+
     // Every server writes an empty snapshot at its first start, even if it then copies a leader.
     while segments.len() > 1 && segments[0].starts_empty() && segments[0].ranges.is_empty() {
         segments.remove(0);

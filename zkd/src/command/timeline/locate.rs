@@ -78,6 +78,7 @@ impl Timeline {
             let coverage = self.coverage();
             return Err(TimelineError::NotCovered { point, coverage }.into());
         };
+
         let position = self.position_of(zxid)?;
         self.warn_if_uncommitted(&position);
         Ok(position)
@@ -114,7 +115,8 @@ impl Timeline {
     fn zxid_at(&self, time: UtcTime) -> Result<Option<Zxid>, CommandError> {
         let total_count = self.txn_count(Zxid::ZERO, self.end());
         let progress = Progress::start("searching transactions", Some(total_count));
-        let (mut last_until, mut first_after): (Option<Stamp>, Option<Stamp>) = (None, None);
+        let mut last_until: Option<Stamp> = None;
+        let mut first_after: Option<Stamp> = None;
         for segment in &self.segments {
             self.read_txns(segment.start(), segment.end(), |record| {
                 let stamp = Stamp::from(&decode_header(record)?);
@@ -127,6 +129,7 @@ impl Timeline {
                 Ok(())
             })?;
         }
+
         match (last_until, first_after) {
             (Some(later), Some(earlier)) if later.zxid > earlier.zxid => {
                 Err(TimelineError::AmbiguousTime {

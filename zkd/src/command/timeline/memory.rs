@@ -28,6 +28,7 @@ pub(in crate::command) fn guard_memory() {
         let Some(budget) = budget(limit, others) else {
             return;
         };
+
         // The command also works without the check, so a failure to start the thread is ignored.
         let _ = thread::Builder::new().spawn(move || {
             while ProcessStatus::anonymous_bytes() <= budget {
@@ -36,6 +37,7 @@ pub(in crate::command) fn guard_memory() {
             if IS_RELEASED.load(Relaxed) {
                 return;
             }
+
             let [limit, others, budget] = [limit, others, budget].map(|bytes| bytes >> 20);
             print_stderr(&format!(
                 "error: not enough memory in this container: its limit is {limit} MiB, other \

@@ -156,10 +156,12 @@ impl Timeline {
         mut visit: impl FnMut(&LogRecord) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         for log in &self.logs {
-            let (mut next, end) = (log.first.max(first), log.last.min(last));
+            let mut next = log.first.max(first);
+            let end = log.last.min(last);
             if next > end {
                 continue;
             }
+
             let mut file = LogFileScanner::open(&self.disk, &log.name)?;
             while next <= end {
                 match file.next_item()? {

@@ -49,6 +49,7 @@ impl PinnedDisk {
                 files.insert((dir, name), file);
             }
         }
+
         let files = Arc::new(files);
         Ok(Self { disk, files })
     }

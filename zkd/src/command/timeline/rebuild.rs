@@ -35,7 +35,8 @@ impl Timeline {
         position: &Position,
     ) -> Result<DataTree, CommandError> {
         let zxid = position.zxid;
-        let (mut fuzzy, mut mismatches) = (None, Vec::new());
+        let mut fuzzy = None;
+        let mut mismatches = Vec::new();
         let candidates = self.snapshots.iter().rev();
         for snapshot in candidates.filter(|snapshot| self.leads_to(snapshot.zxid, position)) {
             match self.rebuild_from(snapshot, position)? {
@@ -57,6 +58,7 @@ impl Timeline {
                 break;
             }
         }
+
         let coverage = self.coverage();
         Err(match (mismatches.pop(), fuzzy) {
             (Some(snapshot), _) => TimelineError::DigestMismatch { zxid, snapshot },
@@ -131,10 +133,12 @@ impl Timeline {
         let Some(loaded) = self.load_or_warn(snapshot) else {
             return Ok(Attempt::Unreadable);
         };
-        let (mut tree, zxid) = (loaded.tree, position.zxid);
+        let mut tree = loaded.tree;
+        let zxid = position.zxid;
         if let Some(until) = loaded.fuzzy_until.filter(|until| *until > zxid) {
             return Ok(Attempt::Fuzzy(until));
         }
+
         // A snapshot that was written before any transaction was applied has the digest 0.
         let own_digest = loaded.digest.filter(|digest| {
             self.checks_digests && loaded.fuzzy_until == Some(zxid) && *digest != 0
@@ -146,6 +150,7 @@ impl Timeline {
                 return Ok(Attempt::Fuzzy(exact_from));
             }
         }
+
         self.replay(&mut tree, zxid)?;
         if expected.is_none_or(|digest| digest == tree.digest()) {
             return Ok(Attempt::Exact(Box::new(tree)));

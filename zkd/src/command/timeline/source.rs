@@ -78,6 +78,7 @@ impl SourceArgs {
         {
             return Err(TimelineError::LogOnly(file.to_owned()).into());
         }
+
         let mut dirs = DataDirs::find(self.from.as_deref())?;
         if self.from.is_none() && !dirs.data.exists() {
             return Err(TimelineError::NoDirectory(dirs.data).into());
@@ -85,6 +86,7 @@ impl SourceArgs {
         if let Some(log_dir) = &self.log_dir {
             dirs.logs = DataDirs::from_dir(log_dir).logs;
         }
+
         let disk = dirs.open_read_only();
         if storage::log_names(&disk)?.is_empty() {
             let log_dir = disk.path(Dir::Log, "");
@@ -103,6 +105,7 @@ impl SourceArgs {
                 )),
             }
         }
+
         guard_memory();
         Timeline::open(disk, !self.ignore_digest)
     }
@@ -158,6 +161,7 @@ fn load_snapshot_file(path: &Path) -> Result<(DataTree, Position), CommandError>
         let path = path.to_owned();
         return Err(StorageError::Corrupt { path, offset, what }.into());
     }
+
     let start = read.tree.last_processed_zxid();
     let zxid = match read.digest {
         Some((zxid, digest)) if digest == read.tree.digest() => zxid.max(start),
@@ -171,6 +175,7 @@ fn load_snapshot_file(path: &Path) -> Result<(DataTree, Position), CommandError>
             start
         }
     };
+
     let position = Position::of_snapshot(zxid);
     print_stderr(&format!("tree as of {position}"));
     Ok((read.tree, position))

@@ -104,13 +104,20 @@ impl Collector {
     pub(super) fn collect(&mut self, sort: SortKey) -> TopView {
         let named = self.named.iter().map(|endpoint| (None, endpoint.clone()));
         let mut servers = self.query_all(named.collect(), sort);
+
         if let Some(members) = &mut self.members {
-            if let Some(report) = servers.iter().find_map(|it| it.report.as_ref().ok()) {
+            if let Some(report) = servers
+                .iter()
+                .find_map(|server| server.report.as_ref().ok())
+            {
                 members.clone_from(&report.members);
             }
-            let is_missing = |member: &&Member| servers.iter().all(|it| it.id != Some(member.id));
+            let is_missing =
+                |member: &&Member| servers.iter().all(|server| server.id != Some(member.id));
             let missing = members.iter().filter(is_missing).take(MEMBERS_MAX);
-            let others: Vec<_> = missing.map(|it| (Some(it.id), endpoint_of(it))).collect();
+            let others: Vec<_> = missing
+                .map(|member| (Some(member.id), endpoint_of(member)))
+                .collect();
             if !others.is_empty() {
                 // A named server that failed is queried again as a member.
                 servers.retain(|server| server.report.is_ok());
@@ -118,6 +125,7 @@ impl Collector {
             servers.extend(self.query_all(others, sort));
         }
         servers.sort_by_key(|server| server.id);
+
         // A server that was named twice must not count twice.
         let mut counted = BTreeSet::new();
         for server in &mut servers {
@@ -125,7 +133,10 @@ impl Collector {
                 server.report = Err(AdminError::RepeatedId);
             }
         }
-        let reports = servers.iter().filter_map(|it| it.report.as_ref().ok());
+
+        let reports = servers
+            .iter()
+            .filter_map(|server| server.report.as_ref().ok());
         let reports: Vec<_> = reports.map(|report| &report.activity).collect();
         TopView {
             activity: ActivityReport::merge(&reports, sort, self.limit),
@@ -150,13 +161,14 @@ impl Collector {
                 report,
             }
         };
+
         thread::scope(|scope| {
             let query = &query;
             let spawn = |(id, endpoint)| scope.spawn(move || query(id, endpoint));
             let threads: Vec<_> = endpoints.into_iter().map(spawn).collect();
             let results = threads.into_iter().map(thread::ScopedJoinHandle::join);
             results
-                .map(|it| it.expect("a query does not panic"))
+                .map(|result| result.expect("a query does not panic"))
                 .collect()
         })
     }

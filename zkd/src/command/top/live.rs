@@ -90,12 +90,14 @@ fn show(collector: Collector, mut view: TopView, interval: Duration) -> io::Resu
     ]);
     signals.thread_block()?;
     let signals = SignalFd::new(&signals)?;
+
     let (sorts, views) = spawn_queries(collector, view.activity.sort, interval);
     let _screen = FullScreen::enter()?;
     let mut drawn_size = None;
     loop {
         if let Some(next) = views.try_iter().last() {
-            (view, drawn_size) = (next, None);
+            view = next;
+            drawn_size = None;
         }
         let size = terminal_size::terminal_size_of(io::stdout());
         let size = size.map_or((80, 24), |(width, height)| {
@@ -104,6 +106,7 @@ fn show(collector: Collector, mut view: TopView, interval: Duration) -> io::Resu
         if drawn_size.replace(size) != Some(size) {
             write_all(&frame(&view, size))?;
         }
+
         let Some(keys) = read_keys(&signals)? else {
             return Ok(());
         };
@@ -161,17 +164,20 @@ fn frame(view: &TopView, (width, height): (usize, usize)) -> String {
     let problems = problems.flat_map(|text| render::wrap(&format!("error: {text}"), width));
     let lines_max = if view.has_data() { height / 3 } else { height };
     let mut lines: Vec<Line> = problems.take(lines_max).map(Line::from).collect();
+
     let body_height = height.saturating_sub(1);
     if view.has_data() {
         let free = body_height.saturating_sub(lines.len());
         lines.extend(render::lines(view, width, Some(free)));
     }
     lines.resize_with(body_height, || String::new().into());
+
     let gap = if KEY_HELP.len() > width { " " } else { "  " };
     lines.push(Line {
         text: KEY_HELP.replace("  ", gap),
         is_header: true,
     });
+
     let mut out = String::new();
     for (line, number) in lines.iter().zip(1..) {
         let mut text = render::fitting(line.text.chars(), width);

@@ -94,6 +94,7 @@ fn top(args: &TopArgs) -> Result<ExitStatus, CommandError> {
     if endpoints.is_empty() {
         endpoints.push(Endpoint::find(None)?);
     }
+
     let is_live = !args.once
         && !args.json
         && io::stdin().is_terminal()
@@ -105,6 +106,7 @@ fn top(args: &TopArgs) -> Result<ExitStatus, CommandError> {
         ROWS_DEFAULT
     };
     let limit = args.limit.map_or(default_limit, usize::from);
+
     let mut collector = Collector::new(
         AdminClient::new(&args.admin)?,
         endpoints,
@@ -116,6 +118,7 @@ fn top(args: &TopArgs) -> Result<ExitStatus, CommandError> {
     if args.json {
         return Ok(print(&format!("{}\n", view.json()), status));
     }
+
     let problems = CommandError::new(status, view.problems().join("\n"));
     if !view.has_data() {
         return Err(problems);
@@ -123,6 +126,7 @@ fn top(args: &TopArgs) -> Result<ExitStatus, CommandError> {
     if is_live {
         return live::run(collector, view, args.interval);
     }
+
     let width = terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| width.0.into());
     let lines = render::lines(&view, width.unwrap_or(usize::MAX), None);
     let text: String = lines

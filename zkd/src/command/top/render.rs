@@ -82,6 +82,7 @@ pub(super) fn lines(view: &TopView, width: usize, height: Option<usize>) -> Vec<
         .flat_map(|text| wrap(&text, width));
     let mut lines: Vec<Line> = summary.map(Line::from).collect();
     let legend = wrap(&legend(&tables.map(|(_, table)| table)), width);
+
     // Each table also has an empty line and a header.
     let free = height.map(|all| all.saturating_sub(lines.len() + legend.len() + 2 * tables.len()));
     let counts = share_rows(
@@ -97,6 +98,7 @@ pub(super) fn lines(view: &TopView, width: usize, height: Option<usize>) -> Vec<
         lines.push(String::new().into());
         lines.extend(lay_out(columns, width));
     }
+
     lines.extend(legend.into_iter().map(Line::from));
     lines
 }
@@ -114,7 +116,9 @@ fn summary(view: &TopView) -> [String; 2] {
         0 => String::new(),
         count => format!("; {count} of {} servers missing", view.servers.len()),
     };
-    let (report, total) = (&view.activity, &view.activity.total);
+
+    let report = &view.activity;
+    let total = &view.activity.total;
     [
         format!(
             "{}{missing}: {} connections, last {:.1} s, by {}",
@@ -178,6 +182,7 @@ fn columns(view: &TopView, kind: TableKind, rows: &[Row]) -> Vec<Column> {
         TableKind::Sessions => ("SESSION", view.activity.sort),
         TableKind::Paths => ("PATH", view.activity.sort.for_paths()),
     };
+
     let mut columns = vec![Column::new(header, rows, |row| row.name.clone())];
     if kind == TableKind::Sessions {
         columns.push(Column::new("CLIENT", rows, |row| {
@@ -197,6 +202,7 @@ fn columns(view: &TopView, kind: TableKind, rows: &[Row]) -> Vec<Column> {
             ..Column::new("SERVER", rows, ids)
         });
     }
+
     for (key, header) in MEASURES {
         if kind == TableKind::Paths && key == SortKey::Connects {
             continue;
@@ -215,6 +221,7 @@ fn columns(view: &TopView, kind: TableKind, rows: &[Row]) -> Vec<Column> {
             });
         }
     }
+
     columns.push(Column::new("MOSTLY", rows, |row| {
         row.mostly.clone().unwrap_or_default()
     }));
@@ -251,6 +258,7 @@ fn lay_out(mut columns: Vec<Column>, width: usize) -> Vec<Line> {
         free = free.saturating_sub(needed);
         fits
     });
+
     let widths: Vec<usize> = columns.iter().map(Column::width).collect();
     let line = |index: usize| {
         let cells = columns.iter().zip(&widths).map(|(column, &width)| {

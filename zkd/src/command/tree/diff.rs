@@ -128,11 +128,16 @@ impl<W: Write> DiffPrinter<W> {
                 ("acl", old.acl_hash != hash(new.acl())),
                 ("data", old.data_hash != hash(new.data())),
             ];
-            differ.extend(fields.iter().filter(|field| field.1).map(|field| field.0));
+            for (name, is_different) in fields {
+                if is_different {
+                    differ.push(name);
+                }
+            }
             if differ.is_empty() {
                 return Ok(());
             }
         }
+
         self.has_difference = true;
         let old = old.map(|(_, preview)| preview);
         let new = new.map(|node| DataPreview::new(node.data(), false));
@@ -150,7 +155,9 @@ impl<W: Write> DiffPrinter<W> {
             };
             return znode_text::write_json_line(&mut self.out, &line);
         }
-        let (out, path) = (&mut self.out, format::escape_control(path));
+
+        let out = &mut self.out;
+        let path = format::escape_control(path);
         match (old, new) {
             (Some(old), Some(new)) if differ.contains(&"data") => {
                 writeln!(out, "! {path} {}: {old} -> {new}", differ.join(", "))
@@ -163,7 +170,8 @@ impl<W: Write> DiffPrinter<W> {
 
     /// Merges the two lists of znodes, which are both in path order.
     fn compare_all(&mut self, baseline: &Baseline, tree: &DataTree, root: &str) -> io::Result<()> {
-        let (mut names, mut previews) = (baseline.names.as_str(), baseline.previews.as_slice());
+        let mut names = baseline.names.as_str();
+        let mut previews = baseline.previews.as_slice();
         let mut old_path = root.to_owned();
         let mut znodes = SubtreeWalk::new(tree, root);
         let mut new = znodes.advance();
@@ -172,12 +180,14 @@ impl<W: Write> DiffPrinter<W> {
             (name, names) = names.split_at(fingerprint.name_len as usize);
             old_path.truncate(fingerprint.parent_len as usize);
             old_path.push_str(name);
+
             let shown;
             (shown, previews) = previews.split_at(fingerprint.preview_len.unwrap_or(0).into());
             let preview = DataPreview {
                 shown: fingerprint.preview_len.map(|_| shown),
                 total_bytes: fingerprint.data_len as usize,
             };
+
             let mut counterpart = None;
             while let Some((path, node)) = new {
                 match walk::compare_paths(path, &old_path) {
@@ -189,6 +199,7 @@ impl<W: Write> DiffPrinter<W> {
             }
             self.compare(&old_path, Some((fingerprint, preview)), counterpart)?;
         }
+
         while let Some((path, node)) = new {
             self.compare(path, None, Some(node))?;
             new = znodes.advance();
@@ -204,6 +215,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<ExitStatus, CommandError> {
     if new.zxid < old.zxid {
         return Err(CommandError::invalid("--until is earlier than --since"));
     }
+
     let tree = timeline.rebuild(&old)?;
     let baseline = Baseline::new(&tree, &args.path);
     let tree = timeline.advance(tree, &new)?;
@@ -211,6 +223,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<ExitStatus, CommandError> {
     if baseline.znodes.is_empty() && tree.node(&args.path).is_none() {
         print_stderr(&format!("warning: {} exists at neither point", args.path));
     }
+
     let mut printer = DiffPrinter {
         out: znode_text::buffered_stdout(),
         as_json: args.json,

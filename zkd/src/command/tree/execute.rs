@@ -91,6 +91,7 @@ pub(super) fn run(
     let Err(error) = writer.write_steps() else {
         return Ok(());
     };
+
     let status = match error {
         WriteError::Lost(_)
         | WriteError::Connection(ConnectionError::Lost | ConnectionError::Unreachable(_)) => {
@@ -98,14 +99,20 @@ pub(super) fn run(
         }
         _ => ExitStatus::Failure,
     };
-    let (done_count, total_count) = (writer.done_count, plan.steps.len());
+
+    let done_count = writer.done_count;
+    let total_count = plan.steps.len();
     let remedy = match error {
         WriteError::Rejected { .. } => "correct that, and then repeat the command to continue",
         _ => "repeat the command to continue",
     };
     let mut message =
         format!("{error}\nstopped after {done_count} of {total_count} writes; {remedy}");
-    if plan.steps.iter().any(|s| s.action == Action::FinishAcl) {
+    if plan
+        .steps
+        .iter()
+        .any(|step| step.action == Action::FinishAcl)
+    {
         message.push_str(match remove_temporary_acls(connection, plan, options) {
             Ok(true) => ". The temporary ACLs were removed, so a protected parent now needs --auth",
             Ok(false) | Err(_) => {
@@ -170,6 +177,7 @@ impl PlanWriter<'_> {
                     steps = &steps[1..];
                     continue;
                 }
+
                 let mut batch_bytes = 0;
                 for &step in steps.iter().take(BATCH_ZNODES) {
                     let request = request(plan, step);
@@ -179,6 +187,7 @@ impl PlanWriter<'_> {
                         break;
                     }
                 }
+
                 let batch;
                 (batch, steps) = steps.split_at(requests.len());
                 self.check_identities(batch)?;
@@ -261,6 +270,7 @@ impl PlanWriter<'_> {
         let end = MultiHeader::END.to_vec();
         let capacity = (self.plan.request_bytes_max).saturating_sub(HEADER_BYTES + end.len());
         let pairs_max = (capacity / pair.len()).clamp(1, SEQUENCE_STEP);
+
         let mut left_count = self.plan.sequence_lags[&step.index] as usize;
         let label = format!("advancing the sequence counter of {path}");
         let progress = Progress::start(label, Some(left_count as u64));
@@ -278,6 +288,7 @@ impl PlanWriter<'_> {
             left_count -= count;
             progress.add(count);
         }
+
         self.done_count += 1;
         self.progress.add(1);
         self.warn_of_other_creates(step)
@@ -340,15 +351,12 @@ fn request(plan: &Plan<'_>, step: Step) -> Request {
         Action::Create => create_request(plan, step.index),
         Action::SetData => {
             let data = znode().data.map(Bytes::copy_from_slice);
-            (
-                OpCode::SetData,
-                SetDataRequest {
-                    path,
-                    data,
-                    version,
-                }
-                .to_vec(),
-            )
+            let request = SetDataRequest {
+                path,
+                data,
+                version,
+            };
+            (OpCode::SetData, request.to_vec())
         }
         Action::OpenAcl | Action::SetAcl | Action::FinishAcl => {
             let acl = Some(znode().acl.to_vec());
@@ -393,10 +401,9 @@ fn request(plan: &Plan<'_>, step: Step) -> Request {
 
 fn create_request(plan: &Plan<'_>, index: usize) -> Request {
     let znode = &plan.wanted.znodes[index];
-    let (path, data) = (
-        znode.path.to_string(),
-        znode.data.map(Bytes::copy_from_slice),
-    );
+    let path = znode.path.to_string();
+    let data = znode.data.map(Bytes::copy_from_slice);
+
     let mut acl = if plan.exclusive.contains(&index) {
         survey::without_create(znode.acl)
     } else {
@@ -407,6 +414,7 @@ fn create_request(plan: &Plan<'_>, index: usize) -> Request {
         acl.extend(public_entry.or(plan.temporary_entry.as_ref()).cloned());
     }
     let acl = Some(acl);
+
     let (op, flags) = match znode.kind {
         EphemeralKind::Ttl(ttl) => {
             let request = CreateTtlRequest {
@@ -421,14 +429,11 @@ fn create_request(plan: &Plan<'_>, index: usize) -> Request {
         EphemeralKind::Container => (OpCode::CreateContainer, CONTAINER_FLAGS),
         EphemeralKind::Persistent | EphemeralKind::Ephemeral(_) => (OpCode::Create, 0),
     };
-    (
-        op,
-        CreateRequest {
-            path,
-            data,
-            acl,
-            flags,
-        }
-        .to_vec(),
-    )
+    let request = CreateRequest {
+        path,
+        data,
+        acl,
+        flags,
+    };
+    (op, request.to_vec())
 }

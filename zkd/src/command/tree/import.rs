@@ -158,6 +158,7 @@ impl ZnodeFields {
         if !path::is_valid(&path) {
             return Err(ZnodeError::Path(path));
         }
+
         let data = match (self.text, self.data.map(|data| BASE64.decode(data))) {
             (Some(_), Some(_)) => return Err(ZnodeError::TwoValues(path)),
             (_, Some(Err(error))) => return Err(ZnodeError::Base64(path, error)),
@@ -171,6 +172,7 @@ impl ZnodeFields {
             (KindName::Ttl, Some(ttl_ms @ 1..=TTL_MS_MAX)) => EphemeralKind::Ttl(ttl_ms),
             _ => return Err(ZnodeError::Ttl(path)),
         };
+
         let mut acl = Vec::with_capacity(self.acl.len());
         for entry in self.acl {
             let Some(perms) = parse_perms(&entry.perms) else {
@@ -181,6 +183,7 @@ impl ZnodeFields {
             entry.validate_identity(&parsed, &path)?;
             acl.push(parsed);
         }
+
         Ok(ImportedZnode {
             path,
             data,
@@ -260,6 +263,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<ImportedZnode>, ImportError> {
     if znodes.is_empty() {
         return Err(ImportError::Empty);
     }
+
     znodes.sort_by(|a, b| walk::compare_paths(&a.path, &b.path));
     for (previous, znode) in znodes.iter().zip(&znodes[1..]) {
         let path = &znode.path;

@@ -131,6 +131,7 @@ fn show(args: &ShowArgs) -> Result<ExitStatus, CommandError> {
         point,
     } = &args.subtree;
     let (tree, _) = load_subtree(root, source, point)?;
+
     let mut out = znode_text::buffered_stdout();
     let open_acl = Acl::open();
     let mut znodes = SubtreeWalk::new(&tree, root);
@@ -139,6 +140,7 @@ fn show(args: &ShowArgs) -> Result<ExitStatus, CommandError> {
             znode_text::write_json_line(&mut out, &export::ExportedZnode::new(path, node))?;
             continue;
         }
+
         let data = DataPreview::new(node.data(), args.data);
         write!(out, "{} {data}", format::escape_control(path))?;
         if node.acl() != open_acl {
@@ -151,6 +153,7 @@ fn show(args: &ShowArgs) -> Result<ExitStatus, CommandError> {
             EphemeralKind::Ttl(ttl_ms) => writeln!(out, " ttl {ttl_ms} ms")?,
         }
     }
+
     out.flush()?;
     Ok(ExitStatus::Success)
 }

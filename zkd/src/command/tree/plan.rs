@@ -136,6 +136,7 @@ impl<'a> Plan<'a> {
             public_entry: None,
             request_bytes_max: options.max_buffer,
         };
+
         plan.check_parent(connection)?;
         for (index, parent) in wanted.parent_indexes().enumerate() {
             plan.add_znode(index, parent, options);
@@ -144,6 +145,7 @@ impl<'a> Plan<'a> {
         if options.delete_extra {
             plan.add_deletes(connection, survey.extra_roots)?;
         }
+
         if !plan.temporary.is_empty() || !plan.exclusive.is_empty() {
             let identities = survey.identities.get(connection)?;
             if identities.is_empty() {
@@ -158,9 +160,11 @@ impl<'a> Plan<'a> {
             // The entry for the authenticated identities, of which the public user is the only one.
             plan.public_entry = Some(survey::temporary_entry(&[]));
         }
+
         let action = Action::FinishAcl;
         let last_steps = plan.temporary.iter().map(|&index| Step { action, index });
         plan.steps.extend(last_steps);
+
         plan.steps.sort_unstable_by_key(|step| match step.action {
             Action::AdvanceSequence if !wanted.znodes[step.index].is_container() => {
                 (Action::Create, step.index, step.action)
@@ -255,6 +259,7 @@ impl<'a> Plan<'a> {
         if has_hidden_hashes {
             self.hidden_hashes.push(index);
         }
+
         if !live.has_other_data && !has_other_acl && !live.is_ephemeral {
             self.unchanged_count += usize::from(!has_hidden_hashes);
         } else if !options.overwrite {
@@ -300,11 +305,13 @@ impl<'a> Plan<'a> {
     fn add_sequences(&mut self, options: &TargetArgs) {
         let wanted = self.wanted;
         let mut created_counts = vec![0_i32; wanted.znodes.len()];
-        let (mut parents, mut nonempty) = (BTreeSet::new(), BTreeSet::new());
+        let mut parents = BTreeSet::new();
+        let mut nonempty = BTreeSet::new();
         for (index, parent) in wanted.parent_indexes().enumerate() {
-            let (Some(parent), znode) = (parent, &wanted.znodes[index]) else {
+            let Some(parent) = parent else {
                 continue;
             };
+            let znode = &wanted.znodes[index];
             let is_missing = matches!(self.states[index], LiveState::Missing);
             created_counts[parent] += i32::from(is_missing && !znode.is_ephemeral());
             if !znode.is_ephemeral() && wanted.znodes[parent].is_container() {
@@ -315,6 +322,7 @@ impl<'a> Plan<'a> {
                 parents.insert(parent);
             }
         }
+
         for (index, znode) in wanted.znodes.iter().enumerate() {
             let has_sequential_child = parents.contains(&index);
             let is_requested = options.advance_sequences && index >= wanted.root_index;
@@ -325,11 +333,13 @@ impl<'a> Plan<'a> {
                 LiveState::Present(live) if !live.is_ephemeral => (live.next_sequence, false),
                 LiveState::Present(_) | LiveState::Unreadable => continue,
             };
+
             // The counter must pass the names of sequential children before they are created.
             if !(has_sequential_child && options.advance_sequences) || znode.is_container() {
                 counter = counter.saturating_add(created_counts[index]);
             }
             let lag = znode.next_sequence.saturating_sub(counter);
+
             if is_missing && (has_sequential_child || lag > 0) {
                 self.exclusive.insert(index);
             }
@@ -351,6 +361,7 @@ impl<'a> Plan<'a> {
     ) -> Result<(), ConnectionError> {
         let progress = Progress::start("listing extra znodes", None);
         let found = connection.list_subtrees(roots, |count| progress.add(count))?;
+
         let mut kept_parents = BTreeSet::new();
         self.kept_extra_count = 0;
         for (path, stat) in found.into_iter().rev() {

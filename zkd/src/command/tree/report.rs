@@ -36,6 +36,7 @@ pub(super) fn print_steps(plan: &Plan<'_>) -> io::Result<()> {
             }
         }?;
     }
+
     for znode in znodes.iter().filter(|znode| znode.is_ephemeral()) {
         writeln!(out, "skip      {} (ephemeral)", znode.path)?;
     }
@@ -131,6 +132,7 @@ pub(super) fn print_summary(plan: &Plan<'_>, options: &TargetArgs) -> io::Result
         indexes(&[Action::OpenAcl, Action::SetData, Action::SetAcl]).collect();
     overwritten.sort_unstable();
     overwritten.dedup();
+
     let mut out = znode_text::buffered_stdout();
     writeln!(
         out,
@@ -141,6 +143,7 @@ pub(super) fn print_summary(plan: &Plan<'_>, options: &TargetArgs) -> io::Result
         plan.extras.len(),
         plan.unchanged_count
     )?;
+
     let finished: Vec<_> = indexes(&[Action::FinishAcl])
         .filter(|index| !plan.temporary.contains(index))
         .collect();
@@ -151,6 +154,7 @@ pub(super) fn print_summary(plan: &Plan<'_>, options: &TargetArgs) -> io::Result
             "removed: this client's temporary ACL entry from {paths}"
         )?;
     }
+
     if !plan.hidden_hashes.is_empty() {
         let paths = paths(plan, plan.hidden_hashes.iter());
         writeln!(
@@ -164,6 +168,7 @@ pub(super) fn print_summary(plan: &Plan<'_>, options: &TargetArgs) -> io::Result
             "not compared: whether an existing znode is a container or has a TTL"
         )?;
     }
+
     for line in describe_kept(plan, options) {
         writeln!(out, "kept: {line}")?;
     }
@@ -221,6 +226,7 @@ fn describe_unrestorable(plan: &Plan<'_>, options: &TargetArgs) -> Vec<String> {
             "the versions, zxids, times and sequence counters of the written znodes".to_owned()
         });
     }
+
     let ephemeral_count = znodes.iter().filter(|znode| znode.is_ephemeral()).count();
     if ephemeral_count > 0 {
         let ephemerals = counted(ephemeral_count, "ephemeral");
@@ -228,6 +234,7 @@ fn describe_unrestorable(plan: &Plan<'_>, options: &TargetArgs) -> Vec<String> {
             "{ephemerals}, which only the owning session can create"
         ));
     }
+
     let created = plan.steps.iter().filter(|s| s.action == Action::Create);
     let is_ttl = |index: usize| matches!(znodes[index].kind, EphemeralKind::Ttl(_));
     let ttl_count = created.filter(|step| is_ttl(step.index)).count();
@@ -237,6 +244,7 @@ fn describe_unrestorable(plan: &Plan<'_>, options: &TargetArgs) -> Vec<String> {
             "the age of {znodes}; the time to live starts again"
         ));
     }
+
     if !plan.sequence_lags.is_empty() && !options.advance_sequences {
         lines.push(format!(
             "the sequence counter of {}. New sequential children may sort before the old ones or \

@@ -53,12 +53,14 @@ pub(super) fn restore(args: &SubtreeRestoreArgs) -> Result<ExitStatus, CommandEr
     interrupt::install();
     let source_root = walk::prefixed(&args.target.server.chroot, &args.path);
     let target_root = args.target.target_root(&args.path)?;
+
     // Connect first, so that a wrong address does not cost a long replay.
     let connection = args.target.client.connect(&args.target.server)?;
     let loaded = (args.source).load_tree_and_inspect(args.point.selection(), |timeline, at| {
         history::report_omissions(timeline, &source_root, at)
     })?;
     let (tree, _) = require_root(&source_root, loaded)?;
+
     let mut znodes = Vec::new();
     if source_root == target_root {
         let parents = std::iter::successors(path::parent(&source_root), |at| path::parent(at));
@@ -66,12 +68,14 @@ pub(super) fn restore(args: &SubtreeRestoreArgs) -> Result<ExitStatus, CommandEr
         znodes.extend(ancestors.map(|(at, node)| WantedZnode::from_node(at, node)));
         znodes.reverse();
     }
+
     let root_index = znodes.len();
     let mut subtree = SubtreeWalk::new(&tree, &source_root);
     while let Some((path, node)) = subtree.advance() {
         znodes.push(WantedZnode::from_node(path.to_owned(), node));
     }
     drop(subtree);
+
     write_tree(
         &connection,
         &WantedTree::new(znodes, root_index, &source_root, &target_root),

@@ -138,6 +138,7 @@ impl Survey {
             extra_roots: Vec::new(),
             identities: Identities::new(wanted),
         };
+
         let mut batch: Vec<usize> = Vec::new();
         for (index, parent) in wanted.parent_indexes().enumerate() {
             let is_known_missing = |parent: usize| {
@@ -165,6 +166,7 @@ impl Survey {
         let reads = |index: &usize| READS.map(|op| read_request(op, &wanted.znodes[*index].path));
         let requests: Vec<_> = indexes.iter().flat_map(reads).collect();
         let responses = connection.read_all(&requests)?;
+
         for (&index, [data, acl, children]) in indexes.iter().zip(responses.as_chunks().0) {
             let znode = &wanted.znodes[index];
             let state = compare(znode, data, acl, |live| {
@@ -177,8 +179,11 @@ impl Survey {
                 }
                 continue;
             }
+
             let listed = Lookup::<ChildrenStatResponse>::new(children, &znode.path)?;
-            if let (Lookup::Found(listed), true) = (listed, index >= wanted.root_index) {
+            if let Lookup::Found(listed) = listed
+                && index >= wanted.root_index
+            {
                 let names = listed.children.iter();
                 let paths = names.map(|name| walk::prefixed(&znode.path, &format!("/{name}")));
                 let is_extra = |at: &String| at != path::ZOOKEEPER && wanted.find(at).is_none();
@@ -240,6 +245,7 @@ fn compare_acl(
     if is_extension(&auth::redact(wanted), &|_| false) {
         return Ok(AclMatch::HiddenHashes);
     }
+
     let is_public_user = |entry: &Acl| {
         entry.id.scheme.as_deref() == Some("digest") && auth::user_name(&entry.id) == PUBLIC_USER
     };
@@ -247,7 +253,8 @@ fn compare_acl(
         live.acl.iter().any(is_public_user) && identities.add_public_user(connection)?;
     let identities = identities.get(connection)?;
     let is_own = |entry: &Acl| {
-        let (scheme, user) = (entry.id.scheme.as_deref(), auth::user_name(&entry.id));
+        let scheme = entry.id.scheme.as_deref();
+        let user = auth::user_name(&entry.id);
         (identities.iter()).any(|own| scheme == Some(own.scheme.as_str()) && own.user == user)
     };
     let is_temporary = |entry: &Acl| {
@@ -261,11 +268,13 @@ fn compare_acl(
     {
         return Ok(AclMatch::Temporary);
     }
+
     let permitted_writes = |acl: &[Acl]| {
         let applying = acl.iter().filter(|entry| is_world(entry) || is_own(entry));
         applying.fold(0, |all, e| all | e.perms) & (perms::CREATE | perms::DELETE | perms::WRITE)
     };
-    let (now, later) = (permitted_writes(&live.acl), permitted_writes(wanted));
+    let now = permitted_writes(&live.acl);
+    let later = permitted_writes(wanted);
     Ok(if now != later && now & !later == 0 {
         AclMatch::Narrower
     } else {

@@ -102,9 +102,11 @@ fn show(
     if !as_json {
         writeln!(out, "ZooKeeper Transactional Log File {name}")?;
     }
-    let (mut count, mut is_intact) = (0_u64, true);
-    while let Some(piece) = log.next_item()? {
-        match piece {
+
+    let mut count = 0_u64;
+    let mut is_intact = true;
+    while let Some(item) = log.next_item()? {
+        match item {
             LogItem::Txn(record) => {
                 count += 1;
                 is_intact &= txn::print_txn(&record, as_json, out)?;
@@ -164,8 +166,8 @@ fn verify(
     out: &mut dyn Write,
 ) -> Result<bool, CommandError> {
     let mut contents = LogSummary::default();
-    while let Some(piece) = log.next_item()? {
-        match piece {
+    while let Some(item) = log.next_item()? {
+        match item {
             LogItem::Txn(record) => contents.add(&record),
             LogItem::Damage { offset, next, what } => {
                 contents.corruptions.push((offset, next, what))
@@ -175,6 +177,7 @@ fn verify(
             }
         }
     }
+
     let is_intact = contents.corruptions.is_empty();
     if as_json {
         let damage: Vec<_> = (contents.corruptions.iter())
@@ -193,6 +196,7 @@ fn verify(
         writeln!(out, "{summary}")?;
         return Ok(is_intact);
     }
+
     let state = if is_intact { "intact" } else { "CORRUPT" };
     write!(out, "{name}: {state}, {} txns", contents.count)?;
     if let (Some(first), Some(last)) = (contents.first, contents.last) {
@@ -239,15 +243,18 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
             path.display()
         )));
     }
+
     let (disk, names) = data_dirs::resolve_files(path, "transaction logs", storage::log_names)?;
     let dir = path.parent().unwrap_or(Path::new(""));
     let _lock = data_dirs::lock(dir)?;
+
     let mut log = LogFileScanner::open(&disk, &names[0])?;
-    let (mut kept, mut omitted) = (0_u64, 0_u64);
+    let mut kept = 0_u64;
+    let mut omitted = 0_u64;
     let mut last = None;
     let mut end = None;
-    while let Some(piece) = log.next_item()? {
-        match piece {
+    while let Some(item) = log.next_item()? {
+        match item {
             LogItem::Txn(record) if record.zxid <= args.zxid => {
                 kept += 1;
                 last = Some(record.zxid);
@@ -279,6 +286,7 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
             args.zxid
         )));
     };
+
     let copy = PathBuf::from(format!("{}.chopped{:x}", path.display(), args.zxid.0));
     // The log may be readable only for root.
     let source = File::open(path);
@@ -297,6 +305,7 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
             };
             CommandError::invalid(format!("{}: {what}", copy.display()))
         })?;
+
     let text = format!(
         "{}: copied {kept} txns up to {}; omitted {omitted} after it\n",
         copy.display(),

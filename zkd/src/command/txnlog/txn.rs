@@ -42,6 +42,7 @@ pub(super) fn print_txn(
             return Ok(false);
         }
     };
+
     let header = &read.header;
     if as_json {
         let mut line = to_json(header.kind, &read.txn);
@@ -51,7 +52,9 @@ pub(super) fn print_txn(
         line.insert("zxid".to_owned(), header.zxid.to_string().into());
         writeln!(out, "{}", Value::Object(line))?;
     } else {
-        let (time, session, zxid) = (format_date(header.time), header.client_id, header.zxid);
+        let time = format_date(header.time);
+        let session = header.client_id;
+        let zxid = header.zxid;
         let what = format_text(header.kind, &read.txn);
         let cxid = header.cxid.0;
         writeln!(
