@@ -44,10 +44,12 @@ impl World {
             self.prng.between(1_000, TURN_INTERVAL_MAX_US)
         };
         self.schedule(pause_us, Event::ClientTurn(client));
+
         let is_finished = self.are_clients_closing && self.clients[client].has_removed_history();
         if is_finished || self.clients[client].has_timed_out(self.now_us) {
             self.close_from_client_side(client);
         }
+
         if self.clients[client].connection.is_none() {
             if !self.are_clients_closing && !self.operator.is_holding_clients() {
                 self.connect_client(client);
@@ -57,11 +59,13 @@ impl World {
         if !self.clients[client].is_attached() {
             return;
         }
+
         let turns = self.clients[client].turns_per_connection();
         if !self.is_fault_phase_over && self.prng.one_in(turns) {
             self.reconnect_with_requests_open(client);
             return;
         }
+
         let mut bytes = if self.are_clients_closing {
             self.clients[client].close_session()
         } else if self.clients[client].has_removed_history() {
@@ -77,6 +81,7 @@ impl World {
             self.maybe_schedule_leader_loss(client);
             self.clients[client].next_requests()
         };
+
         if bytes.is_empty() && self.clients[client].is_ping_due(self.now_us, TURN_INTERVAL_MAX_US) {
             bytes = self.clients[client].ping();
         }
@@ -212,6 +217,7 @@ impl World {
             process.connections.insert(at.conn, served);
             Some(())
         });
+
         if opened.is_none() {
             self.disconnect_client(client, serial, 2_000);
         }
@@ -231,11 +237,14 @@ impl World {
             }
             return;
         };
+
         served.input.extend_from_slice(bytes);
-        let (client, serial) = (served.client, served.client_connection_serial);
+        let client = served.client;
+        let serial = served.client_connection_serial;
         if !bytes.is_empty() && self.clients[client].connection_serial == serial {
             self.clients[client].times.server_read_us = self.now_us;
         }
+
         self.process_input(id, at.conn);
         if !self.plan.scripted && self.prng.one_in(4) {
             // A busy server processes further input before it executes its `Ready`.
@@ -301,6 +310,7 @@ impl World {
         let Some(served) = process.connections.get_mut(&conn) else {
             return;
         };
+
         let mut submits = Vec::new();
         served
             .cnxn
@@ -315,6 +325,7 @@ impl World {
                 submit => process.peer.step(now, submit.into()),
             }
         }
+
         // Also flush the responses that were produced locally.
         process.wakes.push(conn);
     }
@@ -342,13 +353,15 @@ impl World {
         let Some(served) = process.connections.get(&conn) else {
             return;
         };
+
         let client = served.client;
         let mut bytes = Vec::new();
         let close = served.cnxn.take_output(&mut bytes).close;
         let serial = served.client_connection_serial;
         let waiting = !close && !served.input.is_empty();
-        let fault = served.cnxn.take_close_reason();
-        let needless = close && fault.is_none() && process.zk.is_tree_committed();
+        let close_reason = served.cnxn.take_close_reason();
+        let needless = close && close_reason.is_none() && process.zk.is_tree_committed();
+
         if close {
             process.zk.unregister_connection(conn);
             process.connections.remove(&conn);
@@ -356,10 +369,12 @@ impl World {
         if needless {
             self.check_unexplained_close(id, client, serial);
         }
+
         let bytes_was_empty = bytes.is_empty();
         if self.plan.mutation == Mutation::LostWatchEvent {
             self.drop_watch_events(&mut bytes);
         }
+
         let delay = self.network.draw_delay_us();
         let at_us = (self.now_us + delay).max(self.clients[client].last_arrival_at_client_us);
         self.clients[client].last_arrival_at_client_us = at_us;
@@ -377,6 +392,7 @@ impl World {
         if close {
             self.schedule_at(at_us, Event::ClientDisconnect { client, serial });
         }
+
         if waiting && !bytes_was_empty {
             // Process the frames that were held back while the session was being opened.
             let at = Connection { server: id, conn };
@@ -422,6 +438,7 @@ impl World {
         if self.clients[client].connection_serial != serial {
             return;
         }
+
         self.clients[client].times.server_sent_us = sent_us;
         let acked_before = self.checks.acked().len();
         let is_open = self.clients[client].on_bytes(bytes, self.now_us, &mut self.checks);
@@ -432,6 +449,7 @@ impl World {
             // quorum.
             self.schedule(0, Event::PowerCutAll(1));
         }
+
         if !is_open {
             self.close_from_client_side(client);
         }

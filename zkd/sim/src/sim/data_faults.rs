@@ -42,6 +42,7 @@ impl World {
         if !process.batches_awaiting_fsync.is_empty() || server.lost_its_data {
             return;
         }
+
         let served = process.zk.tree().read().last_processed_zxid();
         let served =
             Some(served).filter(|served| process.zk.is_tree_committed() && served.counter() > 0);
@@ -50,6 +51,7 @@ impl World {
             let copy = server.undamaged_files.insert(FaultyDisk::default());
             copy.copy_files(disk, |_| true);
         }
+
         let damage = match prng.below(12) {
             0 | 1 if !is_standalone => return self.purge_by_script(id, prng.between(1, 3)),
             2 | 3 => remove_random_log(disk, &mut prng).map(|name| format!("{name} is gone")),
@@ -63,6 +65,7 @@ impl World {
             }
             _ => (disk.flip_bits_in_txn_log(&mut prng)).map(|at| format!("bits flip in {at}")),
         };
+
         if let Some(damage) = damage {
             server.has_unreported_corruption = true;
             server.expectation = served.map(Expectation::AtLeast);
@@ -96,6 +99,7 @@ impl World {
         let Some(process) = &server.process else {
             return;
         };
+
         let epoch = process.peer.epoch();
         let follows = process.zk.is_tree_committed()
             && process.peer.zab_leader().is_none()
@@ -104,8 +108,10 @@ impl World {
         if !std::mem::replace(&mut server.will_diverge, !follows) || !follows {
             return;
         }
+
         server.diverged_epoch = epoch;
         server.has_diverged = true;
+
         let last = process.zk.tree().read().last_processed_zxid();
         let record = TxnRecord {
             header: TxnHeader {
@@ -129,6 +135,7 @@ impl World {
         self.trace(format_args!(
             "n{id} has a znode that no transaction created"
         ));
+
         if let (Some(late), Some(leader)) = (self.unstarted_late_server(), self.leader()) {
             let strike_us = self.prng.below(5_000);
             self.schedule(strike_us, Event::PowerCut(leader));

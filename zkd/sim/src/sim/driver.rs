@@ -97,12 +97,14 @@ impl World {
     }
 
     pub(super) fn resume(&mut self, id: ServerId, incarnation: u64) {
-        let (now_us, degradation) = (self.now_us, self.degradation_of(id));
+        let now_us = self.now_us;
+        let degradation = self.degradation_of(id);
         let server = self.server(id);
         let is_frozen = degradation == Some(Degradation::Freeze);
         if server.incarnation != incarnation || !server.paused || is_frozen {
             return;
         }
+
         server.paused = false;
         let backlog = std::mem::take(&mut server.paused_client_input);
         let election_events = std::mem::take(&mut server.paused_election_events);
@@ -112,6 +114,7 @@ impl World {
             // Its followers hear it again, so a failure that follows at once is a new one.
             self.liveness.restart(now_us);
         }
+
         self.trace(format_args!("n{id} goes on"));
         for event in election_events {
             self.handle_server_event(event);
@@ -119,6 +122,7 @@ impl World {
         for (at, input) in backlog {
             self.on_client_input(at, input);
         }
+
         // As in the runtime, pending socket input is processed before the timeout.
         self.schedule(10_000, Event::Timer(id, incarnation));
     }
@@ -210,13 +214,16 @@ impl World {
             self.schedule(20_000, Event::RunStorage(id, incarnation));
             return;
         }
-        let (mutation, now_us) = (self.plan.mutation, self.now_us);
+
+        let mutation = self.plan.mutation;
+        let now_us = self.now_us;
         let process = self
             .server(id)
             .process
             .as_mut()
             .expect("the process is current");
         process.is_storage_run_scheduled = false;
+
         match process.run_storage(mutation, now_us) {
             Ok(stored) => {
                 if process.has_storage_work() {
@@ -228,9 +235,10 @@ impl World {
                     };
                     self.schedule(pause_us, Event::RunStorage(id, incarnation));
                 }
-                for one in stored {
+
+                for result in stored {
                     if self.is_current_incarnation(id, incarnation) {
-                        self.on_stored(id, one);
+                        self.on_stored(id, result);
                     }
                 }
                 self.schedule_snapshot_step(id);
@@ -309,6 +317,7 @@ impl World {
         for event in &ready.events {
             self.check_leadership(id, event);
         }
+
         let exit = dispatch::execute(&mut SimDriver { world: self, id }, ready);
         self.choose_ensemble_id_if_safe(id);
         if let Some((code, reason)) = exit {
@@ -322,6 +331,7 @@ impl World {
             }
             self.kill(id);
         }
+
         self.flush_clients(id);
         self.check_expiries();
         self.check_restore_report(id);
@@ -415,7 +425,8 @@ impl World {
                 until,
                 bytes_max,
             } => {
-                let (delay_us, incarnation) = (self.prng.below(500), self.server(id).incarnation);
+                let delay_us = self.prng.below(500);
+                let incarnation = self.server(id).incarnation;
                 let read = Event::ReadTxns(id, incarnation, link, (after, until), bytes_max);
                 self.schedule(delay_us, read);
             }
@@ -530,6 +541,7 @@ impl World {
         if self.server(id).will_diverge && has_digest {
             self.diverge_tree(id);
         }
+
         let Some(process) = &mut self.server(id).process else {
             return;
         };
@@ -541,10 +553,12 @@ impl World {
         {
             return;
         }
+
         zk.apply(std::slice::from_ref(delivery), now);
         if matches!(delivery, Delivery::GapEnds { .. }) {
             self.wake_clients_of(id);
         }
+
         if let Delivery::Txn(record) = delivery
             && !self.server(id).has_interim_history()
         {

@@ -130,6 +130,7 @@ impl World {
             self.election_ports.entry(from, to).is_dialing = false;
             return;
         }
+
         let responds = !self.server(to).is_powered_off && self.can_connect(from, to);
         if !responds && self.now_us < attempt.deadline_us {
             self.schedule(REDIAL_DELAY_US, Event::ElectionDial(attempt));
@@ -240,6 +241,7 @@ impl World {
             return;
         };
         entry.last = Some(frame.clone());
+
         if !self.network.reaches(from, to) {
             // The frame waits in the socket until the partition heals or the connection times out.
             self.network.hold(from, to, frame);
@@ -282,10 +284,12 @@ impl World {
             self.schedule(20_000, Event::election_lost(at, peer, conn, timed_out));
             return;
         }
+
         self.election_ports.entry(at, peer).conn = None;
         // A message that was still held on this connection is lost.
         self.network.drop_held(at, peer);
         self.step_election(at, election::Input::Unreachable(peer));
+
         if timed_out {
             self.redial_and_resend(at, peer);
             return;

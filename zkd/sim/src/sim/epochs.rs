@@ -24,6 +24,7 @@ impl World {
         if self.server(id).has_interim_history() {
             return;
         }
+
         if let PeerEvent::EpochEstablished { epoch } = event {
             let leads = |server: &&SimServer| {
                 let leader = server.process.as_ref().and_then(|p| p.peer.zab_leader());
@@ -34,13 +35,15 @@ impl World {
                 self.checks.on_accepted(id, Epoch(*epoch), &leading);
             }
         }
+
         if let PeerEvent::Established { epoch } = event
             && let Some(process) = &self.server(id).process
             && process.peer.zab_leader().is_some()
         {
             let zk = std::sync::Arc::clone(&process.zk);
             let tree = zk.tree().read();
-            let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
+            let zxid = tree.last_processed_zxid();
+            let digest = tree.digest();
             let start = HistoryPoint { zxid, digest };
             if let Some(removed) = self.checks.accept_loss(Epoch(*epoch), start) {
                 self.trace(format_args!(
@@ -71,6 +74,7 @@ impl World {
             self.schedule(delay, Event::LoseData(id));
             return;
         }
+
         let is_critical = matches!(
             event,
             PeerEvent::Sync { .. }

@@ -114,6 +114,7 @@ pub(super) fn draw(
         outwards,
         inwards,
     };
+
     if profile.purge && prng.one_in(8) {
         return match prng.one_in(3) {
             true => Fault::FillDiskAtStart(any),
@@ -135,6 +136,7 @@ pub(super) fn draw(
         let ahead_ms = prng.between(0, 8 * 3_600_000);
         return Fault::SetClock(any, ahead_ms.cast_signed() - 4 * 3_600_000);
     }
+
     match prng.below(33) {
         30 | 31 => Fault::Stop(vec![target]),
         32 => Fault::Stop(servers.to_vec()),

@@ -60,14 +60,17 @@ impl World {
         let incarnation = server.incarnation;
         let process = server.process.as_mut().expect("the start has succeeded");
         process.peer.start(now);
+
         let tree = process.zk.tree().read();
-        let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
+        let zxid = tree.last_processed_zxid();
+        let digest = tree.digest();
         drop(tree);
         if self.profile.is_standalone {
             self.checks.coverage.standalone_starts += 1;
             self.checks
                 .on_standalone_start(id, HistoryPoint { zxid, digest });
         }
+
         self.schedule(
             FILE_CHECK_INTERVAL_MS * 1_000,
             Event::CheckFiles(id, incarnation),
@@ -87,7 +90,9 @@ impl World {
         let coverage = &mut self.checks.coverage;
         coverage.snapshots_recovered += u64::from(recovery.from_snapshot);
         coverage.torn_tails += u64::from(recovery.torn_tail);
-        let (last, is_member) = (recovery.last, !self.profile.is_standalone);
+
+        let last = recovery.last;
+        let is_member = !self.profile.is_standalone;
         let server = self.server(id);
         server.undamaged_files = None;
         match server.expectation.take() {

@@ -104,6 +104,7 @@ impl World {
         if self.profile.is_standalone {
             return;
         }
+
         let quorum = self.live_quorum();
         let is_reconfiguring = self.servers.iter().any(|server| {
             server.views.as_ref().is_some_and(|kept| {
@@ -112,13 +113,18 @@ impl World {
                     .is_some_and(|next| next.version() > self.liveness.newest_config_version)
             })
         });
-        let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
+
+        let processes = self
+            .servers
+            .iter()
+            .filter_map(|server| server.process.as_ref());
         let leaders = processes.filter_map(|process| process.peer.zab_leader());
         let commit = leaders
-            .filter(|it| it.is_congested())
-            .map(|it| it.last_committed())
+            .filter(|leader| leader.is_congested())
+            .map(|leader| leader.last_committed())
             .max();
         let before = std::mem::replace(&mut self.liveness.congested_commit, commit);
+
         let fine = quorum.is_empty()
             || is_reconfiguring
             || before.is_some() && commit > before
@@ -136,12 +142,16 @@ impl World {
             }
             return;
         }
+
         if self.is_broken_server_elected()
             && !std::mem::replace(&mut self.liveness.has_elected_broken_server, true)
         {
             // Empty servers wait as long for a silent voter's data as for a silent leader.
             let is_first_fault = self.now_us - self.liveness.waiting_since_us < ATTEMPT_US
-                && !self.servers.iter().all(|it| is_empty(it) != Some(false));
+                && !self
+                    .servers
+                    .iter()
+                    .all(|server| is_empty(server) != Some(false));
             let included_us = if is_first_fault { ATTEMPT_US } else { 0 };
             // Each of the two fsyncs that start an epoch may stay just within a raised limit.
             let limit_us = ATTEMPT_US + 2 * self.raised_attempt_limit_us();
@@ -150,6 +160,7 @@ impl World {
         if self.waits_for_lost_leader(&quorum) || self.has_unnoticed_dead_links(&quorum) {
             self.liveness.able_to_serve_since_us = self.now_us + self.raised_attempt_limit_us();
         }
+
         let within_us = self.plan.serves_within_ms * 1_000 + self.network.extra_election_time_us();
         let idle_us = self.now_us - self.liveness.waiting_since_us;
         let unexcused_us = (self.now_us).saturating_sub(self.liveness.able_to_serve_since_us);
@@ -214,23 +225,24 @@ impl World {
                     && self.degradation_of(id).is_none()
             })
         };
+
         let live = self.liveness.verifier.voters().iter().copied();
         let live: Vec<_> = live.filter(|id| runs(*id)).collect();
         let are_connected = |a, b| self.network.are_connected(a, b);
         live.iter()
-            .map(|&one| {
-                let near = live
+            .map(|&voter| {
+                let reachable = live
                     .iter()
                     .copied()
-                    .filter(|other| are_connected(one, *other));
-                near.collect::<BTreeSet<_>>()
+                    .filter(|other| are_connected(voter, *other));
+                reachable.collect::<BTreeSet<_>>()
             })
-            .find(|near| {
-                self.liveness.verifier.contains_quorum(near)
-                    && near
+            .find(|reachable| {
+                self.liveness.verifier.contains_quorum(reachable)
+                    && reachable
                         .iter()
-                        .all(|a| near.iter().all(|b| are_connected(*a, *b)))
-                    && self.has_member_able_to_lead(near)
+                        .all(|a| reachable.iter().all(|b| are_connected(*a, *b)))
+                    && self.has_member_able_to_lead(reachable)
             })
             .unwrap_or_default()
     }

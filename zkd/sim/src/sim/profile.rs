@@ -92,6 +92,7 @@ impl RunProfile {
             && late.is_none()
             && voters.len() <= 5
             && !view.members().is_hierarchical();
+
         Self {
             corruptible: rots,
             late_starting_server: late,
@@ -137,17 +138,22 @@ impl RunProfile {
             }
             _ => None,
         };
+
         self.invalid_writes = seed % 16 == 15;
         self.keeper = (seed % 8 == 4).then_some(KeeperRun {
             seed,
             is_mixed: seed % 16 == 12,
         });
+
         if self.has(NoQuorumFeature::Oracle) {
             self.view = ensemble(2, seed % 2, "");
         }
         if seed % 16 == 6 {
-            (self.view, self.spares, self.is_standalone) = (ensemble(1, 0, ""), 0, true);
-            (self.optional_feature, self.late_starting_server) = (None, None);
+            self.view = ensemble(1, 0, "");
+            self.spares = 0;
+            self.is_standalone = true;
+            self.optional_feature = None;
+            self.late_starting_server = None;
             self.corruptible = (seed % 32 == 6).then_some(ServerId(1));
         }
         self

@@ -99,6 +99,7 @@ impl World {
             self.schedule(20_000, Event::Dial(dial));
             return;
         }
+
         let process = self.server(leader).process.as_ref();
         let open = process.is_some_and(|process| (dial.is_target_listening)(&process.peer))
             && self.can_connect(from.server, leader);
@@ -118,6 +119,7 @@ impl World {
             }
             return;
         }
+
         let link = self
             .next_link_id(leader)
             .expect("the leader's process is up");
@@ -126,6 +128,7 @@ impl World {
             link,
         };
         self.network.connect(from, accepted);
+
         let leader_max = self.server(leader).settings.learner_packet_max();
         for (end, packet_max) in [(from, 1 << 20), (accepted, leader_max)] {
             if let Some(process) = &mut self.server(end.server).process {
@@ -134,6 +137,7 @@ impl World {
                     .insert(end.link, LinkDecoder::new(packet_max));
             }
         }
+
         if let Some(process) = &mut self.server(leader).process {
             process.unaccepted.insert(link);
         }
@@ -172,6 +176,7 @@ impl World {
             self.schedule(20_000, Event::LinkBytes(from));
             return;
         }
+
         self.accept(to);
         let Some((bytes, more)) = self.network.take_random_prefix(from) else {
             return;
@@ -179,6 +184,7 @@ impl World {
         if more {
             self.schedule(200, Event::LinkBytes(from));
         }
+
         if let Some(process) = &mut self.server(to.server).process
             && let Some(decoder) = process.decoders.get_mut(&to.link)
         {
@@ -211,6 +217,7 @@ impl World {
         let decoder = process.decoders.get_mut(&at.link)?;
         decoder.skip_superseded_acks();
         let item = decoder.next_item();
+
         if item.is_err() && is_limited && at.link.0 < FIRST_OUTGOING_ID {
             self.trace(format_args!("n{} rejects a large packet", at.server));
             self.checks.coverage.oversized_requests += 1;
@@ -218,6 +225,7 @@ impl World {
             self.close_link(at);
             return Some(Input::LearnerClosed(at.link));
         }
+
         let Some(item) = item.expect("our own bytes decode") else {
             if decoder.in_snapshot()
                 && process.frees_old_tree_before_load
@@ -229,6 +237,7 @@ impl World {
                 .in_snapshot()
                 .then_some(Input::LeaderSending(at.link));
         };
+
         if let LinkItem::Packet(packet) = &item {
             process.has_leader_info |= packet.kind == packet::LEADERINFO;
         }
@@ -438,6 +447,7 @@ impl World {
         let Some(sending) = process.snapshot_transfers.get_mut(&at.link) else {
             return;
         };
+
         let mut bytes = Vec::new();
         let tree = process.zk.tree().read();
         if !sending.cursor.belongs_to(&tree) {
@@ -446,6 +456,7 @@ impl World {
             self.break_link(at);
             return;
         }
+
         let done = sending
             .cursor
             .next_chunk(&tree, &mut bytes, SNAPSHOT_STEP_NODES);
@@ -454,6 +465,7 @@ impl World {
         if let Some(to) = self.network.peer_of(at) {
             self.server(to.server).last_snap_sender_zxid = reached;
         }
+
         if done {
             Writer::new(&mut bytes).string(SNAPSHOT_SIGNATURE);
         }

@@ -67,6 +67,7 @@ impl Process {
         let probe = self
             .read_only_probe
             .insert(opened.map_err(|why| why.to_string())?);
+
         let hello = ConnectRequest {
             read_only: Some(true),
             ..SessionState::default().request(40_000)
@@ -75,11 +76,13 @@ impl Process {
         let mut send = |bytes: Vec<u8>| {
             let mut input = BytesMut::from(&bytes[..]);
             probe.on_bytes(&self.zk, &mut input, now, &mut submits);
-            let (mut output, mut frames) = (Vec::new(), FrameDecoder::default());
+            let mut output = Vec::new();
+            let mut frames = FrameDecoder::default();
             probe.take_output(&mut output);
             frames.push(&output);
             frames.take_frame().ok().flatten()
         };
+
         send(client::frame(|out| hello.encode(out))).ok_or("does not grant a read-only session")?;
         for (op, expected) in PROBE_REQUESTS {
             let response = send(client::request(Xid(1), op, |out| {
@@ -94,6 +97,7 @@ impl Process {
                 ));
             }
         }
+
         match submits.len() {
             0 => Ok(()),
             count => Err(format!("has no quorum, but forwards {count} requests")),

@@ -10,18 +10,19 @@ impl World {
     /// Draws a reconfig request that changes one server or replaces the whole member list.
     pub(super) fn draw_reconfig(&mut self) -> ReconfigRequest {
         let ids: Vec<_> = self.profile.servers().collect();
-        let one = *self.prng.pick(&ids);
+        let server = *self.prng.pick(&ids);
         let mut change = ReconfigRequest {
             joining: None,
             leaving: None,
             new_members: None,
             config_id: -1,
         };
+
         match self.prng.below(8) {
-            0 => change.leaving = Some(one.to_string()),
-            1 => change.leaving = Some(self.leader().unwrap_or(one).to_string()),
-            2 => change.joining = Some(server_line(one, false)),
-            3 | 4 => change.joining = Some(server_line(one, true)),
+            0 => change.leaving = Some(server.to_string()),
+            1 => change.leaving = Some(self.leader().unwrap_or(server).to_string()),
+            2 => change.joining = Some(server_line(server, false)),
+            3 | 4 => change.joining = Some(server_line(server, true)),
             _ => {
                 let chosen = ids.into_iter().filter(|_| self.prng.one_in(2));
                 change.new_members = Some(
@@ -38,13 +39,15 @@ impl World {
     /// Records that a server adopted a new member list, and sometimes injects a fault at that
     /// moment.
     pub(super) fn on_views(&mut self, id: ServerId, views: &CommittedAndNextViews) {
-        let (view, next) = (&views.view, views.next.as_ref());
+        let view = &views.view;
+        let next = views.next.as_ref();
         let pending = next.map(|next| (next.version(), next.verifier().voters()));
         self.trace(format_args!(
             "n{id} goes by {:x} {:?}, next {pending:x?}",
             view.version(),
             view.verifier().voters()
         ));
+
         let is_first = self.liveness.on_view(view);
         if self.is_fault_phase_over
             || !(is_first || self.leader() == Some(id))
@@ -52,6 +55,7 @@ impl World {
         {
             return;
         }
+
         if self.prng.one_in(2) {
             let delay = self.prng.below(15_000);
             self.schedule(delay, Event::PowerCut(id));

@@ -281,12 +281,14 @@ impl SimServer {
             retained_snapshots: profile.purge.then_some(crate::storage::RETAIN_MIN),
             ..StartSettings::default()
         };
+
         let dirs = self.dirs(profile);
         let mut database = Database::open(&dirs, &settings, &mut DroppedFiles)?;
         let options = server_options(self.id, profile, self.settings);
         let zk = Arc::new(ZkServer::new(options, started));
         database.publish_state(zk.data_status());
         database.files.update(&dirs, zk.data_status());
+
         let recovered = database.recovered;
         let torn = |note: &RecoveryNote| matches!(note, RecoveryNote::TornTail { .. });
         let recovery = Recovery {
@@ -296,6 +298,7 @@ impl SimServer {
             report: database.report,
             torn_tail: recovered.notes.iter().any(torn),
         };
+
         let (tree, state) = RecoveredState::split(recovered);
         zk.replace_tree(tree);
         let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state)
@@ -303,6 +306,7 @@ impl SimServer {
         if seed.is_multiple_of(2) && profile.has_eager_clients {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
         }
+
         self.incarnation += 1;
         self.paused = false;
         self.is_powered_off = false;

@@ -83,10 +83,12 @@ impl World {
         let Some(process) = server.and_then(|server| server.process.as_mut()) else {
             return;
         };
+
         let is_settled = process.zk.is_tree_committed();
         let mut found = None;
         for served in process.connections.values_mut() {
-            let (client, session) = (&self.clients[served.client], served.cnxn.session());
+            let client = &self.clients[served.client];
+            let session = served.cnxn.session();
             let is_missing = is_settled
                 && client.connection_serial == served.client_connection_serial
                 && client.is_attached()
@@ -102,6 +104,7 @@ impl World {
                 found = Some(served.client);
             }
         }
+
         if let Some(client) = found {
             let evidence = format!("stays connected to server {id}, which lacks the session");
             self.report_client(client, "ConnectionOutlivesSession", &evidence);

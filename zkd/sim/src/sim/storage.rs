@@ -222,6 +222,7 @@ impl Process {
             skips_fsync: false,
             frees_old_tree_before_load: self.frees_old_tree_before_load,
         };
+
         self.worker
             .resume_suspended_batch(SNAP_INSTALL_STEP_NODES, host)?;
         while let Some(job) = self.jobs.pop_front_if(|_| !self.worker.is_suspended()) {
@@ -241,6 +242,7 @@ impl Process {
                         self.jobs.push_front(Job::Batch(writes, mark));
                         break;
                     }
+
                     (self.identity_files).clear_clean_stop_before(
                         &writes,
                         &self.dirs,
@@ -276,9 +278,11 @@ impl Process {
                 }
             }
         }
+
         host.skips_fsync = mutation == Mutation::NoSync;
         if !self.worker.is_suspended() && self.worker.flush(host)? {
-            let (storage, activity) = (self.worker.storage_mut(), self.snapshots.activity(now_us));
+            let storage = self.worker.storage_mut();
+            let activity = self.snapshots.activity(now_us);
             let plan = self.upkeep.follow_schedule(storage, &zk, || activity);
             self.snapshots.start(plan, &zk, now_us);
         }

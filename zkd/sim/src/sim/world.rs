@@ -258,6 +258,7 @@ impl World {
                 server.disk.skip_directory_fsyncs();
             }
         }
+
         let clients = (0..clients)
             .map(|number| Client::new(number, prng.fork(), &profile))
             .collect();
@@ -322,6 +323,7 @@ impl World {
             let at = self.prng.below(1_000_000);
             self.schedule(at, Event::ClientTurn(client));
         }
+
         self.schedule(2_000_000, Event::InjectFault);
         if self.operator.is_present {
             self.draw_initial_settings();
@@ -329,13 +331,16 @@ impl World {
         }
         self.schedule(0, Event::CheckLiveness);
         self.schedule(1_000_000, Event::CloseExpiredConnections);
+
         let end_of_faults = self.now_us + self.plan.trouble_ms * 1000;
         self.run_until(end_of_faults, |world| !world.checks.violations().is_empty());
+
         self.heal_everything();
         let end_of_workload = self.now_us + FAULT_FREE_MS * 1000;
         self.run_until(end_of_workload, |_| false);
         let limit = self.now_us + CONVERGENCE_TIMEOUT_MS * 1000;
         self.run_until(limit, |world| !world.operator.has_final_task());
+
         self.end_degradation();
         self.are_clients_closing = true;
         let limit = self.now_us + CONVERGENCE_TIMEOUT_MS * 1000;
@@ -411,26 +416,33 @@ impl World {
         if !self.checks.is_safe() {
             return;
         }
+
         let is_kept_out = |server: &&SimServer| {
-            (server.process.as_ref()).is_some_and(|it| self.is_kept_out_by_id(it))
+            (server.process.as_ref()).is_some_and(|process| self.is_kept_out_by_id(process))
         };
-        if let Some(id) = self.servers.iter().find(is_kept_out).map(|it| it.id) {
+        if let Some(id) = self
+            .servers
+            .iter()
+            .find(is_kept_out)
+            .map(|server| server.id)
+        {
             self.report_server(id, "KeptOut", "has another ensemble id than the quorum");
             converged = self.has_converged();
         }
+
         if !converged {
             let states: Vec<_> = self
                 .servers
                 .iter()
-                .map(|s| {
-                    let state = s.process.as_ref().map(|p| {
+                .map(|server| {
+                    let state = server.process.as_ref().map(|process| {
                         (
-                            p.peer.state(),
-                            p.peer.zab_state(),
-                            p.zk.tree().read().last_processed_zxid(),
+                            process.peer.state(),
+                            process.peer.zab_state(),
+                            process.zk.tree().read().last_processed_zxid(),
                         )
                     });
-                    (s.id, state)
+                    (server.id, state)
                 })
                 .collect();
             self.checks.on_client_violation(super::Violation {
@@ -441,6 +453,7 @@ impl World {
             });
             return;
         }
+
         let servers: Vec<_> = self
             .admitted_servers()
             .filter_map(|server| Some((server.id, Arc::clone(&server.process.as_ref()?.zk))))
@@ -600,7 +613,9 @@ impl World {
                 outwards,
                 inwards,
             } => self.partition(&group, outwards, inwards),
-            Fault::Split(parts) => parts.iter().for_each(|it| self.partition(it, true, true)),
+            Fault::Split(parts) => parts
+                .iter()
+                .for_each(|part| self.partition(part, true, true)),
             Fault::Blackouts(times) => self.cut_all_power_repeatedly(times),
             Fault::FailSync(id) => {
                 let n = self.prng.below(20);

@@ -30,6 +30,7 @@ pub(super) fn check(
             ),
         });
     }
+
     let (_, known) = committed.get(&zxid)?;
     (*known != delivered.digest).then(|| Violation {
         rule: "Digest",

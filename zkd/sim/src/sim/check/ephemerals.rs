@@ -84,6 +84,7 @@ pub(super) fn check_history(
                 let named: BTreeSet<&str> =
                     close.paths.iter().flatten().map(String::as_str).collect();
                 let had = owned.remove(&session).unwrap_or_default();
+
                 let extra_is_known = named
                     .difference(&had)
                     .all(|path| create_was_proposed(path, session, proposed));

@@ -170,6 +170,7 @@ impl CheckerState {
         {
             return;
         }
+
         let found = [
             primary_order::check(delivered),
             total_order::check(delivered),
@@ -184,10 +185,12 @@ impl CheckerState {
             digest::check(delivered, &self.committed).filter(|_| !delivered.tentative),
         ];
         self.violations.extend(found.into_iter().flatten());
+
         let record = delivered.record;
         if delivered.tentative || self.committed.contains_key(&record.header.zxid) {
             return;
         }
+
         let moved = ErrorCode::SessionMoved.code();
         if matches!(&record.txn, Txn::Error(error) if error.code == moved)
             && record.header.cxid.0 >= 0
@@ -197,6 +200,7 @@ impl CheckerState {
         if is_expiry(record) {
             self.on_expiry(record.header.client_id, record.header.zxid);
         }
+
         self.committed
             .insert(record.header.zxid, (record.clone(), delivered.digest));
     }
@@ -281,6 +285,7 @@ impl CheckerState {
         );
         self.violations.extend(found);
         self.epoch_starts.entry(epoch).or_insert(start);
+
         // The inherited proposals are now committed, and clients whose connections survived the
         // failover receive responses for them.
         let mut expiries = Vec::new();
@@ -361,6 +366,7 @@ impl CheckerState {
         let newest = self.committed.iter().next_back();
         let end = newest.map(|(zxid, (_, digest))| (*zxid, *digest));
         let end = end.max(self.leader_initial_history_end);
+
         for (server, tree) in trees {
             self.violations
                 .extend(end.and_then(|end| digest::check_final_digest(*server, tree, end)));
@@ -369,6 +375,7 @@ impl CheckerState {
         }
         self.violations
             .extend(prefix_consistency::check_same_last_zxid(trees));
+
         self.committed.append(&mut self.inherited_txns);
         self.violations
             .extend(own_writes::check_no_value_written_twice(&self.committed));

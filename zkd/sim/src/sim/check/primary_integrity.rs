@@ -34,10 +34,12 @@ pub(super) fn check_start(
         last_zxid: end,
         digest,
     } = *start;
+
     let earlier = committed.range(..Zxid::new(epoch, 0)).next_back();
     if let Some((newest, _)) = earlier.filter(|(newest, _)| **newest > end) {
         return Some(missing_txn(epoch, start, *newest));
     }
+
     let expected = || {
         let (_, record) = proposed.get(&end)?;
         Some(record.digest.as_ref()?.tree_digest)
@@ -53,6 +55,7 @@ pub(super) fn check_start(
     let known = known
         .or_else(expected)
         .or_else(|| epoch_start().map(|start| start.digest));
+
     known.filter(|known| *known != digest).map(|known| Violation {
         rule: "PrimaryIntegrity",
         evidence: format!(

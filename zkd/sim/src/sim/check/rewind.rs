@@ -82,6 +82,7 @@ impl CheckerState {
         if let Some(interim) = self.undo_wipe_loss(epoch, start.zxid) {
             return Some(interim);
         }
+
         let newest = self.last_committed();
         let is_new_restore = start.zxid.counter() >= RESTORED_COUNTER_MIN
             && !self.permitted_losses.resumed_at.contains(&start.zxid);
@@ -104,6 +105,7 @@ impl CheckerState {
             self.check_removed_not_resurrected(epoch, start.zxid);
             return None;
         };
+
         self.rewind(kept);
         let removed = Zxid(kept.zxid.0 + 1)..Zxid::new(epoch, 0);
         self.permitted_losses.removed.push(removed.clone());

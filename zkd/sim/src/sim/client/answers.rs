@@ -51,6 +51,7 @@ impl Client {
             self.report_violation(checks, "SessionFifo", evidence);
             return false;
         }
+
         if header.zxid < self.session_state.last_zxid {
             let evidence = format!(
                 "{header:?} after the client had seen {}",
@@ -59,6 +60,7 @@ impl Client {
             self.report_violation(checks, "MonotonicReads", evidence);
         }
         self.session_state.last_zxid = self.session_state.last_zxid.max(header.zxid);
+
         let err = ErrorCode::from_code(header.err).expect("a valid ZooKeeper error code");
         if pending.op.is_write() {
             self.on_write_response(&pending, header, err, from, checks);
@@ -84,6 +86,7 @@ impl Client {
         {
             return;
         }
+
         // The history cannot show this mix-up, because an error transaction has no path.
         if err == ErrorCode::BadArguments
             && matches!(pending.op, OpCode::Create | OpCode::SetData)
@@ -93,6 +96,7 @@ impl Client {
             self.report_violation(checks, "AnswerOfAnother", evidence);
         }
         self.check_keeper_response(pending, err, from, checks);
+
         let mut created = None;
         let mut changed = None;
         match pending.op {
@@ -127,6 +131,7 @@ impl Client {
             // error.
             _ => {}
         }
+
         checks.on_acked(AckedWrite {
             zxid: header.zxid,
             session: self.session_state.id,
@@ -249,6 +254,7 @@ impl Client {
                 data
             })
             .collect();
+
         if values[0] != values[1] {
             let evidence = format!("one read shows {values:?}");
             self.report_violation(checks, "MultiAtomicity", evidence);

@@ -161,7 +161,10 @@ impl Client {
     /// Returns one of the list operations. The response to a filtered list starts like that to
     /// getChildren2, and is checked as one.
     fn list_as_keeper(&mut self) -> Vec<u8> {
-        let choice = self.keeper.as_mut().map_or(0, |it| it.prng.below(5));
+        let choice = self
+            .keeper
+            .as_mut()
+            .map_or(0, |keeper| keeper.prng.below(5));
         let (op, arguments): (_, &[u8]) = match choice {
             0 | 1 => (KeeperOp::FilteredList, &[1]),
             2 | 3 => (KeeperOp::FilteredListWithStatsAndData, &[0, 1, 0]),
@@ -178,6 +181,7 @@ impl Client {
                 return with_opcode(frame, KeeperOp::ListRecursive);
             }
         };
+
         let watch = choice % 2 == 1;
         let frame = self.encode_and_track_request(
             OpCode::GetChildren2,
@@ -197,6 +201,7 @@ impl Client {
         let path = format!("{UNIQUE_PATH_PREFIX}{}-{}", self.number, self.name_counter);
         let keeper = self.keeper.as_mut()?;
         let write = keeper.draw_write(path.clone());
+
         let mut body = Vec::new();
         let mut out = Writer::new(&mut body);
         for op in &write.ops {
@@ -213,14 +218,17 @@ impl Client {
         if write.is_multi {
             MultiHeader::END.encode(&mut out);
         }
+
         // The write is recorded as a multi, which is the type of its transaction.
         let mut frame =
             self.encode_and_track_request(OpCode::Multi, &path, false, |out| out.raw(&body));
         if !write.is_multi {
             frame = with_opcode(frame, write.ops[0].0);
         }
+
         let pending = self.pending.back_mut()?;
-        (pending.data, pending.keeper_write) = (Some(Bytes::from(path)), Some(write));
+        pending.data = Some(Bytes::from(path));
+        pending.keeper_write = Some(write);
         Some(frame)
     }
 

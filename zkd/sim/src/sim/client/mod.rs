@@ -320,22 +320,26 @@ impl Client {
             let evidence = "received a read-only session without requesting one".to_owned();
             self.report_violation(checks, "ReadOnly", evidence);
         }
+
         let before = self.session_state.id;
         if !self.session_state.apply_connect_response(&response) {
             self.forget_session();
             checks.coverage.expired_sessions += 1;
             return false;
         }
+
         let here = self.connection.map(|connection| connection.server);
         if before == response.session_id {
             checks.coverage.reattached_sessions += 1;
             checks.coverage.moved_sessions += u64::from(self.last_server != here);
         }
+
         self.has_abandoned_connect &= before == response.session_id;
         self.last_server = here;
         self.attached = true;
         self.times.granted_timeout_us = u64::from(response.timeout_ms.unsigned_abs()) * 1_000;
         self.times.granted_request_sent_us = self.times.last_connect_sent_us;
+
         let registration = self
             .watches
             .reregistration_request(self.session_state.last_zxid);

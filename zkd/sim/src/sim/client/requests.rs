@@ -100,6 +100,7 @@ impl Client {
         if let Some(request) = self.next_keeper_request() {
             return request;
         }
+
         let shared = (*self.prng.pick(&SHARED_PATHS)).to_owned();
         let watch = self.prng.one_in(2);
         if self.mostly_reads && !self.prng.one_in(30) {
@@ -108,6 +109,7 @@ impl Client {
                 false => self.read(OpCode::GetData, &shared, watch),
             };
         }
+
         match self.prng.below(26) {
             0..=4 => self.set(&shared),
             5..=8 => self.read(OpCode::GetData, &shared, watch),
@@ -259,6 +261,7 @@ impl Client {
         };
         let value = self.unique_value();
         let fails = self.prng.one_in(4);
+
         let target = (OpCode::Multi, ATOMIC_PAIR_PATHS[0]);
         self.encode_and_track_write(target, false, value.clone(), |out| {
             for path in ATOMIC_PAIR_PATHS {
@@ -268,7 +271,9 @@ impl Client {
                     err: -1,
                 }
                 .encode(out);
-                let (path, data) = (path.to_owned(), Some(value.clone()));
+
+                let path = path.to_owned();
+                let data = Some(value.clone());
                 if op == OpCode::Create {
                     CreateRequest {
                         path,

@@ -148,17 +148,20 @@ impl WatchTracker {
         if matches!(kind, DELETED | CHILDREN_CHANGED) {
             is_one_shot |= self.child.remove(path).is_some();
         }
+
         let recursive = self
             .recursive
             .iter_mut()
             .filter(|(root, _)| kind != CHILDREN_CHANGED && is_below(path, root))
             .map(|(_, watch)| watch);
         let persistent = self.persistent.get_mut(path).into_iter().chain(recursive);
-        let (mut watched, mut repeated) = (false, false);
+        let mut watched = false;
+        let mut repeated = false;
         for watch in persistent {
             watched = true;
             repeated |= !watch.record_event(path, kind, zxid);
         }
+
         if repeated {
             return Some(format!(
                 "event {kind} of {path} at {zxid} was received twice"

@@ -152,6 +152,7 @@ impl World {
             election_epoch: 1,
             peer_epoch: Epoch(0x70),
         };
+
         self.trace(format_args!("operator: another ensemble sends its votes"));
         for id in self.profile.servers().collect::<Vec<_>>() {
             let server = self.server(id);

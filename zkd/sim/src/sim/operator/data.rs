@@ -110,6 +110,7 @@ impl World {
         {
             return StepOutcome::Blocked(Task::Restore(method, backup));
         }
+
         let stale = (method == RestoreMethod::AllButOne).then(|| self.any_voter());
         let name = (method == RestoreMethod::NewEnsemble).then(|| self.now_us.to_string());
         let fenced = match name {
@@ -117,10 +118,13 @@ impl World {
             None => Vec::new(),
         };
         self.trace(format_args!("operator: restores the backup ({method:?})"));
+
         // Like Apache, a server rejects files that are newer than its `currentEpoch`.
         let is_older = |server: &SimServer| server.served_epoch < backup.point.zxid.epoch();
-        let (profile, copies_directory) = (self.profile.clone(), self.operator.prng.one_in(2));
+        let profile = self.profile.clone();
+        let copies_directory = self.operator.prng.one_in(2);
         let keeps_epochs = !self.servers.iter().any(is_older);
+
         for id in self.profile.servers().collect::<Vec<_>>() {
             self.restart(id, DOWNTIME_US);
             let server = self.server(id);
@@ -145,6 +149,7 @@ impl World {
                 }
             }
         }
+
         self.rewind_to(backup.point);
         self.checks.coverage.offline_restores += 1;
         if !fenced.is_empty() {
@@ -201,15 +206,18 @@ impl World {
         else {
             return blocked;
         };
+
         let victim = laggard.map_or_else(|| self.any_voter(), |_| leader);
         let voters = self.profile.view.members().voters();
         let others: Vec<_> = voters.into_iter().filter(|id| *id != victim).collect();
         let Some(safe) = self.logged_by_all_voters_but(victim) else {
             return blocked;
         };
+
         self.trace(format_args!("operator: wipes the disk of n{victim}"));
         self.checks.coverage.wipes += 1;
         self.checks.on_voter_disk_wiped(safe);
+
         let down_us = self.operator.prng.between(1_000, 300_000);
         self.restart(victim, down_us);
         let server = self.server(victim);
@@ -217,6 +225,7 @@ impl World {
         server.expectation = None;
         server.lost_its_data = true;
         server.served_epoch = Epoch(0);
+
         if laggard.is_some() {
             self.heal_network();
             for id in others.into_iter().filter(|id| Some(*id) != laggard) {

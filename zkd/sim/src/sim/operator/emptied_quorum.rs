@@ -69,7 +69,9 @@ impl World {
                 self.start(survivor);
                 next(EmptiedStep::AwaitData, 0)
             }
-            (EmptiedStep::AwaitData, _) if !self.servers.iter().any(|it| it.was_emptied) => {
+            (EmptiedStep::AwaitData, _)
+                if !self.servers.iter().any(|server| server.was_emptied) =>
+            {
                 StepOutcome::Next(Task::Finish, 2_000_000)
             }
             _ => StepOutcome::Blocked(Task::Emptied(step)),

@@ -50,11 +50,13 @@ impl World {
         if names(&disk) != names(&copy.files) {
             return StepOutcome::Done;
         }
+
         let safe = self.logged_by_all_voters_but(id);
         let is_settled = self.settled_history_of(id).is_some_and(|it| it.1 == epoch);
         if !is_settled || safe.is_none() && !self.profile.is_standalone {
             return StepOutcome::Blocked(Task::PutCopyBack(copy));
         }
+
         self.trace(format_args!(
             "operator: copies {} over the files of n{id}",
             point.zxid
@@ -63,6 +65,7 @@ impl World {
         self.stop(id);
         self.restart(id, super::data::DOWNTIME_US);
         disk.copy_files(&copy.files, |_| true);
+
         self.server(id).expectation = Some(Expectation::Restored(point.zxid));
         match safe {
             Some(safe) => self.checks.on_voter_disk_wiped(safe),

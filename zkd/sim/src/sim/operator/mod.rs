@@ -178,6 +178,7 @@ impl World {
             };
             task = last;
         }
+
         let is_overdue = self.now_us > self.operator.due_us + PRECONDITION_TIMEOUT_US;
         // No other task may start while the outcome of a restore is open.
         let must_finish = task.is_final() || matches!(task, Task::AwaitEpoch(_));
@@ -192,6 +193,7 @@ impl World {
                 self.operator.prng.between(PRECONDITION_POLL_US, 10_000_000),
             ),
         };
+
         self.operator.task = task;
         self.operator.due_us = self.now_us + pause_us;
         self.schedule(pause_us, Event::OperatorStep);

@@ -59,7 +59,8 @@ impl World {
                 self.restart(id, DOWNTIME_US);
                 self.discard_data(id);
                 let server = self.server(id);
-                (server.has_other_history, server.lost_its_data) = (false, true);
+                server.has_other_history = false;
+                server.lost_its_data = true;
                 return StepOutcome::Done;
             }
         };
@@ -82,10 +83,13 @@ impl World {
         self.end_degradation();
         self.checks.coverage.stale_starts += 1;
         let server = self.server(id);
-        (server.has_other_history, server.lost_its_data) = (true, true);
+        server.has_other_history = true;
+        server.lost_its_data = true;
+
         let candidates = [leader, self.any_voter(), self.any_voter()];
         let paused = *self.operator.prng.pick(&candidates);
         let pause_us = self.operator.prng.between(PAUSE_US.0, PAUSE_US.1);
+
         // More voters could replace the leader without it, and it must not start in the middle of
         // that election.
         let within_us = if self.profile.voters() == 3 {
@@ -94,6 +98,7 @@ impl World {
             300_000
         };
         let delay_us = self.operator.prng.below(within_us);
+
         self.trace(format_args!(
             "operator: starts n{id} with its old data in {delay_us} µs"
         ));
