@@ -25,6 +25,7 @@ pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), Lab
     let context = || format!("cannot set the clock of process {pid}");
     let begin = wait_for_vdso(pid)?
         .ok_or_else(|| LabError::environment(format!("{}: the process has no vDSO", context())))?;
+
     let stopped = StopGuard::stop(pid)?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     while let Some(reason) = stopped.patch_blocker(vdso, begin)? {
@@ -36,6 +37,7 @@ pub(super) fn patch(pid: u32, vdso: &Vdso, skew: Option<Skew>) -> Result<(), Lab
         }
         stopped.run_briefly()?;
     }
+
     let thread = stopped.last_stopped_thread();
     let write = |at: usize, bytes: &[u8]| {
         process_code::write(thread, begin + at, bytes, deadline).doing(context)
@@ -99,6 +101,7 @@ impl StopGuard {
     fn patch_blocker(&self, vdso: &Vdso, begin: usize) -> Result<Option<String>, LabError> {
         let dir = format!("/proc/{}/task", self.pid);
         let threads = fs::read_dir(&dir).doing(|| format!("cannot read {dir}"))?;
+
         // Once one thread has handled SIGSTOP, the stop is pending for all. Until then, a thread
         // that is blocked in the kernel could return to user space.
         let mut any_stopped = false;
@@ -109,6 +112,7 @@ impl StopGuard {
                 // The thread has exited.
                 continue;
             };
+
             // A thread that is blocked in the kernel stops before it returns to user space.
             let is_blocked = call
                 .split_whitespace()
@@ -117,21 +121,23 @@ impl StopGuard {
             if !is_blocked {
                 return Ok(Some("the process did not stop".to_owned()));
             }
+
             let pc = call
                 .split_whitespace()
                 .last()
                 .and_then(|word| usize::from_str_radix(word.trim_start_matches("0x"), 16).ok());
-            let inside = |at: usize| {
+            let is_inside_jump = |at: usize| {
                 vdso.functions().any(|(entry, _, _)| {
                     (begin + entry + 1..begin + entry + JUMP_BYTES).contains(&at)
                 })
             };
-            if pc.is_some_and(inside) {
+            if pc.is_some_and(is_inside_jump) {
                 return Ok(Some(
                     "the process is executing the code that must be patched".to_owned(),
                 ));
             }
         }
+
         Ok((!any_stopped).then(|| "the process did not stop".to_owned()))
     }
 

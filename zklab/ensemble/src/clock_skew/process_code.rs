@@ -41,10 +41,12 @@ fn write_as_tracer(
     bytes: &[u8],
     deadline: Instant,
 ) -> io::Result<()> {
+    // ptrace writes whole words, so preserve the bytes around the range.
     let offset = address % WORD_BYTES;
     let mut words = vec![0; (offset + bytes.len()).next_multiple_of(WORD_BYTES)];
     memory.read_exact_at(&mut words, (address - offset) as u64)?;
     words[offset..][..bytes.len()].copy_from_slice(bytes);
+
     let ptrace = |request, address: usize, data: usize| loop {
         #[expect(unsafe_code, reason = "calls ptrace(2)")]
         // SAFETY: none of the requests below accesses the memory of this process.
@@ -55,10 +57,12 @@ fn write_as_tracer(
         }
         std::thread::yield_now();
     };
+
     ptrace(libc::PTRACE_SEIZE, 0, 0)?;
     let addresses = (address - offset..).step_by(WORD_BYTES);
     let written = addresses
         .zip(words.as_chunks().0)
         .try_for_each(|(at, word)| ptrace(libc::PTRACE_POKETEXT, at, usize::from_ne_bytes(*word)));
+    // Detach even if a write has failed.
     Ok(written.and(ptrace(libc::PTRACE_DETACH, 0, 0))?)
 }

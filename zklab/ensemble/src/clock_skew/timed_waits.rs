@@ -84,6 +84,7 @@ impl TimedWaitHandler {
             let nanos = read_u64(thread, wait.until + 8)?;
             Ok(i128::from(seconds.cast_signed()) * 1_000_000_000 + i128::from(nanos))
         });
+
         let is_unchanged = |(at, before): (u64, u32)| {
             // Read the aligned 8 bytes around the 4-byte futex word, because the memory after it
             // may be unmapped.
@@ -96,6 +97,7 @@ impl TimedWaitHandler {
             };
             u32::from_ne_bytes(half) == before
         };
+
         while seccomp::is_pending(listener, pending) {
             let result = match (&deadline, wait.word) {
                 // The deadline is unreadable, so let the kernel report the error.

@@ -109,17 +109,22 @@ fn symbol_offset(elf: &[u8], name: &str) -> Option<usize> {
     if elf.get(..6)? != b"\x7fELF\x02\x01" {
         return None;
     }
+
     let sections = read_u64(elf, 0x28)?;
-    let (size, count) = (read_u16(elf, 0x3a)?, read_u16(elf, 0x3c)?);
+    let size = read_u16(elf, 0x3a)?;
+    let count = read_u16(elf, 0x3c)?;
     let section = |index: usize| elf.get(sections.checked_add(index * size)?..)?.get(..size);
     let symbols = (0..count)
         .filter_map(section)
         .find(|section| section.get(4..8) == Some(&SHT_DYNSYM.to_le_bytes()))?;
+
     let contents = |section: &[u8]| {
-        let (begin, length) = (read_u64(section, 0x18)?, read_u64(section, 0x20)?);
+        let begin = read_u64(section, 0x18)?;
+        let length = read_u64(section, 0x20)?;
         elf.get(begin..begin.checked_add(length)?)
     };
     let names = section(read_u32(symbols, 0x28)?).and_then(contents)?;
+
     let found = contents(symbols)?
         .chunks_exact(SYMBOL_BYTES)
         .find(|symbol| {

@@ -79,14 +79,18 @@ impl FlipTarget {
         self.collect_files(root, &mut files)?;
         // The newest file has the greatest zxid, which follows the dot in hexadecimal.
         files.sort_by_key(|(zxid, _)| *zxid);
+
         for (_, path) in files.into_iter().rev() {
             let contents = fs::read(&path)?;
             let Some(last) = contents.iter().rposition(|byte| *byte != 0) else {
                 continue;
             };
+
             let of = last as u64 + 1;
-            let (byte, bit) = (prng.below(of), prng.below(8) as u8);
+            let byte = prng.below(of);
+            let bit = prng.below(8) as u8;
             let flipped = contents[byte as usize] ^ 1 << bit;
+
             let file = File::options().write(true).open(&path)?;
             file.write_all_at(&[flipped], byte)?;
             file.sync_all()?;

@@ -227,6 +227,7 @@ impl DurableState {
         };
         let mut names = list_files(&root)?;
         names.retain(|name, _| is_old(name));
+
         for capture in self.capture_all()? {
             match capture {
                 SyncCapture::File(mut file) => {
@@ -307,9 +308,12 @@ impl DurableState {
 
     fn capture_file(&self, file: &File, name: &Path) -> io::Result<FileCapture> {
         let metadata = file.metadata()?;
-        let (inode, size, mtime) = (metadata.ino(), metadata.len(), metadata.modified()?);
+        let inode = metadata.ino();
+        let size = metadata.len();
+        let mtime = metadata.modified()?;
         let known = self.files.get(&inode);
         let is_log = is_log(name);
+
         let mut from = match known {
             None => 0,
             Some(known) => match &known.durable_contents {
@@ -324,26 +328,30 @@ impl DurableState {
                 Ok(size)
             }
         };
+
         let mut lost = Vec::new();
         if let Some(known) = known {
             lost = known.still_lost(file, mtime, end(from)?)?;
-            let rewritten = known.lost.iter().filter(|one| !lost.contains(one));
+            let rewritten = known.lost.iter().filter(|range| !lost.contains(range));
             from = rewritten
-                .map(|one| one.offset)
+                .map(|range| range.offset)
                 .chain(known.lost_data_rewritten_from)
                 .fold(from, u64::min);
         }
         let end = end(from)?;
+
+        let copy_bytes_max = if is_log {
+            LOG_COPY_BYTES_MAX
+        } else {
+            NON_LOG_COPY_BYTES_MAX
+        };
         let is_copied =
-            end <= if is_log {
-                LOG_COPY_BYTES_MAX
-            } else {
-                NON_LOG_COPY_BYTES_MAX
-            } && known.is_none_or(|known| known.durable_contents.is_some());
+            end <= copy_bytes_max && known.is_none_or(|known| known.durable_contents.is_some());
         let mut bytes = Vec::new();
         if is_copied {
             read_from(file, from, end, &mut bytes)?;
         }
+
         let has_name = !self.has_durable_name(inode)
             && fs::metadata(self.root.join(name)).is_ok_and(|named| named.ino() == inode);
         let mut names = BTreeMap::new();
@@ -352,6 +360,7 @@ impl DurableState {
             names.retain(|_, other| self.has_durable_name(*other));
             names.insert(name.to_owned(), inode);
         }
+
         Ok(FileCapture {
             inode,
             names,
@@ -379,15 +388,17 @@ impl DurableState {
     }
 
     fn record_file_fsync(&mut self, capture: FileCapture) {
-        let is_named = |inode: &Inode| capture.names.values().any(|it| it == inode);
+        let is_named = |inode: &Inode| capture.names.values().any(|named| named == inode);
         self.durable_names.retain(|_, inode| !is_named(inode));
         self.durable_names.extend(capture.names);
+
         let known = self.files.entry(capture.inode);
         let durable = known.or_insert_with(|| DurableFile::empty(capture.file));
         let unmodified = durable
             .mtime_and_end_at_failed_fsync
             .is_some_and(|(then, _)| then == capture.mtime);
         durable.lost_data_rewritten_from = None;
+
         match (capture.changed_contents, &mut durable.durable_contents) {
             (Some(bytes), Some(copy)) => {
                 copy.truncate(usize::try_from(capture.first_changed_offset).unwrap_or(usize::MAX));
@@ -401,7 +412,10 @@ impl DurableState {
             (None, _) | (_, None) if unmodified => return,
             (None, _) | (_, None) => durable.durable_contents = None,
         }
-        (durable.size, durable.end, durable.lost) = (capture.size, capture.end, capture.lost);
+
+        durable.size = capture.size;
+        durable.end = capture.end;
+        durable.lost = capture.lost;
         if durable.lost.is_empty() {
             durable.mtime_and_end_at_failed_fsync = None;
         }
@@ -433,6 +447,7 @@ impl DurableState {
         let SyncCapture::File(capture) = capture else {
             return;
         };
+
         let known = self.files.entry(capture.inode);
         let durable = known.or_insert_with(|| DurableFile::empty(capture.file));
         durable.mtime_and_end_at_failed_fsync = Some((capture.mtime, capture.end));
@@ -440,6 +455,7 @@ impl DurableState {
             durable.durable_contents = None;
             return;
         };
+
         let copy = durable.durable_contents.as_deref().unwrap_or_default();
         let at = usize::try_from(capture.first_changed_offset).unwrap_or(usize::MAX);
         let before = (at..at + written.len()).map(|index| copy.get(index).copied().unwrap_or(0));
@@ -448,6 +464,7 @@ impl DurableState {
             on_disk: before.collect(),
             cached: written,
         };
+
         // The new range covers all older ranges that extend past its start.
         durable.lost.retain(|older| older.end() <= lost.offset);
         if !lost.cached.is_empty() {
@@ -498,6 +515,7 @@ impl DurableState {
         if self.dsync_ranges.is_empty() {
             return Ok(());
         }
+
         let dsync_ranges = std::mem::take(&mut self.dsync_ranges);
         for (name, inode) in list_files(&self.root)? {
             let Some(ranges) = dsync_ranges.get(&inode) else {
@@ -509,11 +527,13 @@ impl DurableState {
                 self.record_file_fsync(capture);
                 continue;
             }
+
             if !self.has_durable_name(inode) {
                 self.durable_names.insert(name, inode);
             }
             let known = self.files.entry(inode);
             let durable = known.or_insert_with(|| DurableFile::empty(file));
+
             for range in ranges {
                 let mut bytes = Vec::new();
                 read_from(&durable.file, range.start, range.end, &mut bytes)?;

@@ -61,6 +61,7 @@ impl NodeDisk {
                     _ => self.handle_durable_call(listener, pending),
                 });
             }
+
             scope.spawn(move || {
                 for pending in syncs {
                     self.handle_durable_call(listener, pending);
@@ -151,10 +152,12 @@ impl NodeDisk {
         let path = read_path(pending.thread, dir, path);
         // Ignore errors: a caller that was killed needs no response.
         let _ = seccomp::let_kernel_execute(listener, pending);
+
         let Ok(path) = path else { return };
         if !path.starts_with(&self.inner().durable.root) {
             return;
         }
+
         for _ in 0..OPEN_POLL_ATTEMPTS {
             if let Ok(metadata) = fs::metadata(&path) {
                 if metadata.is_file() {
@@ -196,6 +199,7 @@ impl NodeDisk {
         if !seccomp::is_pending(listener, pending) {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         let result = if self.delay_fsync_and_decide_failure(listener)? {
             Err(io::Error::from_raw_os_error(libc::EIO))
         } else {
@@ -205,19 +209,21 @@ impl NodeDisk {
                 _ => target.file.sync_data(),
             }
         };
+
         let Err(error) = result else {
             let durable = &mut self.inner().durable;
-            target
-                .captures
-                .into_iter()
-                .for_each(|seen| durable.record_fsync(seen));
+            for capture in target.captures {
+                durable.record_fsync(capture);
+            }
             return Ok(Ok(()));
         };
+
         {
             let mut inner = self.inner();
             inner.has_injected_io_failure = true;
-            let failed = target.captures.into_iter();
-            failed.for_each(|capture| inner.durable.record_failed_fsync(capture));
+            for capture in target.captures {
+                inner.durable.record_failed_fsync(capture);
+            }
         }
         // Ensure that any later write gets a different mtime than the lost data.
         sleep(MTIME_GRANULARITY);
@@ -255,6 +261,7 @@ impl NodeDisk {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
         };
+
         let captures = if path.starts_with(&durable.root) {
             vec![durable.capture_for_fsync(&file, &path)?]
         } else {

@@ -139,6 +139,7 @@ impl NodeDisk {
         waits: &Arc<TimedWaitHandler>,
     ) -> io::Result<()> {
         self.join_interceptor_thread();
+
         let writes = {
             let mut inner = self.inner();
             inner.has_injected_io_failure = false;
@@ -151,7 +152,9 @@ impl NodeDisk {
             writes,
         };
         let socket = seccomp::install_filter_before_exec(command, options)?;
-        let (disk, waits) = (Arc::clone(self), Arc::clone(waits));
+
+        let disk = Arc::clone(self);
+        let waits = Arc::clone(waits);
         // Listen before the child exists: a child whose exec fails reports that with a write, which
         // is intercepted.
         let thread = std::thread::Builder::new()

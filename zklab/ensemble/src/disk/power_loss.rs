@@ -70,6 +70,7 @@ pub(super) fn revert_to_durable_state(
     let mut report = PowerLossReport::default();
     let mut unreported = PowerLossReport::default();
     let current = list_files(&state.root)?;
+
     for name in current
         .keys()
         .filter(|name| !state.durable_names.contains_key(*name))
@@ -91,6 +92,7 @@ pub(super) fn revert_to_durable_state(
         fs::remove_file(&path)?;
         report.vanished.push(base_name(name));
     }
+
     for (name, inode) in &state.durable_names {
         let Some(durable) = state.files.get(inode) else {
             continue;
@@ -161,6 +163,7 @@ fn revert_log(
     };
     let end = contents_end(&file, from, size)?;
     let only_grew = from == durable.end;
+
     if end > from {
         let lost = read_range(&file, from, end)?;
         // Only appended data can survive in part. Overwritten data must revert to its durable
@@ -168,6 +171,7 @@ fn revert_log(
         let kept = torn.filter(|_| only_grew);
         let kept = kept.map_or(0, |prng| prng.below(lost.len() as u64 + 1));
         report.bytes += lost.len() as u64 - kept;
+
         let header = LOG_HEADER.saturating_sub(from).min(lost.len() as u64);
         let body = usize::try_from(header).map_or(&[][..], |header| &lost[header..]);
         for (begin, length) in record_ranges(body) {
@@ -179,11 +183,13 @@ fn revert_log(
                 report.torn = Some((base_name(path), kept - begin, length));
             }
         }
+
         if durable.size == 0 && kept == 0 {
             report.emptied.push(base_name(path));
         }
         file.set_len(from + kept)?;
     }
+
     if let Some(copy) = &durable.durable_contents
         && !only_grew
     {
@@ -193,6 +199,7 @@ fn revert_log(
             report.undone.push(base_name(path));
         }
     }
+
     file.set_len(durable.size.max(file.metadata()?.len()))
 }
 

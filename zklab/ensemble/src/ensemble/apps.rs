@@ -61,6 +61,7 @@ impl AppRequest {
             .split_once('=')
             .filter(|(_, command)| !command.trim().is_empty())
             .ok_or_else(|| format!("{text:?} is not of the form NAME=COMMAND"))?;
+
         let is_valid = name.len() <= NAME_MAX
             && name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name
@@ -75,6 +76,7 @@ impl AppRequest {
         if name == HOST_CLIENTS_SELECTOR || is_node_selector(name) {
             return Err(format!("{name:?} is a reserved name in a lab"));
         }
+
         Ok(Self {
             name: name.to_owned(),
             command: command.trim().to_owned(),
@@ -88,24 +90,24 @@ impl AppRequest {
 /// # Errors
 /// Fails if two have the same name or address variable, or there are too many.
 pub fn check(apps: &[AppRequest]) -> Result<(), LabError> {
-    let is_duplicate = |(index, app): (usize, &AppRequest)| {
-        apps[..index].iter().any(|other| other.name == app.name)
-    };
-    if let Some((_, app)) = apps.iter().enumerate().find(|one| is_duplicate(*one)) {
-        return Err(LabError::usage(format!(
-            "duplicate application name {}",
-            app.name
-        )));
+    for (index, app) in apps.iter().enumerate() {
+        if apps[..index].iter().any(|other| other.name == app.name) {
+            let cause = format!("duplicate application name {}", app.name);
+            return Err(LabError::usage(cause));
+        }
     }
+
     for (index, app) in apps.iter().enumerate() {
         let (variable, _) = address_variable(&app.name, None);
         let has_variable = |other: &&AppRequest| address_variable(&other.name, None).0 == variable;
         if let Some(other) = apps[..index].iter().find(has_variable) {
-            let (one, other) = (&app.name, &other.name);
+            let one = &app.name;
+            let other = &other.name;
             let cause = format!("the applications {other} and {one} would share ${variable}");
             return Err(LabError::usage(cause).hint("rename one of them"));
         }
     }
+
     if apps.len() > APPS_MAX {
         return Err(LabError::usage(format!(
             "a lab supports at most {APPS_MAX} applications"
@@ -278,6 +280,7 @@ impl Ensemble {
             return Ok(());
         }
         self.check_not_closing()?;
+
         let variables = self.program_variables(app.place);
         let environment = variables.iter();
         let environment = Vec::from_iter(environment.map(|(name, value)| (&**name, value.clone())));
@@ -293,6 +296,7 @@ impl Ensemble {
             app.place,
             &*self.net,
         )?;
+
         *app.state() = AppState {
             process: Some(handle),
             is_stopping: false,
@@ -321,6 +325,7 @@ impl Ensemble {
             // Ignore the error: the processes may have just exited.
             let _ = handle.signal(Signal::SIGKILL);
         }
+
         let at_us = now_us();
         let how = status.map_or(
             ExitReason {
@@ -341,6 +346,7 @@ impl Ensemble {
             state.process = None;
             expected
         };
+
         let kind = LabEventKind::AppEnded {
             app: app.request.name.clone(),
             code: how.code,
@@ -350,13 +356,12 @@ impl Ensemble {
         self.journal.push(at_us, None, EventSource::Proc, kind);
         self.end_faults_of(Target::App(index), at_us, |what| what == FaultKind::Pause);
         self.end_client_pauses(Target::App(index));
-        if let Some(delay) = app.restart_delay.get().filter(|_| !expected) {
+
+        if !expected && let Some(delay) = app.restart_delay.get() {
             tokio::time::sleep(*delay).await;
             // A command may have started and then killed the application meanwhile.
-            if app
-                .state_snapshot()
-                .end
-                .is_some_and(|end| end.at_us == at_us)
+            let last_exit = app.state_snapshot().end;
+            if last_exit.is_some_and(|end| end.at_us == at_us)
                 && let Err(failure) = self.start_app(&app.request.name)
             {
                 app.log_error(failure.cause);
@@ -403,12 +408,14 @@ impl Ensemble {
             Some(process) if process.is_stopped() => "paused",
             Some(_) => "running",
         };
+
         let touches_app = |link: &String| link.split('>').any(|end| end == name);
         let mut faults = self.active_faults();
         let own = self.effects_on(Target::from_slot(app.place), |_| true);
         faults.retain(|fault| {
             fault.links.iter().any(touches_app) || own.iter().any(|(id, _)| *id == fault.id)
         });
+
         let ended = view.end.filter(|_| view.process.is_none());
         AppStatus {
             name: name.clone(),

@@ -325,6 +325,7 @@ impl Ensemble {
                 "{id} has been removed from the lab"
             )));
         }
+
         let mut node = self.node(id);
         if let Some(server) = self.observed().server_overrides.get(&id) {
             node.server = server.clone();
@@ -333,6 +334,7 @@ impl Ensemble {
         let waits = self.timed_waits(id);
         let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
+
         let handle = spawned.handle;
         self.record_server_start(&node, handle.started_us);
         self.net.set_running(id, true);
@@ -343,6 +345,7 @@ impl Ensemble {
                 ..ReportedState::default()
             };
         });
+
         let pid = handle.pid();
         self.record(
             handle.started_us,
@@ -356,6 +359,7 @@ impl Ensemble {
             FaultKind::ends_processes,
         );
         self.reapply_clock_skew(id, handle);
+
         let feed = spawned.feed.map(FeedReader::new);
         if feed.is_none() {
             tokio::spawn(Arc::clone(self).poll_until_exit(id, handle));
@@ -462,6 +466,7 @@ impl Ensemble {
                 process.signal(Signal::SIGSTOP)?;
             }
         }
+
         if let Some(waits) = self.timed_waits(id) {
             waits.set(skew);
         }
@@ -585,12 +590,14 @@ impl Ensemble {
                 },
             }
         };
+
         self.reap_descendants(id, handle).await;
         self.net.set_running(id, false);
         let at_us = now_us();
         for line in feed.into_iter().flat_map(FeedReader::drain) {
             self.record_feed_line(id, line);
         }
+
         let how = status.map_or(
             ExitReason {
                 code: None,
@@ -608,6 +615,7 @@ impl Ensemble {
                 at_us,
             });
         });
+
         let kind = LabEventKind::NodeExited {
             code: how.code,
             signal: how.signal,
@@ -647,7 +655,7 @@ impl Ensemble {
     pub fn record(&self, at_us: u64, id: NodeId, src: EventSource, kind: LabEventKind) {
         // Hold the lock until all events are appended, so that derived events stay in order.
         let mut observed = self.observed();
-        let bumped = observed.epochs.event_if_new_epoch(src, &kind);
+        let epoch_event = observed.epochs.event_if_new_epoch(src, &kind);
         match kind {
             LabEventKind::LeaderElected { epoch } if src == EventSource::Wire => {
                 observed.last_elected = Some((id, epoch))
@@ -657,7 +665,8 @@ impl Ensemble {
             }
             _ => {}
         }
-        let quorum = if src == EventSource::Wire {
+
+        let quorum_event = if src == EventSource::Wire {
             observed.has_wire_events = true;
             None
         } else {
@@ -668,8 +677,9 @@ impl Ensemble {
             );
             self.quorum_change_event(&mut observed)
         };
+
         self.journal.push(at_us, Some(id), src, kind);
-        for kind in bumped.into_iter().chain(quorum) {
+        for kind in epoch_event.into_iter().chain(quorum_event) {
             self.journal.push(at_us, None, EventSource::Lab, kind);
         }
     }

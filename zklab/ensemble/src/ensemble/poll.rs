@@ -44,15 +44,15 @@ impl PollHistory {
         let is_elected = role == Role::Leader && epoch > self.led_epoch;
         let is_new_epoch = epoch > self.served_epoch;
         self.served_epoch = self.served_epoch.max(epoch);
+
         if previous == Some(role) && !is_elected {
             // A learner can join a new epoch between two polls.
-            let serves = is_new_epoch && role != Role::Looking;
-            return Vec::from_iter(serves.then_some(LabEventKind::NodeServing {
-                role,
-                epoch,
-                zxid,
-            }));
+            if is_new_epoch && role != Role::Looking {
+                return vec![LabEventKind::NodeServing { role, epoch, zxid }];
+            }
+            return Vec::new();
         }
+
         let mut events = Vec::new();
         // A whole election can fit between two polls.
         if previous != Some(Role::Looking) && (role == Role::Looking || previous.is_some()) {
@@ -79,15 +79,18 @@ impl Ensemble {
         let factor = if self.spec.polls_slowly { 10 } else { 1 };
         let shortest = POLL_INTERVAL_MIN * factor;
         let mut interval = shortest;
+
         while self.reported_state(id).process == Some(handle) {
             let state = self.poll(id).await;
             if self.reported_state(id).process != Some(handle) {
                 return;
             }
+
             // A starting server does not respond yet, and a benchmark times the recovery.
             let is_urgent = state.is_none() || self.spec.is_measured && !self.is_settled();
             let events = state.map(|state| {
-                let (epoch, zxid) = (state.epoch.unwrap_or(0), state.zxid.unwrap_or_default());
+                let epoch = state.epoch.unwrap_or(0);
+                let zxid = state.zxid.unwrap_or_default();
                 history.events_since_last_poll(state.role, epoch, zxid)
             });
             for kind in events.into_iter().flatten() {
@@ -96,6 +99,7 @@ impl Ensemble {
                     self.record(now_us(), id, EventSource::Probe, kind);
                 }
             }
+
             sleep(shortest).await;
             let next_event = self.next_change(&mut lab_events, &mut seen);
             interval = match timeout(interval.saturating_sub(shortest), next_event).await {

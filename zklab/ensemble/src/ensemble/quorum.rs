@@ -30,6 +30,7 @@ pub(super) fn count_and_mark(
             None => have += usize::from(node.membership == VotingRole::Voter),
         }
     }
+
     for node in nodes
         .iter_mut()
         .filter(|node| have < need && node.note.is_none())
@@ -47,7 +48,8 @@ pub(super) fn find_obstacle(
     node: &NodeStatus,
     leader: &NodeStatus,
 ) -> Option<String> {
-    let (one, other) = (node.id.index(), leader.id.index());
+    let one = node.id.index();
+    let other = leader.id.index();
     let is_cut = lab.net.links().is_some_and(|emulator| {
         let matrix = emulator.matrix();
         let links = [matrix.link(one, other), matrix.link(other, one)];
@@ -59,12 +61,14 @@ pub(super) fn find_obstacle(
     if is_cut {
         return Some(format!("cut off from the leader {}", leader.id));
     }
+
     if node.epoch < leader.epoch {
         return Some(format!(
             "has not joined the epoch of the leader {}",
             leader.id
         ));
     }
+
     // A learner that has started to serve since then uses a new connection.
     let since_us = lab.reported_state(node.id).serving_us;
     let fault = lab.fault_blocking_connection([node.id, leader.id], since_us)?;

@@ -178,17 +178,20 @@ impl Ensemble {
         if relay.trace_path().is_none() {
             return Ok(());
         }
+
         let free_port = SocketAddr::from((self.net.address(node), 0));
         let listen = |app, is_inside, address| {
             (relay.listen(self.client_group(app, is_inside), node, address))
                 .doing(|| format!("cannot open the relay port {address} for {node}"))
         };
+
         listen(WORKLOAD_APP_NAME, false, free_port)?;
         if self.has_transparent_relay() {
             let address = listen(OTHER_CLIENTS_APP_NAME, true, free_port)?;
             self.net.redirect_forwarded_ports(node, address.port());
             return Ok(());
         }
+
         if let Some(first) = relay.published_port.get() {
             let port = first.saturating_add(u16::from(node.0) - 1);
             listen(
@@ -197,6 +200,7 @@ impl Ensemble {
                 (Ipv4Addr::LOCALHOST, port).into(),
             )?;
         }
+
         let common = listen(OTHER_CLIENTS_APP_NAME, false, free_port)?;
         if self.net.links().is_some() {
             listen(OTHER_CLIENTS_APP_NAME, true, common)?;

@@ -108,13 +108,14 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
         status
             .nodes
             .iter()
-            .filter(|n| keep(n))
-            .map(|n| n.id)
+            .filter(|node| keep(node))
+            .map(|node| node.id)
             .collect()
     };
     let role_is = |role| move |node: &NodeStatus| node.role == Some(role);
     let running = |node: &NodeStatus| node.pid.is_some();
     let leads = |node: &NodeStatus| status.leader == Some(node.id);
+
     if let Some((role, index)) = parse_indexed_role(selector) {
         let with_role: Vec<NodeId> = with(&role_is(role));
         let node = with_role.get(index).copied();
@@ -122,6 +123,7 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
             .map(|id| vec![id])
             .ok_or_else(|| no_match_error(status, selector));
     }
+
     let chosen: Vec<NodeId> = match selector {
         "all" => with(&|_| true),
         "leader" => with(&leads),
@@ -134,9 +136,9 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
             let followers_first: Vec<NodeId> = status
                 .nodes
                 .iter()
-                .filter(|n| n.membership == VotingRole::Voter && !leads(n))
-                .chain(status.nodes.iter().filter(|n| leads(n)))
-                .map(|n| n.id)
+                .filter(|node| node.membership == VotingRole::Voter && !leads(node))
+                .chain(status.nodes.iter().filter(|node| leads(node)))
+                .map(|node| node.id)
                 .collect();
             let voters = followers_first.len();
             let count = if selector == "minority" {
@@ -151,6 +153,7 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
             return find_node(&status.lab, &ids, selector).map(|id| vec![id]);
         }
     };
+
     if chosen.is_empty() {
         return Err(no_match_error(status, selector));
     }

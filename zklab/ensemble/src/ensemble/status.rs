@@ -211,7 +211,8 @@ impl From<&Fault> for FaultStatus {
 
 /// Probes all nodes concurrently and returns the ensemble's status.
 pub async fn probe_all_nodes(lab: &Ensemble) -> Status {
-    let (mut probes, faults) = (JoinSet::new(), lab.active_faults());
+    let mut probes = JoinSet::new();
+    let faults = lab.active_faults();
     for (index, (id, view)) in lab.reported_states().into_iter().enumerate() {
         let dials = [lab.net.way(id), lab.net.way(id)];
         let timeout = if view.serving && !faults.iter().any(|fault| involves(fault, id)) {
@@ -229,18 +230,21 @@ pub async fn probe_all_nodes(lab: &Ensemble) -> Status {
             (index, id, view, stopped, answer)
         });
     }
+
     let mut results = probes.join_all().await;
     results.sort_by_key(|(index, ..)| *index);
     let mut nodes: Vec<NodeStatus> = results
         .into_iter()
         .map(|(_, id, view, stopped, answer)| node_status(lab, id, &view, stopped, answer))
         .collect();
+
     let leader = find_leader_and_mark_stale(&mut nodes);
     fill_lag(&mut nodes, leader);
     let need = lab.quorum_size();
     let obstacle =
         |node: &NodeStatus, leader: &NodeStatus| quorum::find_obstacle(lab, node, leader);
     let have = quorum::count_and_mark(&mut nodes, leader, need, obstacle);
+
     let leader = nodes.iter().find(|node| Some(node.id) == leader);
     Status {
         v: 1,
@@ -302,9 +306,10 @@ fn node_status(
         (None, ..) => NodeState::Down,
         (Some(_), true, _) => NodeState::Paused,
         (Some(_), false, None) => NodeState::Silent,
-        (Some(_), false, Some(a)) if a.role == Role::Looking => NodeState::Looking,
+        (Some(_), false, Some(probe)) if probe.role == Role::Looking => NodeState::Looking,
         (Some(_), false, Some(_)) => NodeState::Serving,
     };
+
     let answer = answer.unwrap_or(ProbeResult {
         role: Role::Looking,
         zxid: None,
@@ -318,6 +323,7 @@ fn node_status(
     });
     let mut faults = lab.active_faults();
     faults.retain(|fault| fault.nodes.contains(&id));
+
     NodeStatus {
         id,
         state,

@@ -143,7 +143,8 @@ pub struct SessionsReport {
 
 /// Executes a request and returns its report.
 pub(crate) async fn handle(lab: &Arc<Ensemble>, request: ClientRequest) -> Result<Value, LabError> {
-    let (relay, name) = (lab.relay(), lab.spec.name.clone());
+    let relay = lab.relay();
+    let name = lab.spec.name.clone();
     let report = match request {
         ClientRequest::Inject { fault, wait_ms } => {
             serde_json::to_value(inject(lab, fault, wait_ms).await?)
@@ -196,21 +197,22 @@ async fn inject(
     mut fault: ClientFault,
     wait_ms: Option<u64>,
 ) -> Result<ClientFaultReport, LabError> {
-    let (relay, verb, text) = (
-        lab.relay(),
-        fault.action.command_keyword(),
-        fault.to_string(),
-    );
+    let relay = lab.relay();
+    let verb = fault.action.command_keyword();
+    let text = fault.to_string();
+
     fault.validate().map_err(LabError::usage)?;
     if fault.needs_relay() && relay.trace_path().is_none() {
         return Err(no_relay_error(&format!("`{text}`"), &lab.spec.name));
     }
     resolve_fault_targets(lab, &mut fault).await?;
+
     let is_unlimited = fault.times.is_none() && fault.for_ms.is_none();
     let entry = lab.new_fault(FaultKind::Client, text.clone());
     let id = entry.id.clone();
     let on_active = || lab.register_active_fault(now_us(), entry);
     relay.inject(&id, &text, fault, on_active).await?;
+
     let is_done = |rule: &RuleStatus| !rule.active || is_unlimited && rule.fired > 0;
     if let Some(ms) = wait_ms {
         // A timeout is reported below.
@@ -221,6 +223,7 @@ async fn inject(
     if wait_ms.is_some() && (!is_done(&rule) || rule.fired == 0) {
         return Err(unfinished_fault_error(lab, rule));
     }
+
     Ok(ClientFaultReport {
         v: 1,
         cmd: verb.to_owned(),
@@ -252,21 +255,22 @@ async fn resolve_fault_targets(
     if let Err(error) = validate_app(fault, apps) {
         return Err(LabError::usage(error.cause).hint(error.hint.unwrap_or_default()));
     }
+
     if let ClientAction::Route { to } = &mut fault.action {
-        let nodes = select::nodes(
-            &status::probe_all_nodes(lab).await,
-            std::slice::from_ref(to),
-        )?;
+        let current = status::probe_all_nodes(lab).await;
+        let nodes = select::nodes(&current, std::slice::from_ref(to))?;
         let [node] = nodes[..] else {
             let cause = format!("route needs one node, but {to:?} selects {}", nodes.len());
             return Err(LabError::usage(cause).hint("name a node, such as n2 or follower[0]"));
         };
         *to = node.to_string();
     }
+
     let relay = lab.relay();
     if let Some(path) = fault.owner.take() {
         fault.session = Some(relay.ephemeral_owner_of(&path).await?);
     }
+
     let Some(id) = fault.session else {
         return Ok(());
     };
@@ -337,6 +341,7 @@ fn parse_fault(words: &[&str], for_ms: Option<u64>) -> Result<ClientFault, StepP
     if let Some(ms) = for_ms {
         set_duration(&mut fault, ms);
     }
+
     let mut options = options.iter().copied();
     while let Some(key) = options.next() {
         match (key, &mut fault.action) {
@@ -355,6 +360,7 @@ fn parse_fault(words: &[&str], for_ms: Option<u64>) -> Result<ClientFault, StepP
             }
         }
     }
+
     fault.validate().map_err(StepParseError::new)?;
     Ok(fault)
 }
@@ -370,7 +376,8 @@ fn parse_action<'a, 'b>(
         ["expire", ..] => (ClientAction::Expire, 1),
         ["rewind", ..] => (ClientAction::Rewind, 1),
         ["pause-client", ..] => {
-            let (ms, expire) = (None, false);
+            let ms = None;
+            let expire = false;
             (ClientAction::Pause { ms, expire }, 1)
         }
         ["route", to, ..] => (ClientAction::Route { to: to.to_owned() }, 2),

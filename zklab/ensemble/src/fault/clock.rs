@@ -75,9 +75,11 @@ pub async fn skew_or_restore_clocks(
              the clock",
         ));
     }
+
     let skew = Skew::from_now(request.jump_us, request.rate)?;
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
     let took_us = set_clocks_all_or_none(lab, &nodes, (!request.reset).then_some(skew)).await?;
+
     let is_timed = request.for_ms.is_some();
     let mut actions = Vec::new();
     let mut ids = Vec::new();
@@ -87,6 +89,7 @@ pub async fn skew_or_restore_clocks(
                 lab.mark_fault_healed(now_us(), &earlier);
             }
         }
+
         let mut text = "wall clock restored".to_owned();
         if !request.reset {
             let description = describe(&Request::Clock(request.clone()), &[id]);
@@ -103,6 +106,7 @@ pub async fn skew_or_restore_clocks(
             text = format!("{name} wall clock {skew}, monotonic clock unchanged");
             ids.push(name);
         }
+
         let process = lab.reported_state(id).process;
         actions.push(NodeAction {
             id,
@@ -112,6 +116,7 @@ pub async fn skew_or_restore_clocks(
             pid: process.map(|process| process.pid()),
         });
     }
+
     if let Some(for_ms) = request.for_ms {
         HealTimer::start_with_non_async_heal(lab, for_ms, ids, end_fault);
     }
@@ -186,7 +191,10 @@ fn parse_step(
     const STEP_KEYWORDS: [&str; 4] = ["jump", "rate", "freeze", "reset"];
     let hint = "clock n2 jump +1h, clock leader rate 1.2, clock n2 freeze";
     let (nodes, mut settings) = split_nodes_and_settings(rest, &STEP_KEYWORDS, node_count);
-    let (mut jump_us, mut rate, mut reset) = (0, None, false);
+
+    let mut jump_us = 0;
+    let mut rate = None;
+    let mut reset = false;
     while let Some((key, after)) = settings.split_first() {
         settings = after.get(1..).unwrap_or_default();
         match (*key, after) {
@@ -214,10 +222,12 @@ fn parse_step(
             }
         }
     }
+
     if nodes.is_empty() || (jump_us != 0 || rate.is_some()) == reset {
         let cause = "a clock fault needs a node and either jump, rate or freeze, or reset alone";
         return Err(StepParseError::new(cause).hint(hint));
     }
+
     Ok(ParsedStep {
         request: Request::Clock(ClockRequest {
             nodes: validate_nodes(nodes, node_count)?,

@@ -98,13 +98,13 @@ pub fn action_of(request: &Request) -> Option<String> {
         } => {
             let signal = Signal::try_from(*signal)
                 .ok()
-                .filter(|one| *one != Signal::SIGKILL);
+                .filter(|signal| *signal != Signal::SIGKILL);
             ActionText::new("kill", nodes)
                 .flag("lose-unsynced", *lose_unsynced)
                 .flag("torn", *torn)
                 .option(
                     "signal",
-                    signal.map(|one| one.as_str().trim_start_matches("SIG")),
+                    signal.map(|signal| signal.as_str().trim_start_matches("SIG")),
                 )
                 .option("as", (*death == FailureMode::Host).then_some(death))
                 .millis("restart-after", *restart_after_ms)
@@ -182,8 +182,8 @@ fn network_action(request: &NetworkRequest) -> Option<ActionText> {
                 }
                 _ => {
                     let text = ActionText::new("link", links)
-                        .option("profile", profile.as_ref().map(|one| &one.name))
-                        .option("trace", trace.as_ref().map(|one| &one.file));
+                        .option("profile", profile.as_ref().map(|profile| &profile.name))
+                        .option("trace", trace.as_ref().map(|trace| &trace.file));
                     with_link_settings(text, change)
                 }
             };

@@ -151,6 +151,8 @@ async fn flip_bits(
             "run `zklab kill {id}` first, and `zklab start {id}` afterwards"
         )));
     }
+
+    // Check every node first, so that a missing file leaves all nodes unchanged.
     let no_file = |id: NodeId| LabError::usage(format!("{id} has no non-empty file of this type"));
     for id in &nodes {
         let has_file = flip.has_file(&lab.node(*id).data_dir());
@@ -158,7 +160,8 @@ async fn flip_bits(
             return Err(no_file(*id).hint("no bit was flipped"));
         }
     }
-    let mut acts = Vec::new();
+
+    let mut actions = Vec::new();
     for id in nodes {
         let context = || format!("cannot change the files of {id}");
         let seed = lab.next_fault_seed_for_node(lab.fault_seed(), id);
@@ -168,12 +171,13 @@ async fn flip_bits(
         if let Some(disk) = lab.disk(id)? {
             disk.mark_all_durable().doing(context)?;
         }
+
         let fault = lab.new_fault(
             FaultKind::Disk,
             format!("{}: {flipped}", describe(request, id)),
         );
         lab.record_instant_fault(now_us(), &fault.on_disk(id, DiskEffect::BitFlip));
-        acts.push(NodeAction {
+        actions.push(NodeAction {
             id,
             text: flipped.to_string(),
             ms: None,
@@ -181,22 +185,22 @@ async fn flip_bits(
             pid: None,
         });
     }
-    Ok(build_action_report(lab, "disk", acts))
+    Ok(build_action_report(lab, "disk", actions))
 }
 
 /// Makes the data that the selected nodes have written durable, as the kernel does after a while.
 async fn write_back(lab: &Ensemble, selectors: &[String]) -> Result<ActionReport, LabError> {
     let (nodes, _) = select_nodes(lab, selectors).await?;
-    let mut acts = Vec::new();
+    let mut actions = Vec::new();
     for id in nodes {
         // Without interception, all data counts as durable.
         if let Some(disk) = lab.disk(id)? {
             disk.write_back()
                 .doing(|| format!("cannot read the files of {id}"))?;
         }
-        acts.push(node_action(lab, id, "written back".to_owned(), None, false));
+        actions.push(node_action(lab, id, "written back".to_owned(), None, false));
     }
-    Ok(build_action_report(lab, "disk", acts))
+    Ok(build_action_report(lab, "disk", actions))
 }
 
 fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, LabError> {
@@ -219,6 +223,7 @@ pub async fn inject_disk_fault(
     if request.write_back {
         return write_back(lab, &request.nodes).await;
     }
+
     let config = DiskFaultConfig {
         slow: Duration::from_millis(request.slow_fsync_ms),
         fail_every: request.fail_every,
@@ -230,21 +235,22 @@ pub async fn inject_disk_fault(
              heal disk` removes the fault",
         ));
     }
-    require_interception(
-        lab,
-        if request.full {
-            InterceptMode::Writes
-        } else {
-            InterceptMode::Syncs
-        },
-    )?;
+
+    let mode = if request.full {
+        InterceptMode::Writes
+    } else {
+        InterceptMode::Syncs
+    };
+    require_interception(lab, mode)?;
+
     let text = brief(config);
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
     for id in &nodes {
         disk_of(lab, *id)?;
     }
+
     let is_timed = request.for_ms.is_some();
-    let mut acts = Vec::new();
+    let mut actions = Vec::new();
     let mut ids = Vec::new();
     for id in nodes {
         for (earlier, effect) in faults_of(lab, id) {
@@ -252,6 +258,7 @@ pub async fn inject_disk_fault(
                 lab.mark_fault_healed(now_us(), &earlier);
             }
         }
+
         let faulty_io = DiskEffect::FaultyIo {
             fails_fsync: request.fail_every > 0,
             is_full: request.full,
@@ -265,7 +272,8 @@ pub async fn inject_disk_fault(
         };
         let name = lab.register_fault_on_target(now_us(), fault.brief(&text), effect);
         apply_active_faults(lab, id)?;
-        acts.push(NodeAction {
+
+        actions.push(NodeAction {
             id,
             text: format!("{name} {text}"),
             ms: None,
@@ -274,10 +282,11 @@ pub async fn inject_disk_fault(
         });
         ids.push(name);
     }
+
     if let Some(for_ms) = request.for_ms {
         HealTimer::start_with_non_async_heal(lab, for_ms, ids, end_fault);
     }
-    Ok(build_action_report(lab, "disk", acts))
+    Ok(build_action_report(lab, "disk", actions))
 }
 
 fn faults_of(lab: &Ensemble, id: NodeId) -> Vec<(String, FaultEffect)> {
@@ -366,7 +375,12 @@ fn parse_step(
     node_count: u8,
 ) -> Result<ParsedStep, StepParseError> {
     let (nodes, mut settings) = split_nodes_and_settings(rest, &STEP_KEYWORDS, node_count);
-    let (mut slow_us, mut fails, mut every, mut full, mut bitflip) = (0, false, 1, false, None);
+
+    let mut slow_us = 0;
+    let mut fails = false;
+    let mut every = 1;
+    let mut full = false;
+    let mut bitflip = None;
     let write_back = settings == ["write-back"];
     while let Some((key, after)) = settings.split_first() {
         let amount = |unit: Unit, text: &str| unit.parse(text).map_err(StepParseError::new);
@@ -400,6 +414,7 @@ fn parse_step(
             }
         }
     }
+
     let is_lasting = slow_us > 0 || fails || full;
     if nodes.is_empty() || is_lasting == (bitflip.is_some() || write_back) {
         let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or \
@@ -409,6 +424,7 @@ fn parse_step(
     if every > 1 && !fails {
         return Err(StepParseError::new("\"every\" needs fail-fsync").hint(STEP_HINT));
     }
+
     let request = Request::Disk(DiskRequest {
         nodes: validate_nodes(nodes, node_count)?,
         slow_fsync_ms: us_to_ms_ceil(slow_us),

@@ -133,6 +133,7 @@ pub async fn heal(
         }
         return heal_scope(lab, &HealScope::Core(nodes), wait).await;
     }
+
     let chosen = match target {
         None | Some("all") => HealScope::All,
         Some("net") => {
@@ -201,6 +202,7 @@ pub async fn heal_scope(
         .into_iter()
         .filter(|fault| scope.includes(ensemble, fault))
         .collect();
+
     // The links of a failed host are restored when its node is started.
     let is_of_network = |fault: &Fault, id: &str| fault.id == id && fault.what.is_of_network();
     let healed = match scope {
@@ -216,6 +218,7 @@ pub async fn heal_scope(
         }),
     };
     let (mut at_us, mut ids, opened) = record_healed(ensemble, healed).await?;
+
     let mut result = Ok(());
     for fault in &chosen {
         if !ids.contains(&fault.id) {
@@ -225,6 +228,7 @@ pub async fn heal_scope(
         }
     }
     result?;
+
     let first_us = wait_for_first_packet(ensemble, &opened).await;
     let mut report = HealReport {
         v: 1,
@@ -238,6 +242,7 @@ pub async fn heal_scope(
         voters: ensemble.voters().len(),
         exit: Exit::Ok,
     };
+
     if wait {
         if wait_until_serving(ensemble, scope, begin).await? {
             report.serving_ms = Some(ms(now_us().saturating_sub(at_us)));
@@ -245,6 +250,7 @@ pub async fn heal_scope(
             report.exit = Exit::Missed;
         }
     }
+
     let serves = |id: &&NodeId| {
         let process = ensemble.reported_state(**id).process;
         ensemble.node(**id).is_voter() && process.is_some_and(|process| !process.is_stopped())
@@ -297,6 +303,7 @@ async fn wait_until_serving(
             |id: &NodeId| serving.contains(id) || lab.reported_state(*id).process.is_none();
         !serving.is_empty() && waited_for.iter().all(is_done)
     };
+
     let expects_all_nodes = matches!(scope, HealScope::All | HealScope::Proc);
     let exited = |lab: &Ensemble| {
         lab.reported_states().into_iter().find_map(|(id, view)| {
@@ -305,6 +312,7 @@ async fn wait_until_serving(
             (is_missing || end.at_us >= begin_us).then_some((id, end.how))
         })
     };
+
     let deadline = Instant::now() + VOTERS_SERVING_TIMEOUT;
     let is_over = lab
         .wait_until(deadline, |lab| serves(lab) || exited(lab).is_some())
@@ -312,6 +320,7 @@ async fn wait_until_serving(
     let Some((id, how)) = exited(lab) else {
         return Ok(is_over);
     };
+
     let cause = format!("{id} exited unexpectedly ({how}), which a heal does not undo");
     Err(LabError::new(Exit::NodeDied, cause).hint(format!(
         "`zklab start {id}` starts it; see also `zklab logs {id}`"
@@ -351,6 +360,7 @@ fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseErr
             ));
         }
     };
+
     let needs = match what.as_deref() {
         Some("net") => RequiredLabFeatures::emulated_links_only(),
         _ => RequiredLabFeatures::default(),

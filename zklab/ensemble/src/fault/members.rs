@@ -50,6 +50,7 @@ fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseErr
     } else {
         None
     };
+
     let add = |membership| {
         Request::Add(AddRequest {
             membership,
@@ -73,6 +74,7 @@ fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseErr
             );
         }
     };
+
     Ok(ParsedStep {
         request,
         needs: RequiredLabFeatures::default(),

@@ -255,11 +255,12 @@ pub fn record_interception(
     observed: &Observation,
     note: &WireMessageDetails,
 ) {
-    let update = {
+    let (fault, text, catch) = {
         let mut all = rules.rules();
         let Some(withheld) = all.iter_mut().find(|withheld| withheld.rule_id == rule) else {
             return;
         };
+
         let catch = InterceptedMessage {
             t_us: lab.journal.since_start(observed.at_us),
             from: note.from,
@@ -275,7 +276,7 @@ pub fn record_interception(
             catch,
         )
     };
-    let (fault, text, catch) = update;
+
     // Votes use a connection of their own.
     if note.vote.is_none() {
         lab.record_blocked_connection(&fault, [note.from, note.to], observed.at_us);
@@ -312,10 +313,9 @@ pub async fn resolve_filter(
     let name = request.message.parse().map_err(LabError::usage)?;
     let all: Vec<String> = [&request.from[..], &request.to[..]].concat();
     let names = SelectorResolver::new(lab, &all).await;
-    let (from, to) = (
-        resolve_slots(lab, &names, &request.from)?,
-        resolve_slots(lab, &names, &request.to)?,
-    );
+    let from = resolve_slots(lab, &names, &request.from)?;
+    let to = resolve_slots(lab, &names, &request.to)?;
+
     if from == to && from.len() == 1 {
         let node = NodeId::from_index(from[0]);
         return Err(
@@ -326,6 +326,7 @@ pub async fn resolve_filter(
     if request.nth == 0 || request.count == 0 {
         return Err(LabError::usage("--nth and --count must be at least 1"));
     }
+
     Ok(MessageFilter {
         name,
         from,
@@ -364,6 +365,7 @@ pub async fn install_drop_or_hold_rule(
     let selection = &request.message;
     let filter = resolve_filter(ensemble, selection).await?;
     let emulator = require_decoding_emulator(ensemble)?;
+
     let kind = if request.hold {
         FaultKind::Hold
     } else {
@@ -384,6 +386,7 @@ pub async fn install_drop_or_hold_rule(
         .brief(format!("{verb} {}", filter.name))
         .on_nodes(nodes)
         .on_links(links.clone());
+
     let rule = lab.withheld.last_rule.fetch_add(1, Ordering::Relaxed) + 1;
     lab.withheld.rules().push(ActiveRule {
         rule_id: rule,
@@ -393,6 +396,7 @@ pub async fn install_drop_or_hold_rule(
         intercepted: Vec::new(),
         observations: Vec::new(),
     });
+
     let begin = now_us();
     let armed_us = emulator
         .add_withhold_rule(MessageRule {
@@ -409,6 +413,7 @@ pub async fn install_drop_or_hold_rule(
     let id = fault.id.clone();
     ensemble.register_active_fault(armed_us, fault);
     armed(&id);
+
     let mut report = DropOrHoldReport {
         v: 1,
         cmd: command_name(request.hold).to_owned(),
@@ -460,6 +465,7 @@ async fn schedule_heal_and_wait(
     if !request.wait {
         return Ok(());
     }
+
     match healer {
         None => {
             let mut matches = lab.withheld.match_count.subscribe();
@@ -510,12 +516,13 @@ fn selected_nodes(selection: &MessageSelection, filter: &MessageFilter) -> Vec<N
 pub(super) async fn remove_rule(lab: &FaultContext, fault: &Fault) -> Result<u64, LabError> {
     let rule = {
         let rules = lab.withheld.rules();
-        let found = rules.iter().find(|one| one.fault_id == fault.id);
-        found.map(|one| one.rule_id)
+        let found = rules.iter().find(|active| active.fault_id == fault.id);
+        found.map(|active| active.rule_id)
     };
     let Some(rule) = rule else {
         return Ok(now_us());
     };
+
     let at_us = emulator(&lab.ensemble)?.remove_rule(rule).await?;
     let has_matched = || !lab.withheld.intercepted_by(rule).is_empty();
     if !has_matched() {
@@ -528,7 +535,8 @@ pub(super) async fn remove_rule(lab: &FaultContext, fault: &Fault) -> Result<u64
     } else {
         NEVER_MATCHED_SUFFIX
     };
-    lab.withheld.rules().retain(|one| one.rule_id != rule);
+
+    lab.withheld.rules().retain(|active| active.rule_id != rule);
     lab.ensemble
         .mark_fault_healed_with_note(at_us, &fault.id, note);
     Ok(at_us)
@@ -560,6 +568,7 @@ fn parse_step(
                 .hint("drop PROPOSAL from leader to follower[0] nth 3"),
         );
     };
+
     let mut selection = MessageSelection {
         message: parse_message_type(message)?,
         from: Vec::new(),
@@ -599,6 +608,7 @@ fn parse_step(
             }
         }
     }
+
     Ok(ParsedStep {
         request: Request::Withhold(DropOrHoldRequest {
             message: selection,

@@ -231,6 +231,7 @@ pub async fn inject_link_fault(
     let resolver = SelectorResolver::new(ensemble, selectors).await;
     let links = resolver.all_links(selectors)?;
     let nodes = endpoint_nodes(ensemble, &links);
+
     let request = Request::Network(NetworkRequest::LinkSet {
         links: selectors.to_vec(),
         change: spec.change,
@@ -245,6 +246,7 @@ pub async fn inject_link_fault(
         .brief(spec.brief())
         .on_nodes(nodes)
         .on_links(link_names(ensemble, &links));
+
     let mut layer = FaultLayer::new(fault.id.clone(), &links, LinkEffect::Set(spec.change));
     let matrix = emulator(ensemble)?.matrix();
     for (pair, effect) in &mut layer.links {
@@ -258,6 +260,7 @@ pub async fn inject_link_fault(
     layer.is_passing = duration.for_ms.is_some();
     layer.later_links = resolver.later_links(selectors)?;
     layer.profile = spec.profile.clone().map(|profile| (spec.change, profile));
+
     if let Some(trace) = spec.trace.clone() {
         tokio::spawn(replay_trace(Arc::clone(lab), fault.id.clone(), trace, spec));
     }
@@ -285,6 +288,7 @@ async fn replay_trace(
                 return;
             }
         }
+
         let Some(again_ms) = trace.again_ms else {
             return;
         };
@@ -304,12 +308,14 @@ pub(super) async fn inject(
     let ensemble = &lab.ensemble;
     let links = Vec::from_iter(layer.links.iter().map(|(ends, _)| *ends));
     let coverage = check_coverage(ensemble, &links)?;
+
     let begin = now_us();
     let (replaced, applied_at) = lab.board.inject(&*ensemble.net, layer);
     let at_us = applied_at.await?;
     for id in replaced {
         ensemble.mark_fault_healed(at_us, &id);
     }
+
     let mut report = fault_report(ensemble, cmd, fault.fault.clone(), fault.links.clone());
     report.effective_us = at_us.saturating_sub(begin);
     report.id = Some(fault.id.clone());
@@ -317,12 +323,15 @@ pub(super) async fn inject(
     report.has_only_unused_links = coverage.has_only_unused_links;
     let id = fault.id.clone();
     ensemble.register_active_fault(at_us, fault);
+
     if let Some(for_ms) = duration.for_ms {
         let lab = Arc::clone(lab);
         let healer = tokio::spawn(async move {
             sleep(Duration::from_millis(for_ms)).await;
             // The fault may have been healed already.
-            lab.board.contains(&id).then_some(())?;
+            if !lab.board.contains(&id) {
+                return None;
+            }
             Some(heal::heal_scope(&lab, &HealScope::One(id), duration.wait).await)
         });
         if duration.wait {
@@ -411,6 +420,7 @@ pub async fn link_status_report(
             .await
             .all_links(selectors)?
     };
+
     Ok(LinksReport {
         links: links
             .into_iter()
@@ -584,6 +594,7 @@ fn parse_step(
             lasts_us: 0,
         });
     }
+
     let first = words
         .iter()
         .position(|word| LINK_KEYS.contains(word) && !(*word == "trace" && options.has_app(word)));
@@ -594,6 +605,7 @@ fn parse_step(
             StepParseError::new("\"link\" needs a link").hint("link n1:n2 delay 20ms loss 1%")
         );
     }
+
     let (profile, settings) = match settings {
         ["profile", name, rest @ ..] => {
             let found =
@@ -614,6 +626,7 @@ fn parse_step(
         return Err(StepParseError::new("\"link\" needs at least one setting")
             .hint("link n1:n2 delay 20ms loss 1%"));
     }
+
     Ok(ParsedStep {
         request: Request::Network(NetworkRequest::LinkSet {
             links,
@@ -646,6 +659,7 @@ fn parse_link_change(words: &[&str]) -> Result<LinkChange, StepParseError> {
                 .map(Some)
                 .map_err(StepParseError::new)
         };
+
         match *key {
             "delay" => change.delay_us = time()?,
             "jitter" => change.jitter_us = time()?,
@@ -671,6 +685,7 @@ fn parse_link_change(words: &[&str]) -> Result<LinkChange, StepParseError> {
             }
         }
     }
+
     let mut link = LinkFaults::default();
     change.apply(&mut link);
     link.check().map_err(StepParseError::new)?;

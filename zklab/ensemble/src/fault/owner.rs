@@ -106,14 +106,17 @@ pub(super) fn with_placeholder(
         }
         return Ok(None);
     }
+
     if options.apps.is_empty() {
         let cause = "\"owner\" selects an application, but the scenario has none";
         return Err(StepParseError::new(cause).hint("list the applications in lab.apps"));
     }
+
     let words = substitute(&words, OWNER);
     if position(&Vec::from_iter(words.iter().map(String::as_str))).is_some() {
         return Err(StepParseError::new("a step can select only one owner"));
     }
+
     let mut options = options.clone();
     options.apps.push(OWNER.to_owned());
     Ok(Some((words.join(" "), options)))

@@ -120,6 +120,7 @@ pub async fn partition(
         // These block the quorum and election ports, which only servers use.
         (plan.links).retain(|(from, to)| *from.max(to) < FIRST_NON_NODE_ENDPOINT);
     }
+
     let nodes: Vec<NodeId> = if plan.isolated_slots.is_empty() {
         endpoint_nodes(ensemble, &plan.links)
     } else {
@@ -134,11 +135,13 @@ pub async fn partition(
         report.exit = Exit::Missed;
         return Ok(report);
     }
+
     let fault = ensemble
         .new_fault(FaultKind::Partition, description)
         .brief(plan.brief)
         .on_nodes(nodes)
         .on_links(link_names(ensemble, &plan.links));
+
     let effect = match plan.brief {
         FIREWALL => LinkEffect::Firewall,
         _ => LinkEffect::Block(request.style, request.clients),
@@ -151,6 +154,7 @@ pub async fn partition(
             .map(|id| (id, request.style.forward_state()))
             .collect();
     }
+
     if plan.brief == FLAP {
         let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS);
         let prng = lab.board.with_prng(Prng::fork);
@@ -161,6 +165,7 @@ pub async fn partition(
             prng,
         ));
     }
+
     let duration = FaultDuration {
         for_ms: request.for_ms,
         wait: request.wait,
@@ -181,6 +186,7 @@ fn check_options(request: &PartitionRequest) -> Result<(), LabError> {
             request.words.join(" ")
         )));
     }
+
     let has_options =
         request.style != PartitionStyle::Drop || request.clients != ClientScope::Between;
     if kind == FIREWALL && has_options {
@@ -188,6 +194,7 @@ fn check_options(request: &PartitionRequest) -> Result<(), LabError> {
             "firewall accepts neither --style nor --clients",
         ));
     }
+
     let option = match request.clients {
         ClientScope::Between => return Ok(()),
         ClientScope::Include => "include",
@@ -199,6 +206,7 @@ fn check_options(request: &PartitionRequest) -> Result<(), LabError> {
         ))
         .hint("use the style drop, jam or reset"));
     }
+
     let names_link = request.words.iter().any(|word| word.contains([':', '>']));
     if request.clients == ClientScope::Include && (names_link || matches!(kind, "bridge" | "ring"))
     {
@@ -290,6 +298,7 @@ async fn resolve_partition(
         _ => Vec::new(),
     };
     let names = SelectorResolver::new(ensemble, &selectors).await;
+
     let without_sides = |brief, later_links, links| PartitionPlan {
         brief,
         isolated_slots: Vec::new(),
@@ -301,6 +310,7 @@ async fn resolve_partition(
         let links = names.links(link)?;
         Ok(without_sides(brief, names.later_links(&selectors)?, links))
     };
+
     let (brief, group) = match (kind, &words[1.min(words.len())..]) {
         ("halves", []) => (
             "cut off",
@@ -358,6 +368,7 @@ fn isolation_plan(
         links.extend(between(group, &others));
         others.extend(group);
     }
+
     // Only with namespaces do the outside clients reach an application over a link.
     if clients == ClientScope::Include
         && lab.net.kind().has_namespaces()
@@ -367,6 +378,7 @@ fn isolation_plan(
         let apps = Vec::from_iter(apps.filter(|app| isolated_slots.contains(app)));
         links.extend(between(&apps, &[HOST_CLIENTS_ENDPOINT]));
     }
+
     PartitionPlan {
         brief,
         links,
@@ -401,15 +413,18 @@ async fn groups_plan(
         }
         groups.push(group);
     }
+
     let rest = partition::complement(&lab.slots(), &groups.concat());
     let note = (groups.len() > 1 && !rest.is_empty()).then(|| {
         let names = Vec::from_iter(rest.iter().map(|slot| lab.slot_name(*slot))).join(",");
         format!("each argument is one side, and {names} is another; `cut A:B` cuts a single link")
     });
+
     groups.push(rest);
     groups.sort_by_key(Vec::len);
     let largest = groups.pop().unwrap_or_default();
     let mut plan = isolation_plan(lab, "cut off", &groups, clients);
+
     // Applications and `clients` may be listed in the largest group too.
     let mut others = between(&plan.isolated_slots, &largest);
     others.retain(|link| !plan.links.contains(link));
@@ -516,12 +531,14 @@ fn parse_step(
         }
         words => (words, None),
     };
+
     let Some((kind, rest)) = words.split_first() else {
         return Err(StepParseError::new("\"partition\" needs a kind").hint(
             "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap NODE",
         ));
     };
     validate_arguments(kind, rest, options, node_count)?;
+
     let request = PartitionRequest {
         words: words.iter().map(|word| (*word).to_owned()).collect(),
         style: style_option(options)?,

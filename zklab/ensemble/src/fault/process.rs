@@ -165,30 +165,37 @@ async fn terminate_nodes(
         heals_on_timer: duration.for_ms.is_some(),
         ..Termination::with_signal(signal)
     };
+
     let begin = now_us();
     let busy = lab.mark_terminating(&targets);
     let outage = signal::terminate_all(faults, &targets, how).await;
-    let mut acts = Vec::new();
+
+    let mut actions = Vec::new();
     for id in &nodes {
-        acts.push(if outage.already_down.contains(&Target::Node(*id)) {
+        actions.push(if outage.already_down.contains(&Target::Node(*id)) {
             node_action(lab, *id, "is already down".to_owned(), None, false)
         } else {
             terminated_node_result(lab, *id, options.death, begin, &status)
         });
     }
-    let mut report = build_action_report(lab, cmd, acts);
+    let mut report = build_action_report(lab, cmd, actions);
     let unaffected = outage.already_down.iter();
     report.unaffected = unaffected.map(|down| lab.target_name(*down)).collect();
+
     let mut result = outage.first_error.map_or(Ok(()), Err);
     if let Some(power) = options.power {
         result = result.and(power.apply(lab, &mut report).await);
     }
     drop(busy);
+
     // Start the timer even after an error, so that the fault does not outlast its duration.
     let start_timer = |after_ms| HealTimer::for_kills_and_stops(faults, after_ms, outage.ids);
     let timer = duration.for_ms.map(start_timer);
     result?;
-    if let Some(timer) = timer.filter(|_| duration.wait) {
+
+    if duration.wait
+        && let Some(timer) = timer
+    {
         timer.wait().await?;
         await_recovery(lab, &mut report, "restarted").await;
     }
@@ -217,24 +224,26 @@ fn terminated_node_result(
 /// Skips the nodes that another fault still holds.
 async fn await_recovery(lab: &Ensemble, report: &mut ActionReport, verb: &str) {
     let mut released = Vec::new();
-    for act in &mut report.nodes {
-        let others = lab.effects_on(Target::Node(act.id), FaultKind::is_of_process);
-        act.text = match others.first() {
-            Some((other, _)) => format!("{}, still held by fault {other}", act.text),
+    for action in &mut report.nodes {
+        let others = lab.effects_on(Target::Node(action.id), FaultKind::is_of_process);
+        action.text = match others.first() {
+            Some((other, _)) => format!("{}, still held by fault {other}", action.text),
             None => {
-                released.push(act.id);
-                format!("{}, {verb}", act.text)
+                released.push(action.id);
+                format!("{}, {verb}", action.text)
             }
         };
     }
+
     let deadline = Instant::now() + SERVE_TIMEOUT;
     let has_recovered = |lab: &Ensemble| have_rejoined(lab, &released);
     if !lab.wait_until(deadline, has_recovered).await || released.len() < report.nodes.len() {
         report.exit = Exit::Missed;
     }
-    for act in &mut report.nodes {
-        act.pid = lab
-            .reported_state(act.id)
+
+    for action in &mut report.nodes {
+        action.pid = lab
+            .reported_state(action.id)
             .process
             .map(|process| process.pid());
     }
@@ -282,23 +291,25 @@ pub async fn pause(
     for_ms: Option<u64>,
     wait: bool,
 ) -> Result<ActionReport, LabError> {
-    let (nodes, now) = select_nodes(lab, selectors).await?;
+    let (nodes, status) = select_nodes(lab, selectors).await?;
     let targets = target::from_nodes(&nodes);
     let ids = signal::pause(lab, &targets, for_ms.is_some())?;
-    let mut acts: Vec<NodeAction> = Vec::new();
+
+    let mut actions: Vec<NodeAction> = Vec::new();
     for id in &nodes {
         let text = match for_ms {
             Some(for_ms) if for_ms % 1000 == 0 => format!("paused for {} s", for_ms / 1000),
             Some(for_ms) => format!("paused for {for_ms} ms"),
             None => "paused".to_owned(),
         };
-        acts.push(node_action(lab, *id, text, None, was_leader(&now, *id)));
+        actions.push(node_action(lab, *id, text, None, was_leader(&status, *id)));
     }
-    let mut report = build_action_report(lab, "pause", acts);
-    report.unaffected = names_with_state(&now, &nodes, |state| state == NodeState::Paused);
+    let mut report = build_action_report(lab, "pause", actions);
+    report.unaffected = names_with_state(&status, &nodes, |state| state == NodeState::Paused);
+
     let timer = for_ms.map(|for_ms| HealTimer::for_pauses(lab, for_ms, ids));
     signal::wait_until_stopped(lab, &targets).await;
-    if let Some(timer) = timer.filter(|_| wait) {
+    if wait && let Some(timer) = timer {
         timer.wait().await?;
         await_recovery(lab, &mut report, "resumed").await;
     }
@@ -320,16 +331,18 @@ fn have_rejoined(lab: &Ensemble, nodes: &[NodeId]) -> bool {
 /// # Errors
 /// Fails if all of them are down.
 pub async fn resume(lab: &Arc<Ensemble>, selectors: &[String]) -> Result<ActionReport, LabError> {
-    let (nodes, now) = select_nodes(lab, selectors).await?;
+    let (nodes, status) = select_nodes(lab, selectors).await?;
     let is_down = |id: &NodeId| lab.reported_state(*id).process.is_none();
     if nodes.iter().all(is_down) {
         lab.require_running(&target::from_nodes(&nodes))?;
     }
+
     // A process that was stopped from outside the lab has no fault.
-    let stopped = names_with_state(&now, &nodes, |state| state == NodeState::Paused);
+    let stopped = names_with_state(&status, &nodes, |state| state == NodeState::Paused);
     let mut report = build_action_report(lab, "resume", Vec::new());
     for id in &nodes {
-        let (target, name) = (Target::Node(*id), id.to_string());
+        let target = Target::Node(*id);
+        let name = id.to_string();
         let text = if signal::is_paused(lab, target) || stopped.contains(&name) {
             "resumed"
         } else {
@@ -340,9 +353,10 @@ pub async fn resume(lab: &Arc<Ensemble>, selectors: &[String]) -> Result<ActionR
                 "was not paused"
             }
         };
+
         signal::resume(lab, target);
-        let act = node_action(lab, *id, text.to_owned(), None, false);
-        report.nodes.push(act);
+        let action = node_action(lab, *id, text.to_owned(), None, false);
+        report.nodes.push(action);
     }
     Ok(report)
 }
@@ -367,6 +381,7 @@ fn parse_step(
     } else {
         (false, false)
     };
+
     if rest.is_empty() {
         return Err(StepParseError::new(format!("{verb:?} needs a node"))
             .hint("n1, n2 … or a role: leader, followers, minority, all"));
@@ -374,6 +389,7 @@ fn parse_step(
     let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
     let is_host = options.as_.as_deref() == Some("host");
     reject_apps_mixed_with_servers(&nodes, options, lose_unsynced || is_host || rolling)?;
+
     let request = match verb {
         "kill" => kill_request(nodes, signal, options, (lose_unsynced, torn))?,
         "stop" => Request::Stop {
@@ -395,6 +411,7 @@ fn parse_step(
             server,
         },
     };
+
     let duration_us = options.for_us.or(options.restart_after_us).unwrap_or(0);
     let needs = RequiredLabFeatures {
         links: is_host,

@@ -172,10 +172,12 @@ pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep,
     if let Some((text, options)) = super::owner::with_placeholder(text, options)? {
         return parse(&text, &options, nodes);
     }
+
     let mut words: Vec<&str> = text.split_whitespace().collect();
     reject_repeated_keywords(&words)?;
     let completion = Completion::take(&mut words, &options.apps)?;
     let options = &take_trailing_options(&mut words, options)?;
+
     let Some(verb) = words.first() else {
         return Err(StepParseError::new("the step's action is empty"));
     };
@@ -186,10 +188,11 @@ pub fn parse(text: &str, options: &StepOptions, nodes: u8) -> Result<ParsedStep,
         let known: Vec<&str> = TABLE.iter().flat_map(|row| row.verbs).copied().collect();
         let scenario_verbs = ["kill-leader", "wait"]
             .into_iter()
-            .filter(|one| one != verb);
+            .filter(|other| other != verb);
         let known = Vec::from_iter(known.into_iter().chain(scenario_verbs));
         return Err(StepParseError::unknown_token("action", verb, &known));
     };
+
     let mut parsed = (descriptor.step)(&words, options, nodes)?;
     check_options(text, options, &parsed.request)?;
     completion.apply(&mut parsed)?;
@@ -265,6 +268,7 @@ fn check_options(
                 | Request::Withhold(_)
                 | Request::Network(NetworkRequest::LinkSet { .. })
         );
+
     let misuses = [
         ("as", options.as_.is_some() && !is_kill),
         ("style", options.style.is_some() && !is_partition),

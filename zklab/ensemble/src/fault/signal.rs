@@ -182,6 +182,7 @@ pub(crate) async fn terminate(
             log::warn!(%id, %error, "failed to discard the connections of the failed host");
         }
     }
+
     let sent = lab.signal_target(target, how.signal);
     // If the process has just exited on its own, no fault is recorded that could be healed later.
     let at_us = sent.inspect_err(|_| restore_links(faults, &fault.id))?;
@@ -189,6 +190,7 @@ pub(crate) async fn terminate(
         // A paused process does not handle the signal until it is resumed.
         let _ = lab.signal_target(target, Signal::SIGCONT);
     }
+
     let effect = FaultEffect::new(target, how.heals_on_timer);
     Ok((at_us, lab.register_fault_on_target(at_us, fault, effect)))
 }
@@ -216,6 +218,7 @@ pub(crate) async fn terminate_all(
             Err(failure) => drop(outage.first_error.get_or_insert(failure)),
         }
     }
+
     let timeout = match how.signal {
         Signal::SIGKILL => KILL_TIMEOUT,
         _ => STOP_TIMEOUT,

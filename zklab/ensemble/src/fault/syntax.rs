@@ -109,6 +109,7 @@ fn tokenize<'a>(
         };
         let next = rest.first().copied().filter(|next| !next.starts_with("--"));
         let has_dashes = dashed.is_some();
+
         // `clients` and `owner` are also ends of links.
         let is_keyword = || match name {
             "clients" => matches!(next, Some("include" | "exclude")),
@@ -121,16 +122,16 @@ fn tokenize<'a>(
             value,
             has_dashes,
         };
-        tokens.push(
-            match (known.filter(|_| has_dashes || is_keyword()), inline, next) {
-                (Some((_, false)), None, _) | (Some((_, true)), Some(_), _) => option(inline),
-                (Some((_, true)), None, Some(_)) => {
-                    words = &rest[1..];
-                    option(next)
-                }
-                _ => Token::Argument(word),
-            },
-        );
+
+        let token = match (known.filter(|_| has_dashes || is_keyword()), inline, next) {
+            (Some((_, false)), None, _) | (Some((_, true)), Some(_), _) => option(inline),
+            (Some((_, true)), None, Some(_)) => {
+                words = &rest[1..];
+                option(next)
+            }
+            _ => Token::Argument(word),
+        };
+        tokens.push(token);
     }
     tokens
 }
@@ -194,8 +195,11 @@ pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Vec<String> 
     let Some((&verb, rest)) = words.split_first() else {
         return Vec::new();
     };
+
     let tokens = tokenize(rest, &options_of(verb).unwrap_or_default(), is_app);
-    let has_option = tokens.iter().any(|one| matches!(one, Token::Option { .. }));
+    let has_option = tokens
+        .iter()
+        .any(|token| matches!(token, Token::Option { .. }));
     let has_option = has_option || rest.iter().skip(1).any(|word| word.starts_with("--"));
     let start = match (verb, rest) {
         ("link", ["set" | "show" | "reset" | "help", ..]) => vec![verb],
@@ -203,6 +207,7 @@ pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Vec<String> 
         _ if PARTITION_VERBS.contains(&verb) => vec!["partition", verb],
         _ => vec![verb],
     };
+
     let mut command = Vec::from_iter(start.into_iter().map(str::to_owned));
     for token in tokens {
         match token {
@@ -234,10 +239,12 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
     let Some(known) = words.first().and_then(|verb| options_of(verb)) else {
         return Ok(words.join(" "));
     };
+
     let verb = words[0];
     let tokens = tokenize(&words[1..], &known, &|name| {
         apps.iter().any(|app| app == name)
     });
+
     // Each group is an option with its value, or an argument, and has a position to sort by.
     let mut groups: Vec<(Option<usize>, Vec<&str>)> = Vec::new();
     let mut open_position = None;
@@ -264,6 +271,7 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
             }
         }
     }
+
     if verb == "throttle" {
         // The rate follows the links, of which the owner is one.
         let rate = groups.iter().rposition(|(position, _)| position.is_none());
@@ -273,6 +281,7 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
             groups.push((Some(0), rate));
         }
     }
+
     groups.sort_by_key(|(position, _)| *position);
     let rest = groups.into_iter().flat_map(|(_, words)| words);
     Ok(Vec::from_iter([verb].into_iter().chain(rest)).join(" "))
@@ -321,6 +330,7 @@ impl Completion {
         if let [] | ["heal", "step", _] = words[..] {
             return Ok(completion);
         }
+
         let known = options_of(words[0]).unwrap_or_default();
         let tokens = tokenize(&words[1..], &known, &|name| {
             apps.iter().any(|app| app == name)
@@ -352,7 +362,10 @@ impl Completion {
                 return Err(StepParseError::new("\"timeout\" needs \"wait\""));
             }
             _ if !self.waits => return Ok(()),
-            Request::Withhold(rule) => (rule.wait, rule.timeout_ms) = (true, timeout_ms),
+            Request::Withhold(rule) => {
+                rule.wait = true;
+                rule.timeout_ms = timeout_ms;
+            }
             Request::Client(ClientRequest::Inject { wait_ms, .. }) => {
                 *wait_ms = Some(timeout_ms);
             }
@@ -397,6 +410,7 @@ impl Completion {
                 ));
             }
         }
+
         step.lasts_us = 0;
         Ok(())
     }

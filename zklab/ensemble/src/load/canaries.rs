@@ -131,6 +131,7 @@ impl Canaries {
         let root = client.create_root().await;
         client.close().await;
         let root = root?;
+
         let context = Arc::new(CanaryContext {
             servers,
             access,
@@ -144,6 +145,7 @@ impl Canaries {
         }
         let connected = connecting.join_all().await.into_iter();
         let mut connected = connected.collect::<Result<Vec<_>, _>>()?;
+
         if let Some((_, connection)) = connected.first_mut() {
             let request = LoadRequest::new(OpKind::Create, &context.parent);
             let created = connection.call(Xid(1), OpCode::Create, |out| request.encode(0, out));
@@ -153,17 +155,20 @@ impl Canaries {
                 .doing(what)?
                 .doing(what)?;
         }
+
         let mut tasks = JoinSet::new();
-        let (begin, count) = (Instant::now(), connected.len() as f64);
+        let begin = Instant::now();
+        let count = connected.len() as f64;
         for (mut canary, connection) in connected {
             // Spread the writes evenly, so that short pauses are measurable.
-            canary.next_write = begin
-                + match canary.activity {
-                    Activity::Burst(burst) => Duration::from_micros(burst.at_us),
-                    _ => WRITE_INTERVAL.mul_f64(canary.number as f64 / count),
-                };
+            let delay = match canary.activity {
+                Activity::Burst(burst) => Duration::from_micros(burst.at_us),
+                _ => WRITE_INTERVAL.mul_f64(canary.number as f64 / count),
+            };
+            canary.next_write = begin + delay;
             tasks.spawn(canary.run(connection));
         }
+
         Ok(Self {
             context,
             root,
@@ -224,6 +229,7 @@ fn create_canaries(
             );
         }
     }
+
     if let Some(burst) = config.burst {
         let server = context.servers.iter().position(|(id, _)| *id == burst.node);
         let server =
@@ -231,6 +237,7 @@ fn create_canaries(
         let longest_us = config.session_timeouts_us.iter().max();
         kinds.extend(longest_us.map(|timeout_us| (server, *timeout_us, Activity::Burst(burst))));
     }
+
     let create = |(number, (server, timeout_us, activity))| Canary {
         context: Arc::clone(context),
         number,
@@ -339,7 +346,8 @@ impl Canary {
             if end == ConnectionEnd::Closed {
                 return self.log;
             }
-            let (at_us, node) = (now_us(), self.context.servers[self.server].0);
+            let at_us = now_us();
+            let node = self.context.servers[self.server].0;
             self.context
                 .recorder
                 .add_disconnect(ClientRole::Canary, node, at_us);
@@ -388,11 +396,14 @@ impl Canary {
         let third = connection.negotiated_timeout / 3;
         let node = self.context.servers[self.server].0;
         let mut send_times_us = VecDeque::new();
-        let (mut last_sent, mut last_received) = (Instant::now(), Instant::now());
-        let (mut is_write_pending, mut close_xid) = (false, None);
+        let mut last_sent = Instant::now();
+        let mut last_received = Instant::now();
+        let mut is_write_pending = false;
+        let mut close_xid = None;
         let lost = |close_xid: Option<Xid>| {
             close_xid.map_or(ConnectionEnd::Lost, |_| ConnectionEnd::Closed)
         };
+
         loop {
             let can_write = close_xid.is_none()
                 && match self.activity {
@@ -401,6 +412,7 @@ impl Canary {
                     Activity::Burst(burst) => self.log.burst_sent < burst.count,
                 };
             let must_close = close_xid.is_none() && self.context.workload.is_stopped();
+
             // The loop wakes every `WRITE_INTERVAL`, so this is shortly before the request.
             let before_us = now_us();
             let sent = tokio::select! {
@@ -435,6 +447,7 @@ impl Canary {
                 }
                 () = sleep(WRITE_INTERVAL) => continue,
             };
+
             if !matches!(sent, Ok(Ok(()))) {
                 return lost(close_xid);
             }

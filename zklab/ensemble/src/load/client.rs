@@ -150,12 +150,15 @@ impl BuiltinClient {
                 }
                 continue;
             }
+
             if is_over && self.pending.is_empty() {
                 self.send(LoadRequest::new(OpKind::Close, "")).await;
             }
+
             let can_send = !is_over && self.pending.len() < IN_FLIGHT_MAX;
-            let conn = self.connection.as_mut();
-            let Some(conn) = conn else { continue };
+            let Some(conn) = &mut self.connection else {
+                continue;
+            };
             tokio::select! {
                 frame = conn.frames.recv() => match frame {
                     Some((at, bytes)) => self.on_frame(at, &bytes),
@@ -189,9 +192,11 @@ impl BuiltinClient {
                 self.connect().await;
                 continue;
             }
+
             if sent.is_none() {
                 sent = self.send(request.clone()).await;
             }
+
             let Some(conn) = &mut self.connection else {
                 continue;
             };
@@ -202,6 +207,7 @@ impl BuiltinClient {
                 },
                 () = sleep(TICK_INTERVAL) => {}
             }
+
             if self.connection.is_some() && self.pending.is_empty() {
                 return sent;
             }
@@ -239,14 +245,11 @@ impl BuiltinClient {
         while self.connection.is_none() && Instant::now() < until {
             self.connect().await;
         }
+
         let number = Xid(self.next_xid);
         self.next_xid += 1;
-        if self
-            .connection
-            .as_mut()?
-            .send(number, op, &body)
-            .await
-            .is_ok()
+        let connection = self.connection.as_mut()?;
+        if connection.send(number, op, &body).await.is_ok()
             && let Some((header, bytes)) = self.wait_for_response(number).await
         {
             let mut reader = Reader::new(&bytes[REPLY_HEADER_LENGTH..]);
@@ -258,6 +261,7 @@ impl BuiltinClient {
                 return Some(Ok((header.zxid, response)));
             }
         }
+
         self.drop_connection();
         None
     }
@@ -322,7 +326,9 @@ impl BuiltinClient {
                 .nth(1);
             address = *later.unwrap_or(&self.addresses[0]);
         }
-        let (access, session) = (&self.access, &mut self.session);
+
+        let access = &self.access;
+        let session = &mut self.session;
         match Connection::open(address, access, session, self.timeout, CONNECT_TIMEOUT).await {
             Ok(conn) => {
                 self.negotiated_timeout = conn.negotiated_timeout;
@@ -333,9 +339,11 @@ impl BuiltinClient {
                 self.frames_received = 0;
                 self.last_received = Instant::now();
                 self.has_pinged_since_last_input = false;
+
                 let node = address.to_string();
                 let mark = self.session_line(&node);
                 self.recorder.write(&HistoryLine::Open(mark));
+
                 // Re-register the watches first, so that missed events arrive before any newer
                 // state.
                 if let Some(request) = self.watches.set_watches_request(self.session.last_zxid) {
@@ -376,6 +384,7 @@ impl BuiltinClient {
             OpKind::Rewatch => xid::SET_WATCHES,
             _ => number,
         };
+
         let t0 = now_us();
         let sent = conn
             .send(wire_xid, send.opcode(), |out| send.encode(id, out))
@@ -387,6 +396,7 @@ impl BuiltinClient {
             sent_at_us: t0,
             request: send,
         });
+
         if sent.is_err() {
             self.drop_connection();
         }
@@ -469,6 +479,7 @@ impl BuiltinClient {
             }
             return Ok(());
         }
+
         let Some(index) = self
             .pending
             .iter()
@@ -479,6 +490,7 @@ impl BuiltinClient {
             }
             return Ok(());
         };
+
         let body = {
             let request = &self.pending[index].request;
             if header.err == 0 {
@@ -494,10 +506,14 @@ impl BuiltinClient {
         if header.zxid > Zxid::ZERO {
             self.session.last_zxid = header.zxid;
         }
+
         let mut line = pending.request.to_history_line(pending.id);
         self.fill_request_fields(&pending, &mut line);
-        (line.t1, line.pos, line.zxid) = (at, self.frames_received, header.zxid);
+        line.t1 = at;
+        line.pos = self.frames_received;
+        line.zxid = header.zxid;
         body.fill_history_line(&mut line, header.err);
+
         self.is_closed |= line.kind == OpKind::Close && line.outcome == Outcome::Ok;
         match line.outcome {
             Outcome::Ok => self.watches.on_response(&pending.request, true),
@@ -506,6 +522,7 @@ impl BuiltinClient {
             }
             _ => {}
         }
+
         self.recorder.record_op(&line);
         if let Some(version) = body.version() {
             self.generator.record_version(pending.request.path, version);

@@ -136,6 +136,7 @@ impl OpGenerator {
             (4..6, _) => OpKind::Exists,
             _ => OpKind::Get,
         };
+
         let path = match kind {
             OpKind::Persistent => {
                 let index = REGISTER_COUNT - self.prng.below(PERSISTENT_WATCH_REGISTERS) - 1;
@@ -152,6 +153,7 @@ impl OpGenerator {
             }
             _ => self.pick_readable(),
         };
+
         let mut request = LoadRequest::new(kind, path);
         request.watch = !self.reads_persistent_watch_znode(&request) && kind.is_read();
         request

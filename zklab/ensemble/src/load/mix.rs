@@ -68,6 +68,7 @@ impl OpMix {
             let weight: u32 = weight
                 .parse()
                 .map_err(|_| LabError::usage(format!("invalid weight {weight:?} for {word:?}")))?;
+
             let found = OP_NAMES.iter().find(|(known, _)| *known == word);
             let Some((_, work)) = found else {
                 let known = OP_NAMES.map(|(known, _)| known);
@@ -79,6 +80,7 @@ impl OpMix {
             };
             parts.push((*work, u64::from(weight)));
         }
+
         let sum = parts.iter().map(|(_, weight)| weight).sum();
         if sum == 0 {
             return Err(LabError::usage(format!("the mix {text:?} is empty")));

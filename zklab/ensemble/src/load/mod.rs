@@ -140,12 +140,14 @@ pub async fn run_with(
     let start_us = now_us();
     let creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
     let (root, has_persistent_watches) = creator.prepare_workload().await?;
+
     let third_party = plan.via.third_party_count(plan.clients);
     let mut header = header(plan, start_us, &root, keep);
     if let Some(is_zkd) = access.is_zkd {
         header["fresh_sync"] = is_zkd.into();
     }
     writeln!(file, "{header}").doing(write_error)?;
+
     let recorder = Arc::new(Recorder::new(file, handle.clone()));
     let new_client = |number: u32, prng: &mut Prng| {
         let mut generator = OpGenerator::new(prng.fork(), root.clone());
@@ -161,16 +163,19 @@ pub async fn run_with(
             generator,
         )
     };
-    let mut first = new_client(0, &mut prng);
-    create_initial_znodes(&mut first, &root).await?;
+
+    let mut setup_client = new_client(0, &mut prng);
+    create_initial_znodes(&mut setup_client, &root).await?;
     // Close the setup session, because nothing would keep it alive during the workload.
-    first.close(Instant::now() + READY_TIMEOUT).await;
+    setup_client.close(Instant::now() + READY_TIMEOUT).await;
+
     recorder.reset_stats(now_us());
     handle.start(plan.for_);
     let interval = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(plan.rate.max(1)));
     let mut clients = JoinSet::new();
     for number in 1..=plan.clients {
-        let (mix, handle) = (plan.mix.clone(), handle.clone());
+        let mix = plan.mix.clone();
+        let handle = handle.clone();
         if number <= plan.clients - third_party {
             let client = new_client(number, &mut prng);
             clients.spawn(client.run(mix, interval, handle, READY_TIMEOUT));
@@ -186,21 +191,25 @@ pub async fn run_with(
         }
     }
     let _ = clients.join_all().await;
+
     let mut counts = recorder.take_counts();
     let since = u64::try_from(handle.deadline().elapsed().as_micros()).unwrap_or(0);
     counts.close_last_write_gap(now_us().saturating_sub(since));
     recorder.mark_stopped().doing(write_error)?;
+
     handle.wait_for_final_read().await;
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
-    let mut last = SubtreeClient::new(&plan.addresses, access, prng.fork());
-    let timeout = first.negotiated_timeout();
-    let end = last.read_final_state(&root, timeout, |line| recorder.write(line));
+    let mut final_reader = SubtreeClient::new(&plan.addresses, access, prng.fork());
+    let timeout = setup_client.negotiated_timeout();
+    let end = final_reader.read_final_state(&root, timeout, |line| recorder.write(line));
     let end = end.await;
-    last.close().await;
+    final_reader.close().await;
     recorder.flush().doing(write_error)?;
+
     let mut summary = summarize(counts, root, end);
-    (summary.clients, summary.foreign) = (plan.clients, third_party);
+    summary.clients = plan.clients;
+    summary.foreign = third_party;
     Ok(summary)
 }
 

@@ -184,10 +184,12 @@ impl OpStats {
             self.longest_write_gap_us = self.longest_write_gap_us.max(gap);
             self.last_write_us = self.last_write_us.max(op.t1);
         }
+
         // Each client closes its session after the workload, which tests nothing.
         if op.kind == OpKind::Close {
             return;
         }
+
         match op.outcome {
             Outcome::Ok => self.ok += 1,
             Outcome::Failed(code) => {
@@ -196,6 +198,7 @@ impl OpStats {
             }
             Outcome::Unknown => self.unknown += 1,
         }
+
         if op.outcome != Outcome::Unknown {
             let latency = op.t1.saturating_sub(op.t0);
             self.latencies_us

@@ -201,6 +201,7 @@ impl LoadRequest {
                 if header.done {
                     break;
                 }
+
                 let mut version = -1;
                 match OpCode::from_code(header.kind) {
                     Some(OpCode::SetData) => version = Stat::decode(from)?.version,
@@ -278,9 +279,11 @@ impl ResponseBody {
         } else {
             Outcome::Failed(code)
         };
+
         if let Some(stat) = &self.stat {
             line.version = stat.version;
-            (line.czxid, line.mzxid) = (stat.czxid, stat.mzxid);
+            line.czxid = stat.czxid;
+            line.mzxid = stat.mzxid;
             line.owner = stat.ephemeral_owner;
         }
         if line.kind == OpKind::Children {

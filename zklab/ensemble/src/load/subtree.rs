@@ -108,6 +108,7 @@ impl SubtreeClient {
             acl: Some(Acl::open()),
             flags: SEQUENTIAL,
         };
+
         let until = Instant::now() + READY_TIMEOUT;
         loop {
             let response = self.client.call_unrecorded_once(
@@ -122,6 +123,7 @@ impl SubtreeClient {
                 None if Instant::now() >= until => return Err(self.client.unavailable_error()),
                 None => {}
             }
+
             let found = self.find_root(&request.path, &token).await;
             if let Some(root) = found.ok_or_else(|| self.client.unavailable_error())? {
                 return Ok(root);
@@ -232,6 +234,7 @@ impl SubtreeClient {
     ) -> Option<Zxid> {
         let mut end = self.sync(root).await?;
         self.wait_for_ephemerals(root, session_timeout).await?;
+
         let mut paths = vec![root.to_owned()];
         while let Some(path) = paths.pop() {
             // A znode that is deleted during the walk is not part of the final state.
@@ -239,6 +242,7 @@ impl SubtreeClient {
                 continue;
             };
             end = end.max(zxid);
+
             let (owner, czxid, mzxid) = request::owner_and_zxids(&found.stat);
             // No operation in the history wrote the root's data.
             let data = found.data.as_deref().filter(|_| path != root);
@@ -251,12 +255,14 @@ impl SubtreeClient {
                 owner,
                 zxid,
             }));
+
             if found.stat.num_children > 0 {
                 let (zxid, children) = self.list_children(&path).await?;
                 end = end.max(zxid);
                 paths.extend(children);
             }
         }
+
         emit(&HistoryLine::End {
             zxid: end,
             at: now_us(),

@@ -239,6 +239,7 @@ impl ThirdPartyClient {
         let Some(session) = &mut self.session else {
             return;
         };
+
         // Set at most one watch per path: the crate delivers an event per watcher, whereas the
         // protocol has one for all.
         let is_watched = session.watches.iter().any(|(path, _)| *path == send.path)
@@ -247,7 +248,9 @@ impl ThirdPartyClient {
                 .iter()
                 .any(|other| other.request.watch && other.request.path == send.path);
         send.watch &= !is_watched;
-        let (id, xid) = (self.recorder.next_id(), self.next_xid);
+
+        let id = self.recorder.next_id();
+        let xid = self.next_xid;
         self.next_xid += 1;
         session.pending.push_back(PendingRequest {
             id,
@@ -257,6 +260,7 @@ impl ThirdPartyClient {
             request: send,
             result: None,
         });
+
         // The crate sends a request when its future is first polled, so poll it now to keep the
         // order.
         if let Some(last) = session.pending.back_mut() {
@@ -282,22 +286,27 @@ impl ThirdPartyClient {
                 id,
                 xid,
                 sent_at_us: t0,
-                request: ask,
-                result: Some(answer),
+                request,
+                result: Some(result),
                 ..
             }) = session.pending.remove(at)
             else {
                 return;
             };
+
             let empty = ResponseBody::default();
-            let mut line = ask.to_history_line(id);
-            (line.client, line.session, line.conn) =
-                (self.number, session.id, RECORDED_CONNECTION_NUMBER);
-            (line.xid, line.t0) = (xid, t0);
+            let mut line = request.to_history_line(id);
+            line.client = self.number;
+            line.session = session.id;
+            line.conn = RECORDED_CONNECTION_NUMBER;
+            line.xid = xid;
+            line.t0 = t0;
+
             let mut seen_version = None;
-            if let Ok((response, watch)) = &answer {
+            if let Ok((response, watch)) = &result {
                 session.recorded_frame_count += 1;
-                (line.t1, line.pos) = (now_us(), session.recorded_frame_count);
+                line.t1 = now_us();
+                line.pos = session.recorded_frame_count;
                 match response {
                     Ok(body) => {
                         body.fill_history_line(&mut line, 0);
@@ -308,14 +317,18 @@ impl ThirdPartyClient {
                 }
                 line.watch = watch.is_some();
             }
+
             self.recorder.record_op(&line);
             if let Some(version) = seen_version {
-                self.generator.record_version(ask.path.clone(), version);
+                self.generator.record_version(request.path.clone(), version);
             }
-            if let Ok((_, Some(watch))) = answer {
-                session.watches.push((ask.path, Box::pin(watch.changed())));
+            if let Ok((_, Some(watch))) = result {
+                session
+                    .watches
+                    .push((request.path, Box::pin(watch.changed())));
             }
         }
+
         session.record_events(self.number, &self.recorder);
     }
 
@@ -362,11 +375,15 @@ impl ThirdPartyClient {
         let Some(mut session) = self.session.take() else {
             return;
         };
+
         let request = LoadRequest::new(OpKind::Close, "");
         let mut line = request.to_history_line(self.recorder.next_id());
-        (line.client, line.session, line.conn) =
-            (self.number, session.id, RECORDED_CONNECTION_NUMBER);
-        (line.xid, line.t0) = (self.next_xid, now_us());
+        line.client = self.number;
+        line.session = session.id;
+        line.conn = RECORDED_CONNECTION_NUMBER;
+        line.xid = self.next_xid;
+        line.t0 = now_us();
+
         let was_connected = session.client.state() == SessionState::SyncConnected;
         let session_timeout = session.client.session_timeout();
         drop(session.client);
@@ -378,6 +395,7 @@ impl ThirdPartyClient {
                 }
             }
         };
+
         // After a longer wait, `Closed` could mean that the crate gave up, not that a server
         // responded.
         let max_wait = (session_timeout / 2).min(until.saturating_duration_since(Instant::now()));
@@ -385,8 +403,9 @@ impl ThirdPartyClient {
             && was_connected
         {
             session.recorded_frame_count += 1;
-            (line.t1, line.pos, line.outcome) =
-                (now_us(), session.recorded_frame_count, Outcome::Ok);
+            line.t1 = now_us();
+            line.pos = session.recorded_frame_count;
+            line.outcome = Outcome::Ok;
         }
         self.recorder.record_op(&line);
     }
@@ -404,30 +423,39 @@ impl OpenSession {
                 {
                     request.result = Some(result);
                 }
-                last = request.result.is_some().then_some(index).or(last);
+                if request.result.is_some() {
+                    last = Some(index);
+                }
             }
             last
         };
+
         // Poll twice, because an earlier response can arrive in the middle of the first pass. Only
         // a response that is still missing after the second pass was really overtaken.
         if poll_all(&mut self.pending, context).is_some() {
             poll_all(&mut self.pending, context);
             return Poll::Ready(());
         }
-        let mut any = false;
+
+        let mut has_event = false;
         for (_, watch) in &mut self.watches {
             if let Poll::Ready(event) = watch.as_mut().poll(context) {
-                any = true;
+                has_event = true;
                 *watch = Box::pin(std::future::ready(event));
             }
         }
-        if any { Poll::Ready(()) } else { Poll::Pending }
+        if has_event {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
     /// Records the events that have arrived.
     fn record_events(&mut self, client: u32, recorder: &Recorder) {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        let (id, pos) = (self.id, &mut self.recorded_frame_count);
+        let id = self.id;
+        let pos = &mut self.recorded_frame_count;
         self.watches.retain_mut(|(path, watch)| {
             let Poll::Ready(event) = watch.as_mut().poll(&mut context) else {
                 return true;
@@ -440,6 +468,7 @@ impl OpenSession {
                 // The session has ended, which removes the watch.
                 EventType::Session => return false,
             };
+
             *pos += 1;
             recorder.write(&HistoryLine::Event(EventLine {
                 client,
@@ -495,9 +524,10 @@ async fn execute(client: Client, request: LoadRequest, id: u32) -> CallResult {
                 | OpKind::Recursive
                 | OpKind::Rewatch => Err(Error::Unimplemented),
             };
-            body.map(|told| (Ok(told), None))
+            body.map(|body| (Ok(body), None))
         }
     };
+
     result.or_else(|error| match server_error_code(&error) {
         Some(code) => Ok((Err(code), None)),
         None => Err(error),
@@ -574,6 +604,7 @@ async fn multi(client: &Client, request: &LoadRequest, data: &[u8]) -> Result<Re
             _ => writer.add_check_version(&part.path, part.expected)?,
         }
     }
+
     let results = match writer.commit().await {
         Ok(results) => results,
         Err(
@@ -583,6 +614,7 @@ async fn multi(client: &Client, request: &LoadRequest, data: &[u8]) -> Result<Re
             return Err(source);
         }
     };
+
     let mut body = ResponseBody::default();
     for result in results {
         let stat = match result {

@@ -171,6 +171,7 @@ impl ContinuousWriters {
         let pause = Arc::new(Mutex::new(WriteGap::default()));
         let mut clients = Vec::new();
         let mut tasks = Vec::new();
+
         let serving = lab
             .reported_states()
             .into_iter()
@@ -194,6 +195,7 @@ impl ContinuousWriters {
             };
             tasks.push(tokio::spawn(client.run()));
         }
+
         Self {
             lab: Arc::clone(lab),
             clients,
@@ -336,14 +338,18 @@ impl ContinuousWriters {
         for mut record in self.writer_states() {
             record.is_keep_alive_only = true;
         }
+
         let mut reads = JoinSet::new();
         for node in client_facing_nodes(&self.lab) {
-            let (lab, clients) = (Arc::clone(&self.lab), self.clients.clone());
+            let lab = Arc::clone(&self.lab);
+            let clients = self.clients.clone();
             reads.spawn(async move { (node, verify(&clients, &lab, node).await) });
         }
         let mut results = reads.join_all().await;
         results.sort_by_key(|(node, _)| *node);
-        let (mut findings, mut read_on) = (Vec::new(), Vec::new());
+
+        let mut findings = Vec::new();
+        let mut read_on = Vec::new();
         for (node, result) in &results {
             match result {
                 Ok(found) => {
@@ -353,6 +359,7 @@ impl ContinuousWriters {
                 Err(error) => log::warn!(%node, %error, "failed to verify the writers' znodes"),
             }
         }
+
         self.stop.send_replace(true);
         let mut closes = JoinSet::new();
         for task in std::mem::take(&mut self.tasks) {
@@ -360,6 +367,7 @@ impl ContinuousWriters {
         }
         // If a close fails, the znode is deleted when the session expires.
         closes.join_all().await;
+
         ReadBack {
             stats: self.stats(),
             verified_all_serving_nodes: !read_on.is_empty() && read_on.len() == results.len(),
@@ -401,6 +409,7 @@ async fn verify(
 ) -> Result<Vec<String>, SessionError> {
     let connect = lab.connect_without_relay(node);
     let mut session = Session::open_with(connect, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT).await?;
+
     // Only writes that were acknowledged before the `sync` request must be visible.
     let before = clients.iter().map(|(_, record)| {
         let record = lock(record);
@@ -408,11 +417,14 @@ async fn verify(
     });
     let before: Vec<(i32, u64)> = before.collect();
     session.sync("/").await?;
-    let (mut findings, mut compared) = (Vec::new(), 0);
+
+    let mut findings = Vec::new();
+    let mut compared = 0;
     for ((path, record), (acked, sessions_lost)) in clients.iter().zip(before) {
         if acked == 0 {
             continue;
         }
+
         let found = session.get(path).await;
         let (attempted, now_lost) = {
             let record = lock(record);
@@ -439,6 +451,7 @@ async fn verify(
         }
         compared += 1;
     }
+
     // The session has no ephemerals, so it can simply expire if the close fails.
     let _ = session.close().await;
     if compared == 0 {
@@ -486,11 +499,13 @@ impl Writer {
             if std::mem::replace(&mut connected, true) {
                 lock(&self.shared_state).stats.reconnects += 1;
             }
+
             let error = self.write_until_interrupted(node, &mut session).await;
             self.session_state = Some(session.session_state());
             if error.is_some() {
                 lock(&self.shared_state).first_lost_node.get_or_insert(node);
             }
+
             match error {
                 None if *self.stop.borrow() => return Some(session),
                 None => connected = false,
@@ -519,6 +534,7 @@ impl Writer {
             }
             lock(&self.shared_state).has_znode = true;
         }
+
         while !*self.stop.borrow() {
             if lock(&self.shared_state).is_keep_alive_only {
                 if let Err(error) = session.sync("/").await {
@@ -528,6 +544,7 @@ impl Writer {
                 tokio::time::sleep(WRITE_INTERVAL).await;
                 continue;
             }
+
             let value = {
                 let mut record = lock(&self.shared_state);
                 if std::mem::take(&mut record.must_reconnect_to_home_node)
@@ -540,6 +557,7 @@ impl Writer {
                 record.attempted += 1;
                 record.attempted
             };
+
             let begin_us = now_us();
             match session.set(&self.path, value.to_string().as_bytes()).await {
                 Ok((zxid, _)) => {
@@ -565,6 +583,7 @@ impl Writer {
             zxid: HexZxid(zxid.0),
             node,
         };
+
         let mut record = lock(&self.shared_state);
         record.stats.acked += 1;
         record.last_acking_node = Some(node);
@@ -577,6 +596,7 @@ impl Writer {
             record.first_ack_per_epoch.push(ack);
         }
         drop(record);
+
         let mut pause = self
             .write_gap
             .lock()
@@ -587,6 +607,7 @@ impl Writer {
         }
         pause.last_ack_us = ack.at_us;
         drop(pause);
+
         self.ack_count.send_modify(|count| *count += 1);
     }
 

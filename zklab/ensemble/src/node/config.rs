@@ -58,6 +58,7 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
     let mut line = |key: &str, value: &dyn std::fmt::Display| {
         lines.push((key.to_owned(), value.to_string()));
     };
+
     line("tickTime", &common.tick_ms);
     line("initLimit", &INIT_LIMIT);
     line("syncLimit", &SYNC_LIMIT);
@@ -69,11 +70,13 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
     if common.settings.allows_lab_super_user() {
         line("DigestAuthenticationProvider.superDigest", &SUPER_DIGEST);
     }
+
     if common.nodes.len() == 1 {
         line("clientPort", &client_port);
         line("clientPortAddress", &common.net.address(node.id));
         return lines;
     }
+
     line("standaloneEnabled", &false);
     if common.is_dynamic {
         line("reconfigEnabled", &true);
@@ -138,7 +141,8 @@ pub fn prepare(node: &NodeSpec) -> Result<(), LabError> {
 /// # Errors
 /// Fails if the copy cannot be written.
 pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
-    let (config, live) = (node.config_file(), node.dir.join(WRITABLE_CONFIG_FILE));
+    let config = node.config_file();
+    let live = node.dir.join(WRITABLE_CONFIG_FILE);
     // If the file is unreadable, let the server report the error.
     let text = fs::read_to_string(&config).unwrap_or_default();
     if node.server.is_apache_3_4() {
@@ -147,10 +151,12 @@ pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
             .doing(|| format!("cannot write {}", copy.display()))?;
         return Ok(copy);
     }
+
     let mut lines: Vec<&str> = text.lines().collect();
     if !lines.contains(&"reconfigEnabled=true") {
         return Ok(config);
     }
+
     let previous = fs::read_to_string(&live).unwrap_or_default();
     if let Some(dynamic_file_line) = previous
         .lines()
@@ -166,6 +172,7 @@ pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
         lines.retain(|line| !moved.iter().any(|key| line.starts_with(key)));
         lines.push(dynamic_file_line);
     }
+
     fs::write(&live, lines.join("\n") + "\n")
         .doing(|| format!("cannot write {}", live.display()))?;
     Ok(live)

@@ -202,12 +202,14 @@ fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
         None => Err(LabError::environment("java is not on the PATH")
             .hint("install a Java runtime, such as Debian's default-jre-headless")),
     };
-    if let Some(version) = dir.to_str().filter(|it| apache_release::is_version(it))
+
+    if let Some(version) = dir.to_str().filter(|name| apache_release::is_version(name))
         && !dir.is_dir()
     {
         require_java()?;
         return apache_release::class_path(version).map(ServerKind::Apache);
     }
+
     // The servers run in other working directories.
     let dir = &*std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let debian = dir.join("zookeeper.jar");
@@ -225,12 +227,14 @@ fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
         let jars: Vec<String> = jars.map(|jar| jar.display().to_string()).collect();
         return Ok(ServerKind::Apache(jars.join(":")));
     }
+
     let lib = dir.join("lib");
     if lib.is_dir() {
         require_java()?;
         let class_path = format!("{0}/lib/*:{0}/*:{0}/conf", dir.display());
         return Ok(ServerKind::Apache(class_path));
     }
+
     Err(failure(format!(
         "no Apache ZooKeeper at {} (looked for zookeeper.jar and lib/)",
         dir.display()

@@ -77,9 +77,12 @@ impl Repository {
         let path = |jar: &Artifact<'_>| self.cache.join(jar.file_name());
         let downloaders = match &self.settings {
             None => vec![Downloader::Curl],
-            Some(it) if it.unsupported.is_empty() => vec![Downloader::Curl, Downloader::Maven(it)],
-            Some(it) => vec![Downloader::Maven(it), Downloader::Curl],
+            Some(settings) if settings.unsupported.is_empty() => {
+                vec![Downloader::Curl, Downloader::Maven(settings)]
+            }
+            Some(settings) => vec![Downloader::Maven(settings), Downloader::Curl],
         };
+
         let missing = || Vec::from_iter(jars.iter().filter(|jar| !path(jar).is_file()));
         let mut reasons = Vec::new();
         for downloader in downloaders {
@@ -87,6 +90,7 @@ impl Repository {
             if missing.is_empty() {
                 break;
             }
+
             let dir = WorkDir::create(&self.cache)?;
             let result = match downloader {
                 Downloader::Curl => self.download_with_curl(&missing, &dir.0),
@@ -94,6 +98,7 @@ impl Repository {
             };
             reasons.extend(result.err());
         }
+
         if !missing().is_empty() {
             return Err(self.download_error(title, &reasons.join("; ")));
         }
@@ -104,7 +109,7 @@ impl Repository {
         let advice = match self
             .settings
             .as_ref()
-            .filter(|it| !it.unsupported.is_empty())
+            .filter(|settings| !settings.unsupported.is_empty())
         {
             Some(settings) => format!(
                 "{} has {}, which only Maven applies; make `mvn` work, or give curl a proxy in \
@@ -119,6 +124,7 @@ impl Repository {
                      ~/.netrc"
                 .to_owned(),
         };
+
         let reason = hide_passwords(reason);
         LabError::environment(format!("cannot download {title}: {reason}")).hint(format!(
             "{advice}. Without access to Maven Central, set {MIRROR_VAR}, copy {} from another \
@@ -130,7 +136,8 @@ impl Repository {
     fn download_with_curl(&self, jars: &[&Artifact<'_>], dir: &Path) -> Result<(), String> {
         let bar = progress_bar(jars.len());
         for jar in jars {
-            let (group, file) = (jar.group.replace('.', "/"), jar.file_name());
+            let group = jar.group.replace('.', "/");
+            let file = jar.file_name();
             bar.set_message(file.clone());
             let base = self.url.trim_end_matches('/');
             let url = format!("{base}/{group}/{}/{}/{file}", jar.name, jar.version);
@@ -138,14 +145,17 @@ impl Repository {
                 let url = format!("{url}{suffix}");
                 curl::get(|| Command::new("curl"), &url, dir).map_err(|why| format!("{url}: {why}"))
             };
+
             // SHA-1 is the strongest checksum that every jar has.
-            let (bytes, checksum) = (get("")?, get(".sha1")?);
+            let bytes = get("")?;
+            let checksum = get(".sha1")?;
             let digest = Sha1::digest(&bytes);
-            let actual = String::from_iter(digest.iter().map(|it| format!("{it:02x}")));
+            let actual = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
             let checksum = checksum.trim_ascii().to_ascii_lowercase();
             if !checksum.starts_with(actual.as_bytes()) {
                 return Err(format!("{url} does not match its checksum"));
             }
+
             fs::write(dir.join(&file), bytes)
                 .and_then(|()| self.store(dir, jar))
                 .map_err(|error| format!("cannot store {file}: {error}"))?;
@@ -162,6 +172,7 @@ impl Repository {
     ) -> Result<(), String> {
         let bar = progress_bar(jars.len());
         bar.set_message("with Maven");
+
         let mut maven = Command::new("mvn");
         maven.args(["--batch-mode", "--quiet", "--strict-checksums"]);
         // Otherwise Maven repeats a failure for a day, without asking the repository.
@@ -171,6 +182,7 @@ impl Repository {
             maven.arg("--settings").arg(&settings.file);
         }
         maven.arg("org.apache.maven.plugins:maven-dependency-plugin:copy");
+
         let output = fs::write(dir.join("pom.xml"), copying_project(jars))
             .and_then(|()| maven.current_dir(dir).stdin(Stdio::null()).output())
             .map_err(|error| format!("cannot run mvn: {error}"))?;
@@ -181,6 +193,7 @@ impl Repository {
             let error = error.map_or(&*text, |(_, error)| error);
             return Err(format!("mvn: {}", error.trim()));
         }
+
         let stored = jars.iter().try_for_each(|jar| self.store(dir, jar));
         stored.map_err(|error| format!("cannot store the jars from mvn: {error}"))
     }

@@ -149,6 +149,7 @@ pub fn spawn(
     } else {
         (None, None)
     };
+
     let (program, arguments) = node.server.command(
         &config::startup_file(node)?,
         feed_writer.as_ref().map(AsRawFd::as_raw_fd),
@@ -162,6 +163,7 @@ pub fn spawn(
     let lab = node.dir.parent().unwrap_or(&node.dir);
     attach_to_lab(&mut command, &node.log_file(), lab)?;
     set_pre_exec(&mut command, feed_writer, !net.ends_processes());
+
     let context = || format!("cannot enable disk faults for {}", node.id);
     match (disk, waits) {
         (Some(disk), waits) => {
@@ -173,6 +175,7 @@ pub fn spawn(
             .doing(|| format!("cannot enable clock faults for {}", node.id))?,
         (None, None) => {}
     }
+
     let started_us = now_us();
     let child = net
         .spawn(node.id.index(), command)
@@ -215,6 +218,7 @@ pub fn spawn_app(
         .current_dir(shell.dir);
     attach_to_lab(&mut command, shell.log, shell.lab)?;
     set_pre_exec(&mut command, None, !net.ends_processes());
+
     let started_us = now_us();
     let child = net.spawn_program(slot, command).doing(|| {
         format!(

@@ -163,10 +163,11 @@ impl Settings {
     pub(crate) fn opened_ports(&self) -> Vec<(&'static str, u16)> {
         let has_admin = self
             .value("admin.enableServer")
-            .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let has_metrics = self
             .value("metricsProvider.className")
-            .is_some_and(|it| it.contains("Prometheus"));
+            .is_some_and(|class| class.contains("Prometheus"));
+
         let admin = self
             .value("admin.serverPort")
             .or(Some("8080"))
@@ -183,6 +184,7 @@ impl Settings {
                 "secureClientPortAddress",
             ),
         ];
+
         let at_node = ports
             .into_iter()
             .filter(|(_, _, address_key)| self.value(address_key).is_none());

@@ -94,24 +94,29 @@ impl FaultHistory {
     /// the fault, if it hit the leader.
     pub(super) fn describe_before(&self, start_us: u64) -> (Option<String>, Option<u64>) {
         // A restart ends a kill, but does not give the leader its role back.
-        let applies = |one: &&FaultPeriod| {
-            let has_ended_leader = one.hit_leader.is_some() && one.details.what.ends_processes();
-            let is_active = one.off_us.is_none_or(|off_us| off_us >= start_us);
-            one.on_us <= start_us
-                && one.details.what != FaultKind::Client
+        let applies = |fault: &&FaultPeriod| {
+            let has_ended_leader =
+                fault.hit_leader.is_some() && fault.details.what.ends_processes();
+            let is_active = fault.off_us.is_none_or(|off_us| off_us >= start_us);
+            fault.on_us <= start_us
+                && fault.details.what != FaultKind::Client
                 && (is_active || has_ended_leader)
         };
         let faults = Vec::from_iter(self.periods.iter().filter(applies));
-        let stops_leader =
-            |one: &&&FaultPeriod| one.hit_leader.is_some() && one.details.what.is_of_process();
+
+        let stops_leader = |fault: &&&FaultPeriod| {
+            fault.hit_leader.is_some() && fault.details.what.is_of_process()
+        };
         let Some(last) = faults.iter().find(stops_leader).or(faults.last()) else {
             return (None, None);
         };
         let Some(leader) = last.hit_leader else {
-            let name = |one: &&FaultPeriod| format!("{} {}", one.details.id, one.details.fault);
+            let name =
+                |fault: &&FaultPeriod| format!("{} {}", fault.details.id, fault.details.fault);
             let names = Vec::from_iter(faults.iter().map(name)).join(", ");
             return (Some(format!("active faults: {names}")), None);
         };
+
         let what = match last.details.what {
             FaultKind::Kill => "killed".to_owned(),
             FaultKind::Stop => "stopped".to_owned(),

@@ -164,9 +164,11 @@ impl ElectionRecorder {
                         .insert(message.from);
                 }
             }
-            _ => node
-                .into_iter()
-                .for_each(|node| self.on_node_event(t_us, node, src, kind)),
+            _ => {
+                if let Some(node) = node {
+                    self.on_node_event(t_us, node, src, kind);
+                }
+            }
         }
     }
 
@@ -200,17 +202,18 @@ impl ElectionRecorder {
         if has_exited {
             self.pending.remove(&node);
         }
-        if has_led
-            && matches!(
-                kind,
-                LabEventKind::NodeExited {
-                    expected: false,
-                    ..
-                }
-            )
-        {
+
+        let has_crashed = matches!(
+            kind,
+            LabEventKind::NodeExited {
+                expected: false,
+                ..
+            }
+        );
+        if has_led && has_crashed {
             self.crashed_leader = Some(node);
         }
+
         let server = self.servers.entry(node).or_default();
         *server = ServerView {
             down: has_exited.then_some("down"),
@@ -228,6 +231,7 @@ impl ElectionRecorder {
             EventSource::Probe => self.has_wire_events,
             _ => false,
         };
+
         match kind {
             LabEventKind::NodeSpawned { .. } | LabEventKind::NodeExited { .. } => {
                 self.on_process_change(t_us, node, kind);
@@ -250,7 +254,8 @@ impl ElectionRecorder {
                     election: None,
                 });
                 server.elected = None;
-                (server.own_vote, server.votes_for) = (None, None);
+                server.own_vote = None;
+                server.votes_for = None;
                 server.left_epoch = server.serving_epoch.take();
                 server.syncs.clear();
             }
@@ -270,13 +275,16 @@ impl ElectionRecorder {
             LabEventKind::LeaderElected { epoch } => self.on_elected(t_us, node, *epoch),
             LabEventKind::UpToDate { .. } if !is_repeated => self.on_serving(t_us, node),
             LabEventKind::NodeServing { role, epoch, .. } => {
-                server.serving_epoch = Some(*epoch)
-                    .filter(|_| src == EventSource::Zkd)
-                    .or(server.serving_epoch);
+                if src == EventSource::Zkd {
+                    server.serving_epoch = Some(*epoch);
+                }
                 server.is_observer = *role == Role::Observer;
-                if let Some(record) = self.records.last_mut().filter(|_| server.is_observer) {
+                if server.is_observer
+                    && let Some(record) = self.records.last_mut()
+                {
                     record.add_observer(node);
                 }
+
                 if src == EventSource::Zkd {
                     self.on_epoch_served(t_us, node, *epoch);
                 }
@@ -352,7 +360,9 @@ impl ElectionRecorder {
         if previous_epoch >= Some(epoch) {
             return;
         }
-        let (mut candidates, mut absent) = (vec![self.candidate(leader)], Vec::new());
+
+        let mut candidates = vec![self.candidate(leader)];
+        let mut absent = Vec::new();
         self.pending.clear();
         let mut observers = Vec::new();
         let is_other = |id: &NodeId| *id != leader && !self.removed.contains(id);
@@ -361,6 +371,7 @@ impl ElectionRecorder {
             if obstacle.is_none() {
                 self.pending.insert(*id);
             }
+
             // Without a feed or decoded packets, any server that can take part may have done so.
             let is_unobservable = !server.has_feed && !self.has_wire_events && obstacle.is_none();
             if server.is_observer {
@@ -372,15 +383,20 @@ impl ElectionRecorder {
                 absent.push((*id, why.to_owned()));
             }
         }
+
         let mut record = ElectionRecord::new(leader, epoch, candidates);
-        (record.previous_epoch, record.absent, record.observers) =
-            (previous_epoch, absent, observers);
+        record.previous_epoch = previous_epoch;
+        record.absent = absent;
+        record.observers = observers;
         record.skipped_epochs = Vec::from_iter(std::mem::take(&mut self.proposed_epochs));
-        (record.skipped_epochs).retain(|(one, _)| Some(*one) > previous_epoch && *one < epoch);
+        (record.skipped_epochs)
+            .retain(|(proposed, _)| Some(*proposed) > previous_epoch && *proposed < epoch);
         record.caught_up_us = self.pending.is_empty().then_some(t_us);
         self.record_start(t_us, &mut record);
         self.add_period(t_us, &record);
-        (self.leader, self.leader_fault_us) = (Some(leader), t_us);
+
+        self.leader = Some(leader);
+        self.leader_fault_us = t_us;
         self.faults.on_elected();
         let winner = self.servers.entry(leader).or_default();
         self.records.push(record);
@@ -417,13 +433,19 @@ impl ElectionRecorder {
     /// Adds the period of an election, and makes the reachable LOOKING servers a part of it.
     fn add_period(&mut self, at_us: u64, record: &ElectionRecord) {
         let from_us = record.started_us.or(record.fault_us).unwrap_or(at_us);
-        let (index, mut nodes, mut earlier) = (self.periods.len(), BTreeSet::new(), Vec::new());
+        let index = self.periods.len();
+        let mut nodes = BTreeSet::new();
+        let mut earlier = Vec::new();
         for (id, server) in &mut self.servers {
-            let is_part =
-                self.pending.contains(id) || record.candidates.iter().any(|one| one.id == *id);
+            let is_part = self.pending.contains(id)
+                || record
+                    .candidates
+                    .iter()
+                    .any(|candidate| candidate.id == *id);
             let Some(start) = server.looking_since.as_mut().filter(|_| is_part) else {
                 continue;
             };
+
             if start.election.is_none() && record.fault_us.is_some_and(|us| start.t_us < us) {
                 earlier.push(single_period(
                     *id,
@@ -435,6 +457,7 @@ impl ElectionRecorder {
             start.election = Some(index);
             nodes.insert(*id);
         }
+
         self.periods.push(LookingPeriod {
             from_us,
             to_us: at_us,

@@ -109,6 +109,7 @@ impl ElectionEventInferrer {
         if obs.caught_by.is_some() {
             return events;
         }
+
         match obs.what {
             ObservationKind::Vote(ballot) => self.on_vote(obs, ballot, pid, &mut events),
             ObservationKind::Packet { kind, zxid, number } if obs.dials => {
@@ -150,6 +151,7 @@ impl ElectionEventInferrer {
             bytes: (obs.bytes > 0).then_some(obs.bytes),
             fate,
         };
+
         match obs.what {
             ObservationKind::Vote(ballot) if obs.bytes > 0 => {
                 note.round = Some(ballot.round);
@@ -224,6 +226,7 @@ impl ElectionEventInferrer {
                 ..ServerElection::default()
             };
         }
+
         if ballot.claim != VoteState::Looking {
             // The result of an earlier round can arrive after a new vote, on another connection.
             if server.vote.is_none_or(|vote| vote.round <= ballot.round) {
@@ -231,6 +234,7 @@ impl ElectionEventInferrer {
             }
             return;
         }
+
         // Apache responds to an observer with the result of its previous election, which is no vote
         // (`FastLeaderElection.Messenger.WorkerReceiver`).
         if !self.is_voter_by_index[obs.to] {
@@ -244,12 +248,14 @@ impl ElectionEventInferrer {
         {
             return;
         }
+
         if server.vote == Some(ballot) || !server.cast.insert(ballot) {
             return;
         }
         if server.cast.len() > BALLOTS_MAX {
             server.cast.pop_first();
         }
+
         if server.vote.is_none() {
             let reason = server
                 .next_election_reason
@@ -260,6 +266,7 @@ impl ElectionEventInferrer {
             let reason = reason.to_owned();
             events.push((obs.at_us, node, LabEventKind::ElectionStarted { reason }));
         }
+
         server.vote = Some(ballot);
         let vote = LabEventKind::ElectionVote {
             round: ballot.round,
@@ -300,9 +307,11 @@ impl ElectionEventInferrer {
         (kind, zxid, number): (i32, i64, Option<i64>),
         events: &mut Vec<InferredEvent>,
     ) {
-        let (leader, learner) = (obs.to, obs.from);
+        let leader = obs.to;
+        let learner = obs.from;
         let quorum = self.quorum_size();
         let is_voter = self.is_voter_by_index[learner];
+
         match kind {
             packet::FOLLOWERINFO | packet::OBSERVERINFO => {
                 let sid = NodeId::from_index(leader).sid().0;
@@ -316,6 +325,7 @@ impl ElectionEventInferrer {
                 let epoch = progress.epoch;
                 let proposed = LabEventKind::EpochProposed { epoch };
                 events.push((obs.at_us, NodeId::from_index(learner), proposed));
+
                 let term = self.epochs.entry(leader).or_default();
                 // A learner that had already accepted this epoch does not count
                 // (`Leader.waitForEpochAck`).
@@ -334,6 +344,7 @@ impl ElectionEventInferrer {
                 if std::mem::replace(&mut progress.has_acked_newleader, true) {
                     return;
                 }
+
                 let term = self.epochs.entry(leader).or_default();
                 if is_voter && term.epoch == epoch {
                     term.newleader_ackers.insert(learner);
@@ -356,14 +367,17 @@ impl ElectionEventInferrer {
         zxid: i64,
         events: &mut Vec<InferredEvent>,
     ) {
-        let (leader, learner) = (obs.from, obs.to);
+        let leader = obs.from;
+        let learner = obs.to;
         let epoch = Zxid(zxid).epoch().0;
+
         match kind {
             packet::LEADERINFO => {
                 let sid = NodeId::from_index(leader).sid().0;
                 self.end_election(obs.at_us, leader, sid, 0, events);
                 let progress = self.learners.entry((leader, learner)).or_default();
                 progress.epoch = epoch;
+
                 let term = self.epochs.entry(leader).or_default();
                 if term.epoch != epoch {
                     *term = EpochProgress {

@@ -43,6 +43,7 @@ impl StallMeter {
         let meter = Self::default();
         let stalls = Arc::clone(&meter.stalls);
         let report_min_us = u64::try_from(report_min.as_micros()).unwrap_or(u64::MAX);
+
         thread::Builder::new()
             .name("stall-meter".to_owned())
             .spawn(move || {
@@ -55,12 +56,14 @@ impl StallMeter {
                     if length_us < STALL_MIN_US {
                         continue;
                     }
+
                     let mut stalls = stalls.lock().expect("the stalls lock is not poisoned");
                     if stalls.len() == STALLS_MAX {
                         stalls.pop_front();
                     }
                     stalls.push_back(Stall { end_us, length_us });
                     drop(stalls);
+
                     if length_us >= report_min_us {
                         report(end_us, length_us);
                     }

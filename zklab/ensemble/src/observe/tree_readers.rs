@@ -99,9 +99,11 @@ impl TreeReaders {
 
 async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, SessionError> {
     session.sync("/").await?;
+
     let mut znodes = BTreeMap::new();
     let mut paths = vec![root];
-    let (mut from, mut to) = (None, Zxid::ZERO);
+    let mut from = None;
+    let mut to = Zxid::ZERO;
     while let Some(path) = paths.pop() {
         let (zxid, found) = match session.get_with_zxid(&path).await {
             Ok(found) => found,
@@ -111,18 +113,21 @@ async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, Sess
         };
         from.get_or_insert(zxid);
         to = to.max(zxid);
+
         if found.stat.num_children > 0 {
             let (zxid, names) = session.children(&path).await?;
             to = to.max(zxid);
             let parent = if path == "/" { "" } else { &path };
             paths.extend(names.iter().map(|name| format!("{parent}/{name}")));
         }
+
         let znode = Znode {
             data: found.data,
             stat: found.stat,
         };
         znodes.insert(path, znode);
     }
+
     Ok(TreeCopy {
         from: from.unwrap_or(to),
         to,

@@ -96,6 +96,7 @@ impl TxnTrace {
             }
             self.capture_gap_times_us.push_back(observed.at_us);
         }
+
         let ObservationKind::Packet { kind, zxid, .. } = observed.what else {
             return;
         };
@@ -112,6 +113,7 @@ impl TxnTrace {
         if !is_traced || zxid <= 0 || Zxid(zxid).counter() == 0 {
             return;
         }
+
         let narrow = |number: usize| u8::try_from(number).ok();
         let (Some(from), Some(to), Ok(kind)) = (
             narrow(observed.from),
@@ -120,6 +122,7 @@ impl TxnTrace {
         ) else {
             return;
         };
+
         if self.messages.len() == MESSAGES_MAX {
             let oldest = self.messages.pop_front();
             let evicted_until = oldest.map_or(0, |message| message.at_us + 1);
@@ -187,14 +190,16 @@ impl TxnTrace {
             proposed: None,
             acked: None,
         };
-        let earlier = self.messages.iter().rev().filter(|passed| {
-            passed.at_us.saturating_sub(start_us) <= until_us
-                && passed.fate == DeliveryStatus::Delivered
+
+        let earlier = self.messages.iter().rev().filter(|message| {
+            message.at_us.saturating_sub(start_us) <= until_us
+                && message.fate == DeliveryStatus::Delivered
         });
         for message in earlier {
             if usize::from(message.from) != index {
                 continue;
             }
+
             let zxid = Some(HexZxid(message.zxid));
             match i32::from(message.kind) {
                 packet::PROPOSAL => progress.proposed = progress.proposed.or(zxid),

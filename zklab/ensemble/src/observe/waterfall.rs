@@ -145,12 +145,14 @@ pub fn analyze(kill: &LeaderKill, events: &[LabEvent]) -> PhaseAnalysis {
         found.epoch_acked,
         found.established,
     ];
+
     // Events of different processes can arrive out of order, so force the times to be monotonic.
     let mut last = kill.t_us;
     for end in ends.iter_mut().flatten() {
         *end = (*end).clamp(last, kill.ack_t_us);
         last = *end;
     }
+
     let no_writes = kill.ack_t_us.saturating_sub(kill.t_us);
     let mut phases = Phases {
         no_writes: ms(no_writes),
@@ -159,6 +161,7 @@ pub fn analyze(kill: &LeaderKill, events: &[LabEvent]) -> PhaseAnalysis {
     if let [Some(detect), Some(elect), Some(epoch), Some(sync)] = ends {
         phases = phases_from_ends(kill, [detect, elect, epoch, sync]);
     }
+
     let rounds = found.rounds.len().max(1) as u64;
     let votes = found
         .winner_end_and_votes
@@ -297,6 +300,7 @@ impl Milestones {
             let s = if count == 1 { "" } else { "s" };
             format!("{count} {word}{s}")
         };
+
         PhaseNotes {
             detect: self.detection_phase_note(),
             elect: format!(

@@ -81,12 +81,14 @@ async fn apply_to_apps(
     let lab = &*faults.ensemble;
     let apps = select_apps(lab, selectors)?;
     let (cmd, operation, wait) = operation_for(request)?;
+
     let begin_us = now_us();
     let mut report = action::build_action_report(lab, cmd, Vec::new());
     let unaffected = apps
         .iter()
         .filter(|app| is_already_in_target_state(lab, **app, operation));
     report.unaffected = unaffected.map(|app| lab.target_name(*app)).collect();
+
     let timer = apply(faults, &apps, operation).await?;
     for app in &apps {
         let name = lab.target_name(*app);
@@ -97,10 +99,12 @@ async fn apply_to_apps(
             pid: None,
         });
     }
+
     let has_waited = wait && timer.is_some();
-    if let Some(timer) = timer.filter(|_| wait) {
+    if wait && let Some(timer) = timer {
         timer.wait().await?;
     }
+
     for (app, act) in apps.iter().zip(&mut report.apps) {
         let others = lab.effects_on(*app, FaultKind::is_of_process);
         act.text += &match (operation, others.first()) {

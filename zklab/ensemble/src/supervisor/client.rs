@@ -157,6 +157,7 @@ impl Connection {
         line.push(b'\n');
         // If the supervisor has exited, the read below reports it.
         let _ = self.reader.get_mut().write_all(&line);
+
         loop {
             let interim = match self.read_frame()? {
                 Frame::Done(value) => {

@@ -95,6 +95,7 @@ impl CommandLog {
         let Some(scope) = action_of(&request).map(ActionScope::new) else {
             return work.await;
         };
+
         let action = LoggedAction {
             request,
             begin_us: lab.journal.elapsed_us(),
@@ -105,6 +106,7 @@ impl CommandLog {
             healed_ids: Vec::new(),
         };
         let index = self.append(action, &scope);
+
         let result = ActionScope::enter(Some(scope), work).await?;
         if let Some((action, _)) = self.entries().actions.get_mut(index) {
             action.end_us = Some(lab.journal.elapsed_us());

@@ -67,24 +67,29 @@ impl ResultPublisher {
         self.last_seq = new.last().map_or(self.last_seq, |event| event.seq);
         self.recent.extend(new);
         self.recent.sort_by_key(|event| event.t_us);
+
         let now = Duration::from_micros(lab.journal.elapsed_us());
         let is_old = |event: &LabEvent| Duration::from_micros(event.t_us) + REPORT_DELAY_MAX <= now;
         for event in self.recent.drain(..self.recent.partition_point(is_old)) {
             (self.recorder).observe(event.t_us, event.node, event.src, &event.kind);
         }
+
         while let [record, later @ ..] = &self.recorder.records()[self.published_count..] {
             let since = self.waiting_since.get_or_insert_with(Instant::now);
             let may_grow = record.caught_up_us.is_none() && later.is_empty();
             if may_grow && since.elapsed() < CATCH_UP_TIMEOUT {
                 return false;
             }
+
             let mut published = Box::new(record.clone());
             published.hidden_by = why_votes_are_hidden(lab).map(str::to_owned);
             let kind = LabEventKind::ElectionResult(published);
             lab.journal
                 .push(now_us(), Some(record.leader), EventSource::Lab, kind);
-            (self.published_count, self.waiting_since) = (self.published_count + 1, None);
+            self.published_count += 1;
+            self.waiting_since = None;
         }
+
         self.recent.is_empty()
     }
 }

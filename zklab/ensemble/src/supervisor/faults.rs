@@ -44,10 +44,12 @@ async fn execute(
     request: Fault,
     progress: &ProgressSink,
 ) -> Result<Value, LabError> {
-    let (faults, ensemble) = (&lab.faults, &lab.ensemble);
+    let faults = &lab.faults;
+    let ensemble = &lab.ensemble;
     if let Some(done) = apps::handle(lab, &request).await {
         return to_json(done?);
     }
+
     let report = match request {
         Fault::Network(request) => return on_network(lab, request).await,
         Fault::Client(request) => return first_use::handle_client_request(lab, request).await,

@@ -108,15 +108,17 @@ pub(super) async fn start_interception(lab: &Lab) -> Result<bool, LabError> {
     if ensemble.intercept_mode() != InterceptMode::No {
         return Ok(false);
     }
+
     check_host_support()?;
     let faults = ensemble.active_faults();
-    let mut pauses = faults.iter().filter(|one| one.what == FaultKind::Pause);
-    if let Some(pause) = pauses.find(|one| !one.nodes.is_empty()) {
+    let mut pauses = faults.iter().filter(|fault| fault.what == FaultKind::Pause);
+    if let Some(pause) = pauses.find(|fault| !fault.nodes.is_empty()) {
         let id = &pause.id;
         let cause =
             format!("the first disk fault restarts the servers, which would end pause {id}");
         return Err(LabError::usage(cause).hint(format!("run `zklab heal {id}` first")));
     }
+
     (ensemble.has_added_interception).store(true, Ordering::Relaxed);
     let states = ensemble.reported_states().into_iter();
     let running = states.filter(|(_, state)| state.process.is_some());
@@ -124,8 +126,9 @@ pub(super) async fn start_interception(lab: &Lab) -> Result<bool, LabError> {
     // These restarts are not a part of the fault that needs them.
     let restart = restart_targets(&lab.faults, target::from_nodes(&running), false);
     ActionScope::enter(None, restart).await?;
+
     let startup = await_startup(ensemble, &running);
-    if faults.iter().any(|one| one.what.is_of_network()) {
+    if faults.iter().any(|fault| fault.what.is_of_network()) {
         // A node that is cut off never serves.
         let _ = timeout(PARTITIONED_STARTUP_TIMEOUT, startup).await;
     } else {

@@ -192,6 +192,7 @@ fn version_dir(dir: &Path) -> Result<PathBuf, LabError> {
     }
     // Report a permission error as such, and not as missing data.
     file_names(dir)?;
+
     let inside = dir.join(VERSION_DIR);
     if let Some(found) = [inside, dir.to_owned()]
         .into_iter()
@@ -199,6 +200,7 @@ fn version_dir(dir: &Path) -> Result<PathBuf, LabError> {
     {
         return Ok(found);
     }
+
     let failure = LabError::usage(format!(
         "{text} is not a ZooKeeper data directory: no snapshots or transaction logs were found in \
          it or in its {VERSION_DIR}"

@@ -47,12 +47,11 @@ pub async fn run(
     let ensemble = &lab.ensemble;
     process::check_failure_mode(ensemble, Signal::SIGKILL, request.death)?;
     leader_to_kill(ensemble).await?;
+
     let seq = ensemble.journal.last_seq();
     let clients = ContinuousWriters::start(ensemble);
-    if !clients
-        .wait_for_first_acks(Instant::now() + FIRST_WRITE_TIMEOUT)
-        .await
-    {
+    let deadline = Instant::now() + FIRST_WRITE_TIMEOUT;
+    if !clients.wait_for_first_acks(deadline).await {
         return Err(LabError::new(
             Exit::Missed,
             "the ensemble is not accepting writes, so failover cannot be measured; nothing was \
@@ -60,6 +59,7 @@ pub async fn run(
         )
         .hint("see `zklab status` and `zklab logs`"));
     }
+
     let mut kills = Vec::new();
     for number in 0..request.times {
         if number > 0 {
@@ -69,12 +69,14 @@ pub async fn run(
         progress.send(ProgressMessage::Reelection(Box::new(reelection.clone())));
         kills.push(reelection);
     }
+
     let mut read_back = clients.verify_and_stop().await;
     let trees = compare_trees(ensemble).await;
     if let Some(trees) = trees.as_ref().filter(|trees| !trees.equal) {
         (read_back.violations).push(format!("the data trees differ at {}", trees.zxid));
     }
     let died = unexpected_exits(ensemble, seq);
+
     let exit = exit_status(&kills, &read_back, &died);
     let verdict = match exit {
         Exit::Ok => "pass",
@@ -136,25 +138,21 @@ fn unexpected_exits(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
 async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> {
     let status = status::probe_all_nodes(ensemble).await;
     let Some(leader) = status.leader else {
-        return Err(LabError::new(
-            Exit::Missed,
-            format!(
-                "there is no leader to kill: {} of {} voters are serving, {} are needed",
-                status
-                    .nodes
-                    .iter()
-                    .filter(|node| node.role == Some(Role::Follower))
-                    .count(),
-                status.voters,
-                status.need
-            ),
-        )
-        .hint(
-            status
-                .recovery_hint()
-                .unwrap_or_else(|| "`zklab events` shows what happened".to_owned()),
-        ));
+        let followers = status
+            .nodes
+            .iter()
+            .filter(|node| node.role == Some(Role::Follower))
+            .count();
+        let cause = format!(
+            "there is no leader to kill: {} of {} voters are serving, {} are needed",
+            followers, status.voters, status.need
+        );
+        let hint = status
+            .recovery_hint()
+            .unwrap_or_else(|| "`zklab events` shows what happened".to_owned());
+        return Err(LabError::new(Exit::Missed, cause).hint(hint));
     };
+
     let left = count_electors(ensemble, &status, leader);
     if left < status.need {
         return Err(LabError::new(
@@ -172,6 +170,7 @@ async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> 
                 + &format!("use `zklab kill {leader}` to kill it anyway"),
         ));
     }
+
     let view = ensemble.reported_state(leader);
     Ok((leader, status.epoch.unwrap_or(0).max(view.epoch)))
 }
@@ -213,8 +212,10 @@ async fn kill_once(
     clients
         .move_clients_to_home_nodes(Instant::now() + ALL_CLIENTS_RECOVER_TIMEOUT)
         .await;
-    let (tally, seq) = (clients.stats(), ensemble.journal.last_seq());
+    let stats_before = clients.stats();
+    let seq = ensemble.journal.last_seq();
     let (survivors, absent) = split_other_nodes(ensemble, victim);
+
     let at = format_utc_time_of_day(now_us());
     let (killed_us, fault_id) = kill_node(lab, victim, request).await?;
     let timeout = Duration::from_millis(request.timeout_ms);
@@ -222,6 +223,7 @@ async fn kill_once(
         .first_ack_after_epoch(old_epoch, Instant::now() + timeout)
         .await
         .ok_or_else(|| no_write_error(victim, timeout))?;
+
     let new_epoch = Zxid(ack.zxid.0).epoch().0;
     let deadline = Instant::now() + ALL_CLIENTS_RECOVER_TIMEOUT;
     clients
@@ -230,6 +232,7 @@ async fn kill_once(
     // The clients' acknowledgements can arrive before the last lines of the event feeds.
     let converged = await_convergence(ensemble, &survivors, new_epoch, deadline).await;
     let converged_us = converged.as_ref().ok().copied();
+
     let events = ensemble.journal.after(seq);
     let new_leader = waterfall::leader_of_epoch(new_epoch, &events)
         .or_else(|| waterfall::last_leader(&events).map(|(node, _)| node))
@@ -243,6 +246,7 @@ async fn kill_once(
         new_leader,
     };
     let (ms_from, feed_ms, (phases, notes, rounds, votes)) = choose_phase_timings(&kill, &events);
+
     let pause_us = ack.at_us - killed_us;
     let lost_us = lab.stall.lost_since(killed_us).total_us(&(0..pause_us));
     let reelection = Reelection {
@@ -264,7 +268,7 @@ async fn kill_once(
         rounds,
         votes,
         first_write_zxid: ack.zxid,
-        clients: clients.stats().since(&tally),
+        clients: clients.stats().since(&stats_before),
         felt: clients.impact(victim),
         host_stall_max_ms: ms(lab.stall.longest_stall_us(killed_us, ack.at_us)),
         notes,
@@ -272,6 +276,7 @@ async fn kill_once(
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
         verdict: budget_verdict(request.budget_ms, pause_us, lost_us).to_string(),
     };
+
     if let Some(after_ms) = request.restart_after_ms {
         let left_ms = after_ms.saturating_sub((now_us() - killed_us) / 1000);
         heal_kill_and_await_serving(lab, victim, fault_id, left_ms).await?;
@@ -362,12 +367,14 @@ async fn kill_node(
         heals_on_timer: request.restart_after_ms.is_some(),
         ..Termination::with_signal(Signal::SIGKILL)
     };
+
     let faults = Arc::clone(&lab.faults);
     let kill = async move { signal::terminate(&faults, Target::Node(node), how).await };
     let work = async {
         let task = tokio::spawn(ActionScope::enter(ActionScope::current(), kill));
         task.await.doing(|| "the kill was aborted".to_owned())?
     };
+
     let action = Fault::Kill {
         nodes: vec!["leader".to_owned()],
         signal: Signal::SIGKILL as i32,
@@ -458,6 +465,7 @@ async fn heal_kill_and_await_serving(
     let ensemble = &lab.ensemble;
     let timer = HealTimer::for_kills_and_stops(&lab.faults, after_ms, vec![fault_id.clone()]);
     timer.wait().await?;
+
     let nodes = vec![node.to_string()];
     let logged = lab
         .commands
@@ -468,6 +476,7 @@ async fn heal_kill_and_await_serving(
             Ok(())
         });
     logged.await?;
+
     let deadline = Instant::now() + RESTART_TIMEOUT;
     let settled = ensemble
         .wait_until(deadline, |lab| {

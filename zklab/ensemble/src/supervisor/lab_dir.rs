@@ -304,6 +304,7 @@ impl RuntimeDir {
             }
             lab_dir.remove_stale()?;
         }
+
         let context = || format!("cannot create {}", lab_dir.dir.display());
         DirBuilder::new()
             .mode(0o700)
@@ -311,12 +312,14 @@ impl RuntimeDir {
             .doing(context)?;
         let held = File::open(&lab_dir.dir).doing(context)?;
         held.try_lock().doing(context)?;
+
         // Save the list first, so that the reaper knows the data directory as soon as it exists.
         lab_dir.save_cleanup_list(cleanup)?;
         let data = cleanup.create_and_lock_data_dir().inspect_err(|_| {
             let _ = lab_dir.remove_with(None);
         })?;
         self.remove_startup_logs(name);
+
         let held = LabLock {
             _dir: held,
             _data: data,
@@ -383,6 +386,7 @@ impl RuntimeDir {
             .map(|other| format!("; did you mean {other}?"))
             .unwrap_or_default();
         let failure = LabError::usage(format!("there is no lab {name:?}{guess}"));
+
         let others = other_users_with_labs();
         let logs_dir = self.startup_logs_root().join(name);
         if logs_dir.is_dir() {
@@ -391,6 +395,7 @@ impl RuntimeDir {
                 logs_dir.display()
             )));
         }
+
         Err(if labs.is_empty() && !others.is_empty() {
             failure.hint(format!(
                 "you have no running lab, but {} has one; only the user who started a lab can use \

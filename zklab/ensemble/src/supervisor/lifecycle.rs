@@ -50,13 +50,15 @@ pub(super) async fn endpoint_access(
 ) -> Result<EndpointAccess, LabError> {
     let slot = single_slot(lab, selector).await?;
     let mut environment = lab.net.environment(slot);
-    let namespaces = environment
-        .is_empty()
-        .then(|| namespaces_of(lab, slot))
-        .transpose()?;
+    let namespaces = if environment.is_empty() {
+        Some(namespaces_of(lab, slot)?)
+    } else {
+        None
+    };
     if let Some((programs, pid)) = lab.net.programs().zip(caller) {
         programs.register(pid, slot);
     }
+
     environment.extend(lab.program_variables(slot));
     environment.push(ProgramTable::marker(slot));
     if lab
@@ -68,6 +70,7 @@ pub(super) async fn endpoint_access(
         let (name, value) = descendants::marker_env_var(std::process::id(), &lab.spec.data_dir);
         environment.push((name.to_owned(), value));
     }
+
     Ok(EndpointAccess {
         namespaces,
         environment,
@@ -113,6 +116,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
     let (nodes, _) = select_nodes(lab, selectors).await?;
     let targets = target::from_nodes(&nodes);
     lab.wait_until_not_terminating(&targets).await;
+
     let begin = now_us();
     let already_running: Vec<NodeId> = nodes
         .iter()
@@ -126,7 +130,8 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
         .filter(|id| !already_running.contains(id))
         .collect();
     await_startup(lab, &fresh).await;
-    let acts = nodes
+
+    let actions = nodes
         .iter()
         .map(|id| {
             if already_running.contains(id) {
@@ -135,7 +140,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
             start_result_and_is_serving(lab, *id, begin).0
         })
         .collect();
-    let mut report = build_action_report(lab, "start", acts);
+    let mut report = build_action_report(lab, "start", actions);
     report.unaffected = already_running.iter().map(NodeId::to_string).collect();
     report.exit = startup_status(lab, &fresh);
     Ok(report)
@@ -209,14 +214,18 @@ pub async fn restart(
                 lab.set_server_program(*id, server.clone());
             }
         }
+
         let begin = now_us();
         restart_targets(&owner.faults, target::from_nodes(&nodes), options.hard).await?;
         await_startup(lab, &nodes).await;
+
         let result = |id: &NodeId| start_result_and_is_serving(lab, *id, begin).0;
         let mut report = build_action_report(lab, "restart", nodes.iter().map(result).collect());
         report.exit = startup_status(lab, &nodes);
         return Ok(report);
     }
+
+    // Restart the leader last.
     nodes.sort_by_key(|id| was_leader(&status, *id));
     rolling_restart(owner, &nodes, &status, options, progress).await
 }
@@ -236,21 +245,24 @@ async fn rolling_restart(
         )
         .hint("`zklab restart all` restarts all nodes at once"));
     }
+
     let clients = ContinuousWriters::start(lab);
     clients
         .wait_for_first_acks(Instant::now() + Duration::from_secs(5))
         .await;
-    let mut acts = Vec::new();
+
+    let mut actions = Vec::new();
     for id in nodes {
         // Switch each node only in its turn, so that a failure leaves the remaining ones unchanged.
         if let Some(server) = &options.server {
             lab.set_server_program(*id, server.clone());
         }
-        acts.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
+        actions.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
     }
+
     let paused = clients.longest_write_gap_us();
     let (_, findings) = clients.finish().await;
-    let mut report = build_action_report(lab, "restart", acts);
+    let mut report = build_action_report(lab, "restart", actions);
     report.writes_paused_ms = Some(ms(paused));
     if !findings.is_empty() {
         return Err(LabError::new(Exit::Bug, findings.join("; ")));
@@ -270,7 +282,7 @@ pub(super) async fn restart_each(
     progress: &ProgressSink,
 ) -> Result<Vec<NodeAction>, LabError> {
     let lab = &owner.ensemble;
-    let mut acts = Vec::new();
+    let mut actions = Vec::new();
     for id in nodes {
         let begin = now_us();
         restart_targets(&owner.faults, vec![Target::Node(*id)], hard).await?;
@@ -284,15 +296,16 @@ pub(super) async fn restart_each(
             .hint(format!("see `zklab logs {id}`")));
         }
         action.leader = leader == Some(*id);
+
         // Stop the next node only when there is a leader again and this node is serving.
         lab.wait_until(Instant::now() + SERVE_TIMEOUT, |lab| {
             lab.serving_leader().is_some() && lab.reported_state(*id).serving
         })
         .await;
         progress.send(ProgressMessage::Act(action.clone()));
-        acts.push(action);
+        actions.push(action);
     }
-    Ok(acts)
+    Ok(actions)
 }
 
 /// Terminates the targets that are running or paused, and starts all of them. Completes even if the

@@ -87,6 +87,7 @@ pub(super) async fn add(
         )
         .hint("`zklab start all` starts the nodes that are down; `zklab heal` removes faults"));
     }
+
     let spec = next_node_spec(lab, request)?;
     let use_reconfig = reconfig::can_use_reconfig(ensemble, ensemble.nodes().len())?;
     if !use_reconfig {
@@ -95,9 +96,11 @@ pub(super) async fn add(
     // A single server runs standalone, and must be restarted to join an ensemble.
     let was_standalone = ensemble.nodes().len() == 1;
     let needs_restarts = spec.is_voter() || was_standalone;
+
     let begin_us = now_us();
     let old = VoterCounts::count(ensemble, &status, None);
     create_node(lab, &spec, use_reconfig)?;
+
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     let mut first_us = None;
     // Voters that do not list the new node can still point it to their leader, if they also form a
@@ -113,6 +116,7 @@ pub(super) async fn add(
             }
         }
     }
+
     let mut restarted = (Vec::new(), None);
     if use_reconfig {
         let changed = reconfig::reconfigure(lab, &spec, true).await;
@@ -136,6 +140,7 @@ pub(super) async fn add(
         let at_us = await_serving(ensemble, &spec, deadline).await?;
         first_us = first_us.or(Some(at_us));
     }
+
     let synced = observed_sync(ensemble, spec.id, begin_us).await;
     let view = ensemble.reported_state(spec.id);
     let addr = ensemble.net.address(spec.id);
@@ -182,6 +187,7 @@ fn next_node_spec(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, LabError>
             nodes.len()
         ))
     })?;
+
     let first = nodes.first().map(|node| node.server.clone());
     let server = request.server.clone().or(first);
     let server = server.ok_or_else(|| LabError::usage("the lab has no nodes"))?;
@@ -193,6 +199,7 @@ fn next_node_spec(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, LabError>
         ))
         .hint("move it away; nothing was changed"));
     }
+
     Ok(NodeSpec {
         id,
         membership: request.membership,
@@ -216,11 +223,13 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
     ensemble.open_relay_ports(spec.id)?;
     network::extend_active_faults(&lab.faults, spec.id);
     local_sockets::forward(lab, spec.id);
+
     let kind = LabEventKind::NodeAdded {
         membership: spec.membership,
     };
     let journal = &ensemble.journal;
     journal.push(now_us(), Some(spec.id), EventSource::Lab, kind);
+
     let started = lab
         .save_cleanup_list(ensemble.ids(), ensemble.spec.keep_data)
         .and_then(|()| {
@@ -252,6 +261,7 @@ async fn await_serving(
         view.serving || view.process.is_none()
     };
     lab.wait_until(deadline, is_settled).await;
+
     let view = lab.reported_state(id);
     let log = || tail(&spec.log_file(), 5).join("\n  ");
     match (view.serving, view.process, view.end) {
@@ -300,9 +310,10 @@ async fn rolling_restart_others(
         // voters first, because no node can follow before that.
         others.sort_by_key(|id| !ensemble.node(*id).is_voter());
     }
-    let acts = lifecycle::restart_each(lab, &others, leader, false, progress).await;
+
+    let actions = lifecycle::restart_each(lab, &others, leader, false, progress).await;
     let paused = stop_writers_get_pause_ms(clients).await;
-    Ok((acts?, Some(paused?)))
+    Ok((actions?, Some(paused?)))
 }
 
 /// Stops the clients and returns their longest write pause, in milliseconds.
@@ -320,6 +331,7 @@ async fn observed_sync(lab: &Ensemble, id: NodeId, begin_us: u64) -> Option<Sync
     if !lab.net.links().is_some_and(Emulator::has_dissector) {
         return None;
     }
+
     let begin_us = lab.journal.since_start(begin_us);
     let name = id.to_string();
     let find = |lab: &Ensemble| {
@@ -343,6 +355,7 @@ async fn observed_sync(lab: &Ensemble, id: NodeId, begin_us: u64) -> Option<Sync
             _ => None,
         })
     };
+
     let deadline = Instant::now() + LEARNER_SYNC_EVENT_TIMEOUT;
     lab.wait_until(deadline, |lab| find(lab).is_some()).await;
     find(lab)
@@ -392,12 +405,14 @@ pub(super) async fn rm(
             "{selector:?} selects more than one node; `zklab rm` removes one at a time"
         )));
     };
+
     let spec = ensemble.node(id);
     let remaining = VoterCounts::count(ensemble, &status, Some(id));
     let use_reconfig = reconfig::can_use_reconfig(ensemble, ensemble.nodes().len() - 1)?;
     check_removal(ensemble, &status, &spec, remaining, use_reconfig)?;
     let role = status.nodes.iter().find(|node| node.id == id);
     let role = role.and_then(|node| node.role);
+
     let begin_us = now_us();
     // An observer can be removed without a quorum, because its stale `server.N` line is harmless.
     let paused = if use_reconfig && status.quorum {
@@ -405,6 +420,7 @@ pub(super) async fn rm(
     } else {
         None
     };
+
     let clients = if spec.is_voter() && !use_reconfig {
         let clients = ContinuousWriters::start(ensemble);
         clients
@@ -414,9 +430,11 @@ pub(super) async fn rm(
     } else {
         None
     };
+
     progress.send(ProgressMessage::Doing(format!("{id} is leaving")));
     destroy_node(lab, &spec, false, use_reconfig).await?;
     let gone_ms = ms(now_us().saturating_sub(begin_us));
+
     let restarted = match clients {
         None => (Vec::new(), paused),
         Some(clients) => {
@@ -429,6 +447,7 @@ pub(super) async fn rm(
             rolling_restart_others(lab, &status, id, clients, progress).await?
         }
     };
+
     Ok(MemberReport {
         role,
         ms: gone_ms,
@@ -448,6 +467,7 @@ fn check_removal(
     if !spec.is_voter() {
         return Ok(());
     }
+
     if remaining.all == 0 {
         return Err(LabError::usage(format!(
             "cannot remove {id}: it is the only voter of lab {}",
@@ -465,6 +485,7 @@ fn check_removal(
         ))
         .hint("`zklab start all` starts the nodes that are down; `zklab heal` removes faults"));
     }
+
     // Until they are restarted, the other servers need a quorum of the old member list.
     let need = remaining.all.div_ceil(2) + 1;
     if !use_reconfig && remaining.all > 1 && remaining.serving < need {
@@ -491,7 +512,8 @@ async fn destroy_node(
     force: bool,
     use_reconfig: bool,
 ) -> Result<(), LabError> {
-    let (ensemble, id) = (&lab.ensemble, spec.id);
+    let ensemble = &lab.ensemble;
+    let id = spec.id;
     if ensemble.reported_state(id).process.is_some() {
         let signal = if force {
             Signal::SIGKILL
@@ -506,6 +528,7 @@ async fn destroy_node(
             ensemble.wait_for_exit(id, STOP_TIMEOUT).await?;
         }
     }
+
     let healed = unregister_node(lab, spec, use_reconfig)?;
     network::record_healed(ensemble, healed).await?;
     Ok(())
@@ -518,11 +541,13 @@ fn unregister_node(
     spec: &NodeSpec,
     use_reconfig: bool,
 ) -> Result<HealOutcome, LabError> {
-    let (ensemble, id) = (&lab.ensemble, spec.id);
+    let ensemble = &lab.ensemble;
+    let id = spec.id;
     let now = now_us();
     for fault in ensemble.active_faults_on(id, |what| !what.is_of_network()) {
         ensemble.mark_fault_healed(now, &fault.id);
     }
+
     // No await in between, so no task sees the network and the link faults disagree about the
     // links.
     let healed = lab.faults.board.remove_node(&*ensemble.net, id);
@@ -533,6 +558,7 @@ fn unregister_node(
         membership: spec.membership,
     };
     ensemble.journal.push(now, Some(id), EventSource::Lab, kind);
+
     if use_reconfig {
         ensemble.write_zoo_cfgs()?;
     } else {

@@ -106,15 +106,18 @@ pub fn run() -> Result<(), LabError> {
     close_inherited();
     crate::rlimit::raise_open_files();
     grow_descriptor_table();
+
     let context = || "cannot start the supervisor".to_owned();
     // The launcher may have blocked signals. The servers would inherit that mask and never receive
     // SIGTERM.
     SigSet::all().thread_unblock().doing(context)?;
     nix::unistd::setsid().doing(context)?;
     std::env::set_current_dir("/").doing(context)?;
+
     // Entering a user namespace requires a single thread, so do it before the runtime starts. An
     // error is reported to the command later.
     let prepared = acquire_privileges();
+
     let reaper = std::io::stdout().as_fd().try_clone_to_owned();
     open_sockets::delegate_to(reaper.doing(context)?.into());
     let stdin = std::io::stdin()
@@ -123,6 +126,7 @@ pub fn run() -> Result<(), LabError> {
         .doing(context)?;
     let stream = std::os::unix::net::UnixStream::from(stdin);
     stream.set_nonblocking(true).doing(context)?;
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -176,6 +180,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
     let Some(Request::Up(request)) = connection.read_request().await else {
         return Ok(());
     };
+
     let (shutdown, mut shutdown_requests) = mpsc::channel(1);
     let owner = prepared.and_then(|()| request.owner.map(OwnerProcess::find).transpose());
     let created = owner.and_then(|owner| Ok((Lab::create(&request, shutdown)?, owner)));
@@ -188,10 +193,11 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
             return Ok(());
         }
     };
+
     let started = {
         let progress = connection.progress();
         tokio::select! {
-            made = lab.start_up(&request, progress) => Some(made),
+            result = lab.start_up(&request, progress) => Some(result),
             () = connection.wait_for_disconnect() => None,
             () = owner::wait_for_exit(owner) => None,
         }
@@ -207,6 +213,7 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
             return abort_startup(&lab, connection, failure).await;
         }
     };
+
     let context = || "cannot install signal handlers".to_owned();
     let mut terminate = signal(SignalKind::terminate()).doing(context)?;
     let mut interrupt = signal(SignalKind::interrupt()).doing(context)?;
@@ -263,6 +270,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
         return;
     };
     log::info!(?request, "received request");
+
     let progress = connection.progress();
     let ensemble = &lab.ensemble;
     match request {
@@ -328,6 +336,7 @@ impl Lab {
         let begin = now_us();
         let (mut spec, nodes, net) = up::build_parts(request, &root)?;
         let net_ready_us = now_us();
+
         let cleanup = CleanupList {
             data_dir: spec.data_dir.clone(),
             nodes: nodes.iter().map(|node| node.id).collect(),
@@ -339,6 +348,7 @@ impl Lab {
         for (app, log) in &mut spec.apps {
             *log = dir.app_log(&app.name);
         }
+
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
         ensemble.set_fault_seed(request.seed);
         if request.relay {
@@ -347,6 +357,7 @@ impl Lab {
             }
             ensemble.enable_relay(&dir.log_file().with_file_name(crate::relay::TRACE_FILE))?;
         }
+
         if ensemble.net.kind().has_namespaces() {
             let kind = LabEventKind::NetReady {
                 net: ensemble.net.kind().to_string(),
@@ -356,6 +367,7 @@ impl Lab {
                 .journal
                 .push(net_ready_us, None, EventSource::Lab, kind);
         }
+
         let stall = {
             let ensemble = Arc::clone(&ensemble);
             StallMeter::start(RECORDED_HOST_STALL_MIN, move |end_us, length_us| {
@@ -368,6 +380,7 @@ impl Lab {
         tokio::spawn(election_results::publish_until_down(Arc::downgrade(
             &ensemble,
         )));
+
         let wire = Arc::new(PacketObserverState::default());
         if !request.no_wire {
             packet_events::start_packet_observer(&ensemble, &wire)?;
@@ -378,6 +391,7 @@ impl Lab {
             seed: request.seed,
             ensemble: Arc::clone(&ensemble),
         });
+
         Ok(Self {
             faults,
             wire,
@@ -694,6 +708,7 @@ async fn write_frames(
             Outgoing::Bytes(bytes, written) => (Frame::Bytes(bytes.len()), Some((bytes, written))),
             Outgoing::End => break,
         };
+
         let Ok(mut line) = serde_json::to_vec(&frame) else {
             continue;
         };
@@ -701,6 +716,7 @@ async fn write_frames(
         if writer.write_all(&line).await.is_err() {
             break;
         }
+
         if let Some((bytes, written)) = bytes {
             if writer.write_all(&bytes).await.is_err() {
                 break;
@@ -709,6 +725,7 @@ async fn write_frames(
             let _ = written.send(bytes);
         }
     }
+
     // Ignore the error: no task may be waiting for the flush.
     let _ = done.send(());
 }

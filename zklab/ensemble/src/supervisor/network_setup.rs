@@ -26,9 +26,10 @@ pub(super) fn create(
         },
         others: request.settings.opened_ports(),
     };
+
     let mut last_error = None;
     for &kind in request.net.backends_to_try() {
-        last_error = Some(match kind {
+        let failure = match kind {
             NetKind::Loopback => {
                 let why = last_error.map(|failure: LabError| failure.cause);
                 return Ok((Box::new(Loopback::claim(nodes)?), why));
@@ -51,7 +52,8 @@ pub(super) fn create(
                 }
                 Err(failure) => failure,
             },
-        });
+        };
+        last_error = Some(failure);
     }
     Err(last_error.unwrap_or_else(|| LabError::usage("no network type was specified")))
 }
@@ -72,6 +74,7 @@ pub(super) fn offered_ports(lab: &Arc<Ensemble>) -> Vec<(String, Vec<String>)> {
             lab.ids().into_iter().map(address).collect(),
         )
     };
+
     let mut ports: Vec<(String, Vec<String>)> = Vec::new();
     if let Some(forwarder) = lab.net.port_forwarder() {
         let forwarded = forwarder.node_ports().iter();
@@ -80,13 +83,8 @@ pub(super) fn offered_ports(lab: &Arc<Ensemble>) -> Vec<(String, Vec<String>)> {
             .slots()
             .into_iter()
             .filter_map(|slot| forwarder.localhost_address(slot));
-        ports.insert(
-            1,
-            (
-                "client".to_owned(),
-                localhost.map(|it| it.to_string()).collect(),
-            ),
-        );
+        let addresses = localhost.map(|address| address.to_string()).collect();
+        ports.insert(1, ("client".to_owned(), addresses));
     } else {
         let (quorum, election) = lab.net.peer_ports();
         let own = [
@@ -101,6 +99,7 @@ pub(super) fn offered_ports(lab: &Arc<Ensemble>) -> Vec<(String, Vec<String>)> {
             .chain(lab.spec.settings.opened_ports());
         ports.extend(all.map(on_each_node));
     }
+
     ports.extend(
         lab.relay_info()
             .map(|relay| ("relay".to_owned(), relay.hosts)),

@@ -71,6 +71,7 @@ pub(super) fn start_packet_observer(
     let Some(emulator) = lab.net.links() else {
         return Ok(());
     };
+
     let mut nodes = lab.nodes();
     let mut observer = ElectionEventInferrer::new(&voter_flags_by_slot(&nodes));
     // The lab owns the emulator, so a strong reference from its callback would form a cycle.
@@ -85,14 +86,16 @@ pub(super) fn start_packet_observer(
             observer.set_nodes(&voter_flags_by_slot(&current));
             nodes = current;
         }
+
         // Add the whole batch to the trace before emitting any event for it.
         let mut flow = wire.txn_trace();
-        for one in batch {
-            flow.record(one, wire.rules.delivery_status_and_rule(one).0);
+        for observed in batch {
+            flow.record(observed, wire.rules.delivery_status_and_rule(observed).0);
         }
         drop(flow);
-        for one in batch {
-            on_observation(&lab, &wire, &mut observer, one);
+
+        for observed in batch {
+            on_observation(&lab, &wire, &mut observer, observed);
         }
     })
 }
@@ -129,6 +132,7 @@ fn on_observation(
         }
         _ => None,
     };
+
     let (fate, rule) = wire.rules.delivery_status_and_rule(observed);
     let has_waiters = wire.has_waiters.load(Ordering::Relaxed) || rule.is_some();
     let is_always_logged = ElectionEventInferrer::is_election_message(observed) || rule.is_some();
@@ -142,12 +146,14 @@ fn on_observation(
         }
         let is_awaited = notify_waiters(lab, &mut waiters, observed, &note);
         drop(waiters);
+
         if is_always_logged || is_awaited {
             let kind = LabEventKind::WireMessage(note);
             lab.journal
                 .push(observed.at_us, Some(from), EventSource::Wire, kind);
         }
     }
+
     for (at_us, node, kind) in observer.on_observation(observed, pid) {
         lab.record(at_us, node, EventSource::Wire, kind);
     }
@@ -169,6 +175,7 @@ fn notify_waiters(
         if !is_match || waiter.remaining == 0 {
             continue;
         }
+
         let link = (observed.from, observed.to);
         let index = waiter.matches.iter().position(|(other, _)| *other == link);
         let index = index.unwrap_or_else(|| {
@@ -179,6 +186,7 @@ fn notify_waiters(
         if waiter.matches[index].1 < waiter.nth {
             continue;
         }
+
         waiter.remaining -= 1;
         notified = true;
         // Ignore the error: the waiting command may have disconnected.
@@ -228,15 +236,16 @@ pub(super) async fn stream_matching_messages(
     connection: CommandConnection,
 ) {
     let ready = resolve_filter(&lab.ensemble, &request).await;
-    let ready = ready.and_then(|want| require_decoding_emulator(&lab.ensemble).map(|_| want));
+    let ready = ready.and_then(|filter| require_decoding_emulator(&lab.ensemble).map(|_| filter));
     let filter = match ready {
-        Ok(want) => want,
+        Ok(filter) => filter,
         Err(failure) => return connection.send_final_response(Err::<u32, _>(failure)).await,
     };
+
     let (sender, mut receiver) = mpsc::unbounded_channel();
     {
         let mut waiters = lab.wire.waiters();
-        waiters.retain(|one| one.remaining > 0 && !one.sender.is_closed());
+        waiters.retain(|waiter| waiter.remaining > 0 && !waiter.sender.is_closed());
         let mut waiter = [MessageWaiter {
             filter,
             matches: Vec::new(),
@@ -250,6 +259,7 @@ pub(super) async fn stream_matching_messages(
         waiters.extend(waiter);
         lab.wire.has_waiters.store(true, Ordering::Relaxed);
     }
+
     let frames = connection.write_queue.clone();
     let work = async {
         for _ in 0..request.count {
@@ -263,9 +273,10 @@ pub(super) async fn stream_matching_messages(
         Ok(request.count)
     };
     connection.respond_unless_disconnected(work).await;
+
     drop(receiver);
     let mut waiters = lab.wire.waiters();
-    waiters.retain(|one| one.remaining > 0 && !one.sender.is_closed());
+    waiters.retain(|waiter| waiter.remaining > 0 && !waiter.sender.is_closed());
     lab.wire
         .has_waiters
         .store(!waiters.is_empty(), Ordering::Relaxed);

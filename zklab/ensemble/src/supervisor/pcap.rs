@@ -38,6 +38,7 @@ pub(super) async fn handle(
                 .await;
         }
     };
+
     let begin_us = now_us();
     let mut file = PcapStream::new(&lab.ensemble, request.count.unwrap_or(u64::MAX));
     let deadline = request
@@ -57,10 +58,12 @@ pub(super) async fn handle(
         }
         file.append(&captured);
     }
+
     file.append(&captured);
     drop(captured);
     file.writer
         .finish_with_statistics(now_us(), &mut file.buffer);
+
     // Give up on a client that keeps the connection open but has stopped reading.
     let sent = timeout(FINAL_SEND_TIMEOUT, file.send(&connection)).await;
     if sent.is_ok_and(|sent| sent) {
@@ -122,11 +125,13 @@ impl PcapStream {
             lab.spec.name,
             lab.start_us + since_1970_us
         );
+
         let mut buffer = Vec::new();
         let mut writer = PcapngWriter::begin(since_1970_us, &comment, &mut buffer);
         let apps = lab.apps.iter().map(|app| app.place);
         let guests = apps.chain([HOST_CLIENTS_ENDPOINT]);
         writer.guests = guests.map(|place| (place, lab.slot_name(place))).collect();
+
         Self {
             writer,
             limit,

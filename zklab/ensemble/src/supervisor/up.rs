@@ -73,10 +73,12 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
         )));
     }
     check_request(request)?;
+
     let data_dir = root.data_dir(&request.data, &request.name)?;
     if matches!(request.data, DataLocation::Tmpfs) {
         memory::check_space_to_start(&data_dir, request.nodes + request.observers)?;
     }
+
     let nodes: Vec<NodeSpec> = (1..=request.nodes + request.observers)
         .map(|number| NodeSpec {
             id: NodeId(number),
@@ -99,11 +101,13 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
         ))
         .hint("omit --from to use the existing data, or choose another --data"));
     }
+
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
     let (net, no_links) = network_setup::create(request, &ids)?;
     for index in 0..request.apps.len() {
         net.admit(apps::network_slot(index))?;
     }
+
     let spec = LabSpec {
         name: request.name.clone(),
         tick_ms: request.tick_ms,
@@ -111,9 +115,9 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
         keep_data: matches!(request.data, DataLocation::Dir(_)),
         disks: request.disks,
         no_links,
-        // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         is_measured: request.is_measured,
         polls_slowly: request.polls_slowly,
+        // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         follows_clocks: request.clocks && seccomp::check_support().is_ok(),
         settings: request.settings.clone(),
         // The log paths are filled in once the lab directory exists.
@@ -199,6 +203,7 @@ pub async fn run(
     let dir = &ensemble.spec.data_dir;
     fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     let from = import_data(ensemble, request, &progress).await?;
+
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     ensemble.write_configuration()?;
     let mut steps = Vec::new();
@@ -213,11 +218,13 @@ pub async fn run(
             ensemble.start(id)?;
         }
     }
+
     progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
     wait_unless_server_exits(ensemble, deadline, "no server was seen to lead", |lab| {
         lab.serving_leader().is_some()
     })
     .await?;
+
     progress.send(ProgressMessage::Doing("first write".to_owned()));
     let first_write: JoinHandle<Result<_, SessionError>> =
         tokio::spawn(first_write(Arc::clone(ensemble)));
@@ -232,6 +239,7 @@ pub async fn run(
             LabError::new(Exit::Missed, format!("the first write failed: {error}"))
                 .hint("check the server logs; run again with --data disk to keep them on disk")
         })?;
+
     let server = server_name(ensemble).await;
     let mut report = report(lab, request, server, steps, zxid, acked_us)?;
     if let (Some(from), Some((_, first))) = (&from, report.phases.first_mut()) {
@@ -252,6 +260,7 @@ pub(super) async fn start_apps(
     if ensemble.apps.is_empty() {
         return Ok(());
     }
+
     for app in &ensemble.apps {
         if let Some(delay_ms) = request.restart_apps_ms {
             app.restart_delay
@@ -262,6 +271,7 @@ pub(super) async fn start_apps(
         }
     }
     tokio::spawn(apps::forward_ports_periodically(Arc::downgrade(ensemble)));
+
     let any_exited = |lab: &Ensemble| {
         lab.apps
             .iter()
@@ -309,6 +319,7 @@ async fn wait_unless_server_exits(
     let settled = ensemble
         .wait_until(deadline, |lab| condition(lab) || died(lab).is_some())
         .await;
+
     if let Some((id, view)) = died(ensemble) {
         let how = view.end.map(|end| end.how.to_string()).unwrap_or_default();
         let log = tail(&ensemble.node(id).log_file(), 5).join("\n  ");
@@ -320,6 +331,7 @@ async fn wait_unless_server_exits(
     if settled {
         return Ok(());
     }
+
     let states: Vec<String> = ensemble
         .reported_states()
         .into_iter()
@@ -350,10 +362,12 @@ async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), Session
             FIRST_WRITE_TIMEOUT,
         )
     };
+
     let error = match open(leader).await {
         Ok(session) => return Ok((leader, session)),
         Err(error) => error,
     };
+
     let other = |lab: &Ensemble| {
         let mut views = lab.reported_states().into_iter();
         views
@@ -409,6 +423,7 @@ async fn start_node_and_await_stable(
         is_serving_or_vote_settled,
     )
     .await?;
+
     let running = ensemble
         .reported_states()
         .into_iter()
@@ -471,10 +486,12 @@ fn report(
             "the leader was lost right after it was elected",
         )
     })?;
+
     let events = ensemble.journal.after(0);
     let acked = ensemble.journal.since_start(acked_us);
     let phases = phases(&events, leader, ensemble.quorum_size(), acked);
     let total: u64 = phases.iter().map(|(_, us)| us).sum();
+
     Ok(UpReport {
         v: 1,
         cmd: "up".to_owned(),
@@ -584,12 +601,14 @@ fn phases(
         };
         end.get_or_insert(event.t_us);
     }
+
     ends[4] = Some(acked);
     let all_serve = events
         .iter()
         .filter(|event| matches!(event.kind, LabEventKind::NodeServing { .. }))
         .map(|event| event.t_us)
         .max();
+
     let names = [
         "supervisor",
         "spawn",
@@ -609,6 +628,7 @@ fn phases(
             (length > 0).then_some((name, length))
         })
         .collect();
+
     if let Some(("supervisor", length)) = phases.first_mut()
         && network_us > 0
     {

@@ -143,6 +143,7 @@ pub fn wait_for_intercepted_call(
             PollTimeout::try_from(left.as_millis() + u128::from(!left.is_zero()))
                 .unwrap_or(PollTimeout::MAX)
         });
+
         let mut fds = [PollFd::new(listener.as_fd(), events)];
         match poll(&mut fds, timeout) {
             Ok(0) => return Ok(WaitOutcome::TimedOut),
@@ -150,6 +151,7 @@ pub fn wait_for_intercepted_call(
             Err(nix::errno::Errno::EINTR) => continue,
             Err(error) => return Err(error.into()),
         }
+
         let revents = fds[0].revents().unwrap_or(PollFlags::POLLERR);
         return Ok(if revents.contains(PollFlags::POLLIN) {
             WaitOutcome::Called

@@ -141,6 +141,7 @@ impl Syscall {
                 WriteOffset::Pointed(at)
             }
         };
+
         match libc::c_long::from(data.nr) {
             libc::SYS_fsync => Self::Sync(fd(first)),
             libc::SYS_fdatasync => Self::DataSync(fd(first)),
@@ -245,11 +246,13 @@ fn build_filter(options: FilterOptions) -> Vec<libc::sock_filter> {
         filter.push(bpf(RETURN, 0, 0, ALLOW));
         return filter;
     }
+
     filter.extend([
         // I/O through io_uring cannot be intercepted, so `io_uring_setup` fails with ENOSYS.
         bpf(JEQ, 0, 1, libc::SYS_io_uring_setup as u32),
         bpf(RETURN, 0, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
     ]);
+
     let mut always = vec![
         libc::SYS_fsync,
         libc::SYS_fdatasync,
@@ -272,6 +275,7 @@ fn build_filter(options: FilterOptions) -> Vec<libc::sock_filter> {
     for call in always {
         filter.extend([bpf(JEQ, 0, 1, call as u32), bpf(RETURN, 0, 0, NOTIFY)]);
     }
+
     // Calls that are intercepted only with certain flags: (call, argument index, flags).
     let flagged = [
         (libc::SYS_msync, 2, libc::MS_SYNC as u32),
@@ -290,6 +294,7 @@ fn build_filter(options: FilterOptions) -> Vec<libc::sock_filter> {
             bpf(RETURN, 0, 0, ALLOW),
         ]);
     }
+
     filter.push(bpf(RETURN, 0, 0, ALLOW));
     filter
 }
@@ -329,6 +334,7 @@ fn install(filter: &mut [libc::sock_filter]) -> io::Result<RawFd> {
         len: filter.len() as u16,
         filter: filter.as_mut_ptr(),
     };
+
     // A non-fatal signal must not interrupt an intercepted fsync, or the kernel would restart the
     // call and it would run twice.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
@@ -349,6 +355,7 @@ fn install(filter: &mut [libc::sock_filter]) -> io::Result<RawFd> {
         Err(Errno::EINVAL) => set(flags),
         other => other,
     };
+
     let listener = match try_install() {
         // An unprivileged process must first set `no_new_privs`, which disables setuid programs
         // such as sudo.
@@ -376,6 +383,7 @@ fn send_fd(socket: RawFd, fd: RawFd) -> io::Result<()> {
     message.msg_iov = &raw mut iov;
     message.msg_iovlen = 1;
     message.msg_control = control.as_mut_ptr().cast();
+
     // SAFETY: CMSG_SPACE and CMSG_LEN only compute sizes. CMSG_FIRSTHDR and CMSG_DATA return
     // pointers into `control`, which is larger than CMSG_SPACE of one descriptor and lives until
     // the call returns.

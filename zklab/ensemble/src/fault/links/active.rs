@@ -347,27 +347,32 @@ impl LinkFaultSet {
     ) -> HealOutcome {
         let mut state = self.lock();
         let before = state.compose_link_matrix();
+
         let mut reduced = Vec::new();
         for layer in state.layers.iter_mut().filter(|layer| is_selected(layer)) {
             let count = layer.links.len();
             layer
                 .links
                 .retain(|(pair, effect)| !should_remove(pair, effect));
+
             // A partition's effect on outside clients ends with its last link.
             let has_lost_links = layer.links.is_empty() && count > 0;
             let block = LinkEffect::Block(PartitionStyle::Drop, ClientScope::Include);
             layer.clients.retain(|(node, _)| {
                 !has_lost_links && !should_remove(&(node.index(), HOST_CLIENTS_ENDPOINT), &block)
             });
+
             if layer.links.len() < count && !layer.links.is_empty() {
                 let left = layer.links.iter().map(|(pair, _)| *pair).collect();
                 reduced.push((layer.id.clone(), left));
             }
         }
+
         let (removed, kept) = std::mem::take(&mut state.layers)
             .into_iter()
             .partition(|layer| layer.links.is_empty() && layer.clients.is_empty());
         state.layers = kept;
+
         let now = state.compose_link_matrix();
         let opened = now
             .pairs()

@@ -37,6 +37,7 @@ pub(crate) fn check_coverage(
     let Some((programs, emulator)) = lab.net.programs().zip(lab.net.links()) else {
         return Ok(FaultCoverage::default());
     };
+
     let is_to_host = |(from, to): &LinkEnds| *from.min(to) == HOST_CLIENTS_ENDPOINT;
     if let Some(link) = links.iter().copied().find(is_to_host) {
         return Err(LabError::environment(format!(
@@ -45,6 +46,7 @@ pub(crate) fn check_coverage(
             link_names(lab, &[link]).concat()
         )));
     }
+
     let is_between_apps = |(from, to): &LinkEnds| is_app(*from) && is_app(*to);
     if !links.iter().any(is_between_apps) {
         return Ok(FaultCoverage::default());
@@ -64,6 +66,7 @@ pub(crate) fn check_coverage(
             ));
         }
     }
+
     let is_unused =
         |link: &LinkEnds| is_between_apps(link) && emulator.traffic(link.0, link.1).is_empty();
     let has_only_unused_links = links.iter().all(is_unused);

@@ -160,11 +160,13 @@ impl LinkProfile {
             let at = error.span().map_or(0, |span| span.start);
             (at, with_suggestion(error.message()))
         })?;
+
         let sites = file.sites.as_ref().map_or(1, |sites| *sites.get_ref());
         if !(1..=250).contains(&sites) {
             let at = file.sites.map_or(0, |sites| sites.span().start);
             return Err((at, format!("sites must be between 1 and 250, got {sites}")));
         }
+
         let mut pairs = Vec::new();
         for pair in &file.pair {
             let [a, b] = *pair.sites.get_ref();
@@ -176,6 +178,7 @@ impl LinkProfile {
             }
             pairs.push((a - 1, b - 1, pair.link.parse()?));
         }
+
         Ok(Self {
             name: name.to_owned(),
             sites,

@@ -41,10 +41,12 @@ pub(super) struct FaultHistory<'a>(Vec<FaultPeriod<'a>>);
 
 impl<'a> FaultHistory<'a> {
     pub(super) fn of(events: &'a [LabEvent]) -> Self {
-        let (mut faults, mut servers) = (Vec::<FaultPeriod<'_>>::new(), BTreeSet::new());
+        let mut faults = Vec::<FaultPeriod<'_>>::new();
+        let mut servers = BTreeSet::new();
         let mut observers = BTreeSet::new();
+
         for event in events {
-            let position = |id: &str| faults.iter().rposition(|one| one.details.id == id);
+            let position = |id: &str| faults.iter().rposition(|fault| fault.details.id == id);
             match &event.kind {
                 LabEventKind::NodeSpawned { .. } => servers.extend(event.node),
                 LabEventKind::NodeServing {
@@ -148,6 +150,7 @@ impl FaultPeriod<'_> {
         if !links().any(|(from, to)| from == app || to == app) {
             return FaultImpact::Indirect;
         }
+
         let is_cut = |one: &str, other: &str| {
             links().any(|link| link == (one, other) || link == (other, one))
         };
@@ -157,6 +160,7 @@ impl FaultPeriod<'_> {
         };
         let is_between_servers =
             |(from, to)| self.servers.contains(from) && self.servers.contains(to);
+
         if self.details.what == FaultKind::Partition && !self.servers.iter().any(can_serve) {
             FaultImpact::Disabling
         } else if links().any(is_between_servers) {

@@ -214,23 +214,28 @@ impl PathHistory<'_> {
     }
 
     fn record_loss(&self, index: usize, hit: Hit<'_>) -> Takeover {
-        let (term, mut later) = (&self.terms[index], self.terms[index + 1..].iter());
+        let term = &self.terms[index];
+        let mut later = self.terms[index + 1..].iter();
         let next = later.find_map(|next| Some((next, self.faults.first_enabled_us(next)?)));
         let since_fault = |t_us: u64| t_us.saturating_sub(hit.0.start_us);
+
         let end = next.map_or(self.changes.len(), |(next, _)| next.changes.start + 1);
         let changes = self.changes[term.changes.end..end].iter();
         let changes = Vec::from_iter(changes.map(|(t_us, change)| TimedChange {
             ms: ms(since_fault(*t_us)),
             change: change.clone(),
         }));
+
         let released_us = next.and_then(|(next, start_us)| {
             let has_fault = fault_before_loss(next, &self.hits(next, start_us)).is_some();
             (next.end_us != u64::MAX && !has_fault).then_some(next.end_us)
         });
-        let release = (changes.iter()).find(|one| one.change.cause != OwnerChangeCause::Exited);
-        let session_end = release.filter(|one| one.change.cause == OwnerChangeCause::SessionEnded);
+        let release = (changes.iter()).find(|timed| timed.change.cause != OwnerChangeCause::Exited);
+        let session_end =
+            release.filter(|timed| timed.change.cause == OwnerChangeCause::SessionEnded);
+
         Takeover {
-            session_ended_ms: session_end.map(|one| one.ms),
+            session_ended_ms: session_end.map(|timed| timed.ms),
             released_ms: released_us.map(|t_us| ms(since_fault(t_us))),
             new_owner: next.map(|(next, _)| next.owner.clone()),
             takeover_ms: next.map(|(_, t_us)| ms(since_fault(t_us))),

@@ -65,12 +65,14 @@ fn probe_path(session: SessionId) -> String {
 pub async fn probe_requests(address: SocketAddr, timeout: Duration) -> ProbeResult {
     use OpKind::{Children, Create, Delete, Exists, Get, Multi, Set};
     let failed = |request: &str, error| (request.to_owned(), ProbeError::Failed(error));
+
     let session = Session::open(address, timeout, None, timeout).await;
     let state = session
         .map_err(|error| failed("connect", error))?
         .session_state();
     let session = Session::open(address, timeout, Some(&state), timeout).await;
     let mut session = session.map_err(|error| failed("reconnect", error))?;
+
     for kind in [
         Create,
         Set,
@@ -88,6 +90,7 @@ pub async fn probe_requests(address: SocketAddr, timeout: Duration) -> ProbeResu
     }
     let ping = session.call(OpCode::Ping, |_| ()).await;
     ping.map_err(|error| failed("ping", error))?;
+
     // A server may close the connection before it sends this response.
     let _ = session.close().await;
     Ok(())

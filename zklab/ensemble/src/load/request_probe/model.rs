@@ -118,7 +118,8 @@ impl SubtreeModel {
         let path = self.absolute(request.target().1);
         match request {
             ScriptRequest::Create(_, flags) => {
-                let (data, acl) = (Some(data_of(INITIAL_LENGTH)), Some(Acl::open()));
+                let data = Some(data_of(INITIAL_LENGTH));
+                let acl = Some(Acl::open());
                 CreateRequest {
                     path,
                     data,
@@ -196,7 +197,8 @@ impl SubtreeModel {
             }
             ScriptRequest::SetData(_, length, _) => {
                 let stat = &mut self.znode(path).stat;
-                (stat.mzxid, stat.data_length) = (zxid, length as i32);
+                stat.mzxid = zxid;
+                stat.data_length = length as i32;
                 stat.version += 1;
             }
             ScriptRequest::SetAcl(_, perms, _) => {
@@ -222,6 +224,7 @@ impl SubtreeModel {
             ScriptRequest::GetChildren2(..) => self.verify_children(path, from)?,
             ScriptRequest::Exists(..) => {}
         }
+
         self.verify_stat(path, Stat::decode(from)?)
     }
 
@@ -238,6 +241,7 @@ impl SubtreeModel {
             }
             parent.created_count += 1;
         }
+
         let stat = Stat {
             czxid: zxid,
             mzxid: zxid,
@@ -299,6 +303,8 @@ impl SubtreeModel {
         )?;
         compare("dataLength", got.data_length, wanted.data_length)?;
         compare("numChildren", got.num_children, wanted.num_children)?;
+
+        // The model cannot predict a time, so it expects the one that it first saw for a zxid.
         compare(
             "ctime",
             got.ctime,

@@ -56,12 +56,14 @@ pub async fn probe_semantics(
         reconnect_zxid: Zxid::ZERO,
         events: Vec::new(),
     };
+
     for step in SCRIPT {
         if checks_acls || !matches!(step.0, ScriptAction::Request(_, Some(ErrorCode::NoAuth))) {
             let result = client.run_step(*step).await;
             result.map_err(|error| (client.describe(step.0), error))?;
         }
     }
+
     // If this request is lost, the session expires instead.
     let _ = client
         .call(&request(client.xid, OpCode::CloseSession, |_| ()))
@@ -90,7 +92,7 @@ impl ScriptClient {
             ScriptAction::Close => self.replace_session().await?,
             ScriptAction::SetWatches(lists) => {
                 let [data, exist, child] =
-                    lists.map(|paths| paths.iter().map(|it| self.model.absolute(it)).collect());
+                    lists.map(|paths| paths.iter().map(|path| self.model.absolute(path)).collect());
                 let body = SetWatches {
                     relative_zxid: self.reconnect_zxid,
                     data,
@@ -103,6 +105,7 @@ impl ScriptClient {
                 .await?;
             }
         }
+
         let wanted = events
             .iter()
             .map(|(what, path)| format!("{} {}", what.as_str(), self.model.absolute(path)));
@@ -128,6 +131,7 @@ impl ScriptClient {
             }
             other => other?,
         };
+
         let from = &mut Reader::new(&body);
         match (sent, error) {
             (_, None) => self.model.apply(sent, self.session.last_zxid, from),
@@ -144,20 +148,23 @@ impl ScriptClient {
             .write_all(request)
             .await
             .map_err(SessionError::from)?;
+
         let deadline = tokio::time::Instant::now() + self.timeout;
         loop {
             let frame = tokio::time::timeout_at(deadline, read_frame(&mut self.stream)).await;
             let frame = frame.unwrap_or(Err(SessionError::Silent))?;
             let mut from = Reader::new(&frame);
             let header = ReplyHeader::decode(&mut from)?;
+
             if header.xid == xid::NOTIFICATION {
                 let event = WatcherEvent::decode(&mut from)?;
                 compare("watch event with the state", event.state, SYNC_CONNECTED)?;
                 let what =
-                    WatchEventType::from_code(event.kind).map_or("unknown", |it| it.as_str());
+                    WatchEventType::from_code(event.kind).map_or("unknown", |kind| kind.as_str());
                 self.events.push(format!("{what} {}", event.path));
                 continue;
             }
+
             compare("xid", header.xid.0, Reader::new(&request[4..]).int("xid")?)?;
             if header.err != 0 {
                 return Err(SessionError::Refused(header.err).into());

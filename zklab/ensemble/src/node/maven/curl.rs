@@ -26,9 +26,10 @@ pub(super) fn get(curl: impl Fn() -> Command, url: &str, dir: &Path) -> Result<V
         let output = run(curl(), url, dir)?;
         let report = output.stdout.rsplit(|byte| *byte == b'\n').next();
         let (status, file) = report
-            .and_then(|it| it.split_at_checked(3))
+            .and_then(|line| line.split_at_checked(3))
             .unwrap_or_default();
         let status: u16 = String::from_utf8_lossy(status).parse().unwrap_or(0);
+
         let file = dir.join(OsStr::from_bytes(file));
         let content = fs::read(&file);
         if file.starts_with(dir) || file.ends_with(OUTPUT_NAME) {
@@ -38,6 +39,7 @@ pub(super) fn get(curl: impl Fn() -> Command, url: &str, dir: &Path) -> Result<V
         if output.status.success() && status < 400 {
             return content.map_err(|error| format!("cannot read {}: {error}", file.display()));
         }
+
         let is_broken = BROKEN_TRANSFER_CODES.contains(&output.status.code().unwrap_or(0));
         let is_transient = is_broken || matches!(status, 408 | 429 | 500 | 502..=504);
         match pauses_s.next().filter(|_| is_transient) {

@@ -46,6 +46,7 @@ pub(super) async fn reconfigure(lab: &Lab, spec: &NodeSpec, joins: bool) -> Resu
     clients
         .wait_for_first_acks(Instant::now() + FIRST_WRITE_TIMEOUT)
         .await;
+
     let deadline = Instant::now() + SERVE_TIMEOUT;
     loop {
         let why = match reconfig_unless_applied(ensemble, spec, joins).await {
@@ -66,6 +67,7 @@ pub(super) async fn reconfigure(lab: &Lab, spec: &NodeSpec, joins: bool) -> Resu
             }
             Err(error) => error.to_string(),
         };
+
         if Instant::now() >= deadline {
             return Err(LabError::new(
                 Exit::Missed,
@@ -75,6 +77,7 @@ pub(super) async fn reconfigure(lab: &Lab, spec: &NodeSpec, joins: bool) -> Resu
         }
         sleep(RETRY_INTERVAL).await;
     }
+
     let has_role = |lab: &Ensemble| {
         let view = lab.reported_state(spec.id);
         !joins || view.serving && (view.state == Some(Role::Observer)) != spec.is_voter()
@@ -109,6 +112,7 @@ async fn reconfig_unless_applied(
         REQUEST_TIMEOUT,
     )
     .await?;
+
     let text = session
         .get(zkd_proto::path::CONFIG)
         .await?
@@ -117,6 +121,7 @@ async fn reconfig_unless_applied(
     let sid = spec.id.sid();
     let members = Membership::parse_text(&String::from_utf8_lossy(&text));
     let is_done = members.is_ok_and(|members| members.server(sid).is_some() == joins);
+
     if !is_done {
         let change = ReconfigRequest {
             joining: joins.then(|| format!("server.{sid}={}", server_line(spec, &*lab.net))),
@@ -126,6 +131,7 @@ async fn reconfig_unless_applied(
         };
         session.reconfig(SUPER_USER, &change).await?;
     }
+
     session.close().await?;
     Ok(is_done && (joins || leader != spec.id))
 }

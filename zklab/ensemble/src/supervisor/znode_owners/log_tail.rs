@@ -47,6 +47,7 @@ impl LogTail {
             last,
             ..TxnBatch::default()
         };
+
         // List the files first: once a file has a successor, it no longer grows.
         let files = self.list_files();
         let current = self.position.map_or(Zxid(last.0 + 1), |(first, _)| first);
@@ -60,6 +61,7 @@ impl LogTail {
                 break;
             }
         }
+
         // The first zxid of an epoch has no transaction. Moving on to it keeps the discarded
         // proposals in a former leader's log from being read when that server leads again.
         if committed.counter() == 0 && !batch.has_gap {
@@ -90,21 +92,26 @@ impl LogTail {
         let mut offset = known.map_or(FileHeader::LEN as u64, |(_, offset)| offset);
         let file = File::open(self.dir.join(format!("log.{:x}", first.0)))?;
         let size = file.metadata()?.len();
+
         while let Some((record, next_offset)) = LogRecord::read_at(&file, size, offset)? {
             let record = TxnRecord::from_bytes(&record.txn).map_err(io::Error::other)?;
             let zxid = record.header.zxid;
             if zxid > committed {
                 return Ok(true);
             }
+
             if zxid > batch.last {
                 if !is_successor(batch.last, zxid) {
                     batch.has_gap = true;
                     return Ok(true);
                 }
                 let updates = updates_of(HexSessionId(record.header.client_id.0), record.txn);
-                (batch.txns).extend((!updates.is_empty()).then_some((record.header.time, updates)));
+                if !updates.is_empty() {
+                    batch.txns.push((record.header.time, updates));
+                }
                 batch.last = zxid;
             }
+
             offset = next_offset;
             self.position = Some((first, offset));
         }

@@ -123,6 +123,7 @@ impl LogFollower {
             return Err(LabError::new(Exit::Missed, cause)
                 .hint("wait for a quorum with `zklab wait`, and keep both words enabled"));
         }
+
         let found = self.table.find(pattern);
         if let Some((path, _, owner)) = &found
             && *path == owner.znode
@@ -134,6 +135,7 @@ impl LogFollower {
             return Err(LabError::usage(cause)
                 .hint("name the leader's znode; `zklab sessions` lists the ephemeral znodes"));
         }
+
         let client = found.as_ref().and_then(|found| self.table.client(found.1));
         let mut report = OwnerReport {
             path: found.as_ref().map_or(pattern, |found| found.0).to_owned(),
@@ -141,6 +143,7 @@ impl LogFollower {
             owner: found.map(|found| found.2),
             last_seq: 0,
         };
+
         self.table.follow(&report.path);
         self.publish(lab);
         report.last_seq = lab.journal.last_seq();
@@ -153,11 +156,13 @@ impl LogFollower {
         let asked_us = now_us();
         let status = four_letter::parse_status("", &send_word(lab, leader, "srvr").await?);
         let committed = Zxid(status.zxid.filter(|_| status.role.leads())?.0);
+
         if let Some(last) = self.last_zxid {
             // A former leader may still be serving.
             if committed < last || !lab.has_node(leader) {
                 return None;
             }
+
             let source = (leader, state.serving_us);
             let mut tail = match self.tail.take() {
                 Some((known, tail)) if known == source => tail,
@@ -166,6 +171,7 @@ impl LogFollower {
             let read = tokio::task::spawn_blocking(move || (tail.read(last, committed), tail));
             let (batch, tail) = read.await.ok()?;
             self.tail = Some((source, tail));
+
             self.last_zxid = Some(batch.last).filter(|_| !batch.has_gap);
             let is_complete = batch.last == committed;
             self.apply_batch(lab, batch).await;
@@ -173,6 +179,7 @@ impl LogFollower {
                 return None;
             }
         }
+
         self.apply_exits(lab, asked_us);
         self.complete_until_us = self.complete_until_us.max(asked_us);
         if self.last_zxid.is_none() {
@@ -181,6 +188,7 @@ impl LogFollower {
             self.table.replace(self.complete_until_us, &listed);
             self.last_zxid = Some(committed);
         }
+
         if (self.next_identification).is_none_or(|due| Instant::now() >= due) {
             self.identify(lab, self.table.unidentified().collect())
                 .await;
@@ -237,12 +245,13 @@ impl LogFollower {
             (self.table).identify(at_us, *id, SessionClient { app, timeout_ms });
             false
         });
+
         for (node, state) in lab.reported_states() {
             if ids.is_empty() || !state.serving {
                 continue;
             }
             let cons = send_word(lab, node, "cons").await.unwrap_or_default();
-            for connection in parse_clients(&cons).filter(|one| ids.remove(&one.session)) {
+            for connection in parse_clients(&cons).filter(|listed| ids.remove(&listed.session)) {
                 let client = SessionClient {
                     app: app_of(lab, node, &connection),
                     timeout_ms: connection.timeout_ms.unwrap_or(0),

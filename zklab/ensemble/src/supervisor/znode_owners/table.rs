@@ -229,6 +229,7 @@ impl OwnerTable {
             let Some(mut state) = self.paths.remove(&path) else {
                 continue;
             };
+
             let owner = state.queue.first().map(|(_, znode)| self.owner_of(znode));
             let previous = state.last.as_ref().and_then(|last| last.1.owner.as_ref());
             if owner.as_ref() != previous {
@@ -236,13 +237,14 @@ impl OwnerTable {
                 let is_named = |owner| {
                     self.patterns
                         .iter()
-                        .any(|one| is_selected(one, &path, owner))
+                        .any(|pattern| is_selected(pattern, &path, owner))
                 };
                 if has_app && self.followed.len() < FOLLOWED_MAX
                     || owner.as_ref().is_some_and(is_named)
                 {
                     self.followed.insert(path.clone());
                 }
+
                 let change = OwnerChange {
                     path: path.clone(),
                     previous: previous.map(ZnodeOwner::name),
@@ -255,6 +257,7 @@ impl OwnerTable {
                 }
                 state.last = Some((at_us, change));
             }
+
             if !state.queue.is_empty() {
                 self.paths.insert(path, state);
             }
