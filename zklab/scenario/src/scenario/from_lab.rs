@@ -128,6 +128,7 @@ fn lab_table(up: &UpRequest) -> String {
     ] {
         text.extend(value.map(|value| format!(", {key} = {}", quoted(&value))));
     }
+
     let setup = LabSetup {
         settings: up.settings.clone(),
         apps: up.apps.clone(),
@@ -225,16 +226,19 @@ impl<'a> StepWriter<'a> {
                     .push(format!("not carried over: `{text}`: {why}"));
             }
         };
+
         self.note_differences(action, &text);
         self.wait_until(action.begin_us);
         // An action that overlapped the next one, in another terminal, must not delay it.
         let end_us = action.end_us.filter(|end_us| *end_us <= next_us);
         self.written_us = Some(end_us.unwrap_or(action.begin_us));
+
         let untimed = self.without_unused_duration(action, &text, &parsed);
         let is_unmatched = self.is_unmatched(action);
         let waits =
             has_wait(&action.request) && end_us.is_some() && !is_unmatched && untimed.is_none();
         let wait = if waits { " wait" } else { "" };
+
         // A process that no fault has ended may be running in a run.
         let may_be_running =
             matches!(action.request, Fault::Start { .. }) && action.healed_ids.is_empty();
@@ -243,6 +247,7 @@ impl<'a> StepWriter<'a> {
         } else {
             ""
         };
+
         let steps = self
             .healing_steps(action)
             .unwrap_or(vec![untimed.unwrap_or(text)]);
@@ -294,12 +299,14 @@ impl<'a> StepWriter<'a> {
             .injected
             .iter()
             .map(|fault| self.ends_us.get(fault.id.as_str()));
+
         // A request fault also ends when it has fired.
         if matches!(action.request, Fault::Client(_))
             || !ends_us.all(|end_us| end_us.is_some_and(|end_us| *end_us < expiry_us))
         {
             return None;
         }
+
         self.notes.push(format!(
             "not carried over: the duration of `{text}`, which a later step ends"
         ));
@@ -383,6 +390,7 @@ impl<'a> StepWriter<'a> {
             }
             _ => return None,
         };
+
         let mut others = self
             .active_at(action.begin_us)
             .filter(|fault| !is_healed(fault));
@@ -434,6 +442,7 @@ impl<'a> StepWriter<'a> {
             // The workload writes some data before the first fault.
             return ("500ms".to_owned(), String::new());
         };
+
         let changes = self
             .events
             .iter()
@@ -442,6 +451,7 @@ impl<'a> StepWriter<'a> {
             .map(|event| event.t_us)
             .fold(from_us.max(self.last_expiry_us), u64::max);
         let end_us = until_us.min(busy_us + IDLE_MAX_US);
+
         let length = |end_us: u64| {
             Unit::Time.render(
                 end_us
@@ -449,10 +459,12 @@ impl<'a> StepWriter<'a> {
                     .next_multiple_of(WAIT_UNIT_US),
             )
         };
-        let (kept, real) = (length(end_us), length(until_us));
+        let kept = length(end_us);
+        let real = length(until_us);
         if kept != real && self.active_at(end_us).next().is_some() {
             self.notes.push("idle time during a fault was shortened; lengthen that `wait` if your case needs a timeout".to_owned());
         }
+
         let remark = if kept == real {
             String::new()
         } else {

@@ -171,6 +171,7 @@ impl Plan {
         let [mut lab, mut load, mut steps, mut faults, mut end] = [(); 5].map(|()| root.fork());
         let to_u8 = |amount: u64| u8::try_from(amount).unwrap_or(u8::MAX);
         let to_u32 = |amount: u64| u32::try_from(amount).unwrap_or(u32::MAX);
+
         let nodes = to_u8(scenario.lab.nodes.draw(&mut lab));
         let mut plan = Self {
             name: scenario.name.clone(),
@@ -206,6 +207,7 @@ impl Plan {
             expect: scenario.expect.clone(),
             check: scenario.check.clone(),
         };
+
         if !scenario.faults.is_empty() {
             let random = random_faults::draw(scenario, &plan, &mut faults);
             plan.lacks_random_faults = random.is_empty();
@@ -214,6 +216,7 @@ impl Plan {
         if plan.heal == FinalHeal::RandomCore {
             plan.heal = FinalHeal::Core(random_quorum(nodes, &mut end));
         }
+
         let last_node = plan.last_node();
         for step in &plan.steps {
             step.parse_action(last_node).map_err(|failure| LabError {
@@ -346,6 +349,7 @@ fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
         last_of.insert(&model.id, last);
     }
     let last = |id: &str| last_of.get(id).map_or(id, String::as_str).to_owned();
+
     for (model, count) in models.iter().zip(times) {
         for number in 1..=count {
             let mut step = draw_step(model, prng);
@@ -353,6 +357,7 @@ fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
             if count > 1 {
                 step.id = format!("{}.{number}", model.id);
             }
+
             if number > 1 {
                 step.at_us = None;
                 step.when = None;
@@ -373,6 +378,7 @@ fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
                     None => None,
                 };
             }
+
             steps.extend(move_wait_into_triggers(&mut step));
             steps.push(step);
         }

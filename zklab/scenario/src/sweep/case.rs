@@ -168,8 +168,10 @@ async fn run_on_lab(
     let mut programs = ProgramRunner::new(&info, &request.scratch);
     scratch.pass_to_programs(&mut programs);
     let _watchdog = programs.start_watchdog()?;
+
     let mut run = run_command(template, lab, &faults, &programs, &mut request).await?;
-    let had_outage = (run.effects.period).is_some_and(|one| one.fault == RequestFault::Outage);
+    let had_outage =
+        (run.effects.period).is_some_and(|period| period.fault == RequestFault::Outage);
     let service = &template.options.service;
     if run.end == CommandEnd::Cancelled {
         return Ok(run);
@@ -177,6 +179,7 @@ async fn run_on_lab(
     if (!run.result.ok || service.verify.is_some()) && !had_outage {
         check_no_server_exited(lab).await?;
     }
+
     if service.verify.is_none() {
         return Ok(run);
     }
@@ -189,6 +192,7 @@ async fn run_on_lab(
         _ = request.cancel.wait_for(|is_set| *is_set) => run.end = CommandEnd::Cancelled,
     }
     programs.kill_leftovers();
+
     if run.failed_verification().is_some() {
         check_no_server_exited(lab).await?;
         let log = std::fs::read(programs.log_file(VERIFICATION)).unwrap_or_default();
@@ -212,24 +216,28 @@ async fn run_command(
         ended = wait_or_stop_command(&mut child, request, &faults.extra_time) => Ok(ended),
         error = faults.run() => Err(error),
     };
+
     let elapsed_ms = ms(now_us() - start_us);
     let effects = faults.effects().await;
     programs.kill_leftovers();
     let output = recorder.finish();
-    let ((end, mut reason, mut is_ok), effects, trace) = (ended?, effects?, faults.trace()?);
+
+    let (end, mut reason, mut is_ok) = ended?;
+    let effects = effects?;
+    let trace = faults.trace()?;
     if is_ok && has_failed_thread(&Vec::from_iter(output.iter().map(|line| &*line.text))) {
-        (is_ok, reason) = (
-            false,
-            "exit code 0, but a thread's assertion failed".to_owned(),
-        );
+        is_ok = false;
+        reason = "exit code 0, but a thread's assertion failed".to_owned();
     }
+
     let lines = output.iter().filter(|line| !line.text.is_empty());
     let mut tail: Vec<String> = lines
         .rev()
         .take(TAIL_LINES)
-        .map(|l| l.text.clone())
+        .map(|line| line.text.clone())
         .collect();
     tail.reverse();
+
     Ok(CaseRun {
         number: 0,
         end,
@@ -283,6 +291,7 @@ async fn wait_or_stop_command(
             left = extra_time.take();
         }
     };
+
     let (end, reason) = tokio::select! {
         status = child.wait() => return match status {
             Ok(status) => {
@@ -295,6 +304,7 @@ async fn wait_or_stop_command(
         () = time_limit => (CommandEnd::TimedOut, "timed out"),
         _ = request.cancel.wait_for(|is_set| *is_set) => (CommandEnd::Cancelled, "stopped"),
     };
+
     signal_group(child, Signal::SIGTERM);
     let _ = tokio::time::timeout(SIGTERM_GRACE, child.wait()).await;
     signal_group(child, Signal::SIGKILL);

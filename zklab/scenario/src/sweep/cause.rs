@@ -110,6 +110,7 @@ impl FailureCause {
     /// Classifies a failed run by the rules in the module's documentation.
     pub(super) fn of(run: &CaseRun, usual: &UsualOutput, policy: &FailurePolicy) -> Self {
         use FailureKind::{GaveUp, Misbehaved};
+
         if let Some(cause) = &run.cause_from_framework {
             return cause.clone();
         }
@@ -118,9 +119,11 @@ impl FailureCause {
         }
         if run.result.ok {
             let warning = run.warnings.first();
-            return Self::new(Misbehaved, warning.map_or("", |one| &one.message));
+            return Self::new(Misbehaved, warning.map_or("", |warning| &warning.message));
         }
-        let (lines, end) = (run.lines_since(0), run.result.end.as_str());
+
+        let lines = run.lines_since(0);
+        let end = run.result.end.as_str();
         let is_failed_check =
             |line: &&&str| error_output::is_failed_assertion(line) && usual.like(line).is_none();
         if let Some(line) = lines.iter().find(is_failed_check) {
@@ -129,6 +132,7 @@ impl FailureCause {
         if run.end == CommandEnd::TimedOut {
             return Self::new(Misbehaved, end);
         }
+
         let crash = find_crash(&lines, usual);
         let before_exit = &lines[..crash.map_or(lines.len(), |(_, count)| count)];
         let declared = (policy.declaration.as_ref())

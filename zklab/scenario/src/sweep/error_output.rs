@@ -150,7 +150,9 @@ fn pytest_errors<'l>(report: &[&'l str]) -> Vec<&'l str> {
 /// Groups the lines into messages, without stack frames and other trailers.
 pub(super) fn chains<'l>(lines: &[&'l str]) -> Vec<ErrorChain<'l>> {
     let mut chains: Vec<ErrorChain<'l>> = Vec::new();
-    let (mut is_continued, mut is_python_frame) = (false, false);
+    let mut is_continued = false;
+    let mut is_python_frame = false;
+
     for line in lines.iter().copied() {
         is_python_frame =
             line.starts_with("  File \"") || is_python_frame && line.starts_with("  ");

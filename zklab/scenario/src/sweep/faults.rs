@@ -93,6 +93,7 @@ impl<'l> ArmedFaults<'l> {
     ) -> Result<Self, LabError> {
         let relay = (info.relay.as_ref())
             .ok_or_else(|| LabError::environment("the lab has no client relay"))?;
+
         let mut rules = Vec::new();
         for injection in injections {
             let inject = ClientRequest::Inject {
@@ -103,6 +104,7 @@ impl<'l> ArmedFaults<'l> {
             let id = report["id"].as_str().unwrap_or_default();
             rules.push((injection.clone(), id.to_owned()));
         }
+
         Ok(Self {
             lab,
             trace_file: relay.trace.clone(),
@@ -150,19 +152,24 @@ impl<'l> ArmedFaults<'l> {
             until_us: None,
         };
         self.period.set(Some(period));
-        let (mut trace, is_expiry) = (self.trace()?, injection.fault == RequestFault::Expire);
+
+        let mut trace = self.trace()?;
+        let is_expiry = injection.fault == RequestFault::Expire;
         trace.retain(|record| !is_expiry || record.session == Some(session));
         let duration = injection.duration(longest_timeout(&trace));
         // A client with an exponential back-off may take as long again to reconnect.
         self.extra_time.set(self.extra_time.get() + 2 * duration);
+
         if !is_expiry {
             self.step("kill all").await?;
             self.step(&format!("heal {rule}")).await?;
         }
+
         let elapsed = Duration::from_micros(self.now_us() - period.from_us);
         sleep(duration.saturating_sub(elapsed)).await;
         period.until_us = Some(self.now_us());
         self.period.set(Some(period));
+
         if is_expiry {
             expire_absent_session(self.lab, session, rule).await;
             return Ok(());
@@ -223,6 +230,7 @@ impl<'l> ArmedFaults<'l> {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         let mut open = BTreeSet::new();
         for record in trace {
             let is_closed =
@@ -233,6 +241,7 @@ impl<'l> ArmedFaults<'l> {
                 open.remove(&record.session);
             }
         }
+
         for session in open.into_iter().flatten() {
             // Ignore the error: the servers may have expired the session.
             let _ = self.step(&format!("expire session {session}")).await;

@@ -127,6 +127,7 @@ impl Framework {
         let [allows_errors, faults, injections @ ..] = options.as_slice() else {
             return Err(LabError::usage("the test framework sent too few options"));
         };
+
         let policy = FailurePolicy {
             allows_errors: allows_errors == "true",
             ..FailurePolicy::default()
@@ -139,19 +140,23 @@ impl Framework {
             ignore: Vec::new(),
             targets_per_kind: 1,
         };
+
         let injections = parse_all(injections.iter().map(String::as_str))?;
         if !injections.is_empty() {
             return self.run_single_case(injections, policy).await;
         }
+
         let baseline = self.run(&[], Duration::ZERO).await?;
         if !baseline.result.ok {
             send(&["finding", "0", "fails without any fault"])?;
             return send(&["done", "incomplete", "no fault was tried"]);
         }
+
         let baseline = self.repeat_on_shared_lab(baseline).await?;
         if !baseline.result.ok {
             return report_unrepeatable(&baseline, &self.release_shared_lab().await);
         }
+
         let timeout = longest_timeout(&baseline.trace);
         let mut queue = CaseQueue::new(&baseline, filter, policy);
         let notes = self.spare_shared_sessions(&mut queue, &baseline);
@@ -162,7 +167,9 @@ impl Framework {
             let run = self.run(&job.injections, limit).await?;
             queue.on_result(job, Box::new(run));
         }
-        let (leftovers, tally) = (self.release_shared_lab().await, queue.finish());
+
+        let leftovers = self.release_shared_lab().await;
+        let tally = queue.finish();
         match &tally.failure_without_fault {
             Some(run) if !leftovers.is_empty() => report_unrepeatable(run, &leftovers),
             _ => report(&tally, &(notes + &leftovers)),
@@ -310,21 +317,26 @@ impl Framework {
         send(&["run", &describe(injections)])?;
         self.lab_name = self.receive_begin().await?;
         self.shared_lab.take_if(|lab| lab.name() != self.lab_name);
+
         let lab = Lab::attach(&ExistingLab::inspect(&self.lab_name)?)?;
         let info: LabInfo = lab.call(Request::Info).await?;
         let faults = ArmedFaults::arm(&lab, &info, injections).await?;
         let begin_us = faults.now_us();
         send(&["armed", &limit.as_millis().to_string()])?;
+
         let mut end = tokio::select! {
             end = self.receive("end") => end?.concat(),
             error = faults.run() => return Err(error),
         };
-        let (effects, mut trace) = (faults.effects().await?, faults.trace()?);
+        let effects = faults.effects().await?;
+        let mut trace = faults.trace()?;
         // The requests of the fixtures are no targets, but their responses show what they created.
         trace.retain(|record| record.t_us >= begin_us || record.kind != TraceKind::Request);
+
         faults.heal().await;
         send(&["healed"])?;
         let (cause_from_framework, lines) = self.receive_result(&mut end).await?;
+
         self.runs += 1;
         let t_us = effects.end_us;
         Ok(CaseRun {
@@ -378,6 +390,7 @@ fn report(tally: &CaseResults, notes: &str) -> Result<(), LabError> {
         ])?;
         return send(&["done", "incomplete", &format!("the test is flaky{notes}")]);
     }
+
     let mut rest = Vec::from_iter(&tally.confirmed);
     rest.sort_by_key(|case| (case.run.cause.kind, case.injections.len()));
     // A build would ignore an incomplete sweep, and so excuse the failed check.
@@ -392,20 +405,18 @@ fn report(tally: &CaseResults, notes: &str) -> Result<(), LabError> {
         {
             text += " (only once, so the bug may be a race)";
         }
-        text.extend(
-            first
-                .run
-                .effects
-                .deadline_hint()
-                .map(|hint| format!(" ({hint})")),
-        );
+        if let Some(hint) = first.run.effects.deadline_hint() {
+            text += &format!(" ({hint})");
+        }
         for other in similar.skip(1) {
             text += &format!("; also when {}", describe(&other.injections));
         }
+
         let fields = ["finding".to_owned(), first.run.number.to_string(), text].into_iter();
         let fields = Vec::from_iter(fields.chain(first.injections.iter().map(ToString::to_string)));
         send(&Vec::from_iter(fields.iter().map(String::as_str)))?;
     }
+
     if tally.finished() == 0 {
         let (state, summary) = match tally.coverage.requests {
             0 => ("no-requests", NO_REQUESTS),
@@ -420,6 +431,7 @@ fn report(tally: &CaseResults, notes: &str) -> Result<(), LabError> {
             &(summary.to_owned() + &tally.coverage.qualification() + notes),
         ]);
     }
+
     let is_complete = tally.passed() + tally.confirmed.len() == tally.finished();
     let state = if is_complete {
         "complete"
@@ -436,29 +448,25 @@ fn summarize(tally: &CaseResults) -> String {
         (FailureKind::Misbehaved, "misbehaved"),
         (FailureKind::GaveUp, "gave up"),
     ] {
-        if let count @ 1.. = tally
-            .confirmed
-            .iter()
-            .filter(|one| one.run.cause.kind == kind)
-            .count()
-        {
+        let confirmed = tally.confirmed.iter();
+        let count = confirmed.filter(|case| case.run.cause.kind == kind).count();
+        if count > 0 {
             summary += &format!(", {count} {verb}");
         }
     }
+
     let failed = tally
         .confirmed
         .iter()
         .filter_map(|case| case.injections.first());
-    let faults = BTreeSet::from_iter(failed.map(|one| one.fault.name()));
+    let faults = BTreeSet::from_iter(failed.map(|injection| injection.fault.name()));
     if !faults.is_empty() {
         summary += &format!("; fails under {}", Vec::from_iter(faults).join(", "));
     }
-    summary.extend(
-        tally
-            .early_expiry_notices
-            .iter()
-            .map(|one| format!("; {one}")),
-    );
+    for notice in &tally.early_expiry_notices {
+        summary += &format!("; {notice}");
+    }
+
     let unconfirmed = tally
         .unconfirmed
         .iter()
@@ -470,6 +478,7 @@ fn summarize(tally: &CaseResults) -> String {
     for (injections, result) in unconfirmed.chain(not_fired) {
         summary += &format!("; {result}: {}", describe(injections));
     }
+
     summary += &tally.coverage.qualification();
     if tally.has_only_given_up() {
         summary += "; the test's body never ran to its end under a fault";

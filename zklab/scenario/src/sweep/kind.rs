@@ -197,6 +197,7 @@ impl FromStr for RequestKind {
                 .map_or_else(|| TARGETABLE_OPERATIONS.join(", "), Into::into);
             return Err(format!("unknown operation {op:?}; use {known}"));
         }
+
         let (path, flags) = split_flags(rest);
         let mode = CREATE_MODE_FLAGS.iter().find(|(_, known)| *known == flags);
         let is_valid = match op {
@@ -211,6 +212,7 @@ impl FromStr for RequestKind {
                  setData /a (versioned), getData /a (watch)"
             ));
         }
+
         Ok(Self {
             op: op.to_owned(),
             path: path.to_owned(),

@@ -142,6 +142,7 @@ impl SweepConfig {
             let mut runner = SweepRunner::new(self, self.budget.unwrap_or(DEFAULT_BUDGET))?;
             let cpu_before = children_cpu_s();
             let baseline = runner.run_alone(Vec::new()).await?;
+
             let mut tally = CaseResults::default();
             if baseline.end != CommandEnd::Cancelled && !self.policy.has_failed(&baseline) {
                 let idle_jobs = self.default_jobs(&baseline, children_cpu_s() - cpu_before);
@@ -153,6 +154,7 @@ impl SweepConfig {
                 if self.budget.is_none() && self.jobs.is_none() {
                     runner.deadline += DEFAULT_BUDGET.mul_f64(idle_jobs as f64 / jobs as f64 - 1.0);
                 }
+
                 tally = runner.run_cases(&baseline, jobs, report).await?;
                 if tally.failure_without_fault.is_some()
                     && jobs > 1
@@ -162,6 +164,7 @@ impl SweepConfig {
                     tally = runner.run_cases(&baseline, 1, report).await?;
                 }
             }
+
             OutcomeWriter::new(self, runner.observations).of_sweep(&baseline, tally)
         })
     }
@@ -283,11 +286,13 @@ impl<'s> SweepRunner<'s> {
             estimate: queue.estimate(baseline, jobs),
             time_left: self.deadline.saturating_duration_since(Instant::now()),
         });
+
         let given = sweep.template.command.within;
         let derived = case_time_limit(baseline);
         self.observations.case_time_limit = given.unwrap_or(derived);
         self.cancel
             .send_replace(self.is_interrupted_or_out_of_time());
+
         let mut error = None;
         loop {
             while self.running.len() < jobs
@@ -297,12 +302,14 @@ impl<'s> SweepRunner<'s> {
                 let limit = given.unwrap_or(derived * job.time_limit_factor());
                 self.start(job, limit);
             }
+
             let Some((job, run)) = self.join_next().await else {
                 return error.map_or_else(|| Ok(queue.finish()), Err);
             };
             match run {
                 Ok(run) => {
-                    let (injections, end) = (job.injections.clone(), run.result.end.clone());
+                    let injections = job.injections.clone();
+                    let end = run.result.end.clone();
                     queue.on_result(job, Box::new(run));
                     report(SweepProgress::RunEnded {
                         injections: &injections,
@@ -316,6 +323,7 @@ impl<'s> SweepRunner<'s> {
                 Err(_) if self.observations.is_interrupted => queue.abandon(job),
                 Err(failure) => error = error.or(Some(failure)),
             }
+
             let is_decided = sweep.is_fail_fast && queue.has_confirmed_failure();
             if error.is_some() || is_decided || queue.tally.failure_without_fault.is_some() {
                 self.cancel.send_replace(true);

@@ -271,6 +271,7 @@ impl<'s> OutcomeWriter<'s> {
             not_run: texts(&tally.not_run),
             ..CasesByResult::default()
         };
+
         if self.sweep.policy.has_failed(baseline) {
             cases.without_fault = Some(self.save(&[], baseline)?);
             let subject = match baseline.failed_verification() {
@@ -285,10 +286,13 @@ impl<'s> OutcomeWriter<'s> {
             // The faults may not be the cause of these failures.
             tally.unconfirmed.append(&mut tally.confirmed);
         }
-        let (passed, is_unchecked) = (tally.describe_passed(), tally.has_only_given_up());
+
+        let passed = tally.describe_passed();
+        let is_unchecked = tally.has_only_given_up();
         cases.findings = self.save_all(tally.confirmed)?;
         cases.unconfirmed = self.save_all(tally.unconfirmed)?;
         cases.gave_up = self.save_all(tally.gave_up)?;
+
         let (verdict, message) = self.verdict(&cases, baseline, passed);
         let mut outcome = self.finish(verdict, message, cases, baseline);
         outcome.notices.extend(tally.early_expiry_notices);
@@ -306,7 +310,8 @@ impl<'s> OutcomeWriter<'s> {
         run: &CaseRun,
     ) -> Result<SweepOutcome, LabError> {
         let policy = &self.sweep.policy;
-        let (mut fired, mut cases) = (Vec::new(), CasesByResult::default());
+        let mut fired = Vec::new();
+        let mut cases = CasesByResult::default();
         for (injection, has_fired) in injections.iter().zip(&run.effects.fired) {
             if *has_fired {
                 fired.push(injection.clone());
@@ -316,6 +321,7 @@ impl<'s> OutcomeWriter<'s> {
         }
         cases.planned = 1;
         cases.kinds = Vec::from_iter(plan::kinds(&run.trace).iter().map(ToString::to_string));
+
         let (verdict, message) = if !run.result.ok
             && !fired.is_empty()
             && policy.is_allowed(run)
@@ -384,6 +390,7 @@ impl<'s> OutcomeWriter<'s> {
                 "--faults, --waive, --only and --ignore leave no case; the command sent: {kinds}"
             ));
         }
+
         let not_run = match (self.seen.is_out_of_time, self.seen.is_interrupted) {
             (true, false) => "not run because the time ran out (raise --budget)",
             _ => "not run",
@@ -403,6 +410,7 @@ impl<'s> OutcomeWriter<'s> {
             message.push_str(&format!(", {count} {what}"));
         }
         message.push_str(&cases.coverage.qualification());
+
         if cases.without_fault.is_some() {
             inconclusive(&format!(
                 "the command sometimes fails without any fault; {message}"
@@ -436,6 +444,7 @@ impl<'s> OutcomeWriter<'s> {
             (true, true) => (Verdict::Interrupted, format!("interrupted; {message}")),
             (true, false) => (Verdict::Interrupted, "interrupted".to_owned()),
         };
+
         cases.runs = self.seen.runs;
         let mut notices = run_limitation_notices(&first.trace);
         notices.extend(cases.coverage.notices());
@@ -450,6 +459,7 @@ impl<'s> OutcomeWriter<'s> {
                 warning: warning.clone(),
                 repro: self.repro(injections, false),
             });
+
         SweepOutcome {
             v: 1,
             cmd: "test",
@@ -499,8 +509,13 @@ impl<'s> OutcomeWriter<'s> {
 
     /// Describes a failure that has no run directory.
     fn describe(&self, injections: &[Injection], run: &CaseRun) -> FailedRun {
-        let faults = Vec::from_iter(injections.iter().map(|one| one.fault.json_name()));
-        let kind = injections.last().map(|one| &one.kind);
+        let faults = Vec::from_iter(
+            injections
+                .iter()
+                .map(|injection| injection.fault.json_name()),
+        );
+        let kind = injections.last().map(|injection| &injection.kind);
+
         let mut cause = run.cause.clone();
         let message = if injections.is_empty() {
             let found = FailureCause::of(run, &UsualOutput::default(), &FailurePolicy::default());
@@ -509,6 +524,7 @@ impl<'s> OutcomeWriter<'s> {
         } else {
             format!("fails when {}", describe(injections))
         };
+
         let failed_verification = run.failed_verification().cloned();
         let has_only_warning = run.result.ok && failed_verification.is_none();
         FailedRun {
@@ -564,9 +580,14 @@ impl<'s> OutcomeWriter<'s> {
             finding.end.clone(),
             is_ok,
         )];
-        expects.extend(run.verification.iter().map(|one| {
-            ExpectationResult::for_program(Some(VERIFICATION.to_owned()), one.end.clone(), one.ok)
+        expects.extend(run.verification.iter().map(|result| {
+            ExpectationResult::for_program(
+                Some(VERIFICATION.to_owned()),
+                result.end.clone(),
+                result.ok,
+            )
         }));
+
         RunRecord {
             name: format!("The command {}", finding.message.replace('`', "")),
             file: SWEEP_FILE_PLACEHOLDER.to_owned(),

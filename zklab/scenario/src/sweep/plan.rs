@@ -88,12 +88,14 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
     let mut notified = HashSet::new();
     let mut ephemerals = Ephemerals::default();
     let mut last_guarded_writes = HashMap::new();
+
     let records = trace.iter().zip(RequestKind::of_each(trace));
     for (index, (record, kind)) in records.enumerate() {
         if is_guarded_write(record, &ephemerals) {
             last_guarded_writes.insert(record.session, index);
         }
         ephemerals.observe(record);
+
         if let Some(kind) = kind {
             let at = *positions.entry(kind.clone()).or_insert_with(|| {
                 found.push((kind, Vec::new()));
@@ -123,9 +125,10 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
             occurrence.owns_ephemeral = ephemerals.owned_by(record.session).next().is_some();
         }
     }
-    for one in found.iter_mut().flat_map(|(_, all)| all) {
-        let last = last_guarded_writes.get(&one.session);
-        one.precedes_guarded_write = last.is_some_and(|index| *index > one.index);
+
+    for occurrence in found.iter_mut().flat_map(|(_, all)| all) {
+        let last = last_guarded_writes.get(&occurrence.session);
+        occurrence.precedes_guarded_write = last.is_some_and(|index| *index > occurrence.index);
     }
     found
 }
@@ -229,8 +232,9 @@ fn targets<'o>(
 ) -> Vec<&'o Occurrence> {
     // Only fencing protects against a pause, and only a write to ZooKeeper can be fenced here.
     let needs_write = fault == RequestFault::PauseClient && filter.faults.is_empty();
-    let targets = all.iter().filter(|one| {
-        one.is_worth_injecting(fault, &kind.op) && (one.precedes_guarded_write || !needs_write)
+    let targets = all.iter().filter(|request| {
+        request.is_worth_injecting(fault, &kind.op)
+            && (request.precedes_guarded_write || !needs_write)
     });
     let Some(first) = targets
         .clone()
@@ -239,16 +243,22 @@ fn targets<'o>(
     else {
         return Vec::new();
     };
+
     let mut chosen: Vec<&Occurrence> = targets.clone().take(filter.targets_per_kind).collect();
     // An outage hits all sessions at once.
     if (first.sets_watch || first.creates_ephemeral) && fault != RequestFault::Outage {
-        chosen.extend(targets.clone().find(|one| one.session != first.session));
+        chosen.extend(
+            targets
+                .clone()
+                .find(|request| request.session != first.session),
+        );
     }
     if first.sets_watch && fault == RequestFault::DropRequest {
-        chosen.extend(targets.clone().find(|one| one.follows_event));
+        chosen.extend(targets.clone().find(|request| request.follows_event));
     }
-    chosen.sort_by_key(|one| one.index);
-    chosen.dedup_by_key(|one| one.index);
+
+    chosen.sort_by_key(|request| request.index);
+    chosen.dedup_by_key(|request| request.index);
     chosen
 }
 
@@ -261,16 +271,16 @@ fn stateless_expiry_targets<'k>(
 ) -> Vec<(&'k RequestKind, &'k Occurrence)> {
     let all = kinds
         .iter()
-        .flat_map(|(kind, all)| all.iter().map(move |one| (kind, one)));
+        .flat_map(|(kind, all)| all.iter().map(move |request| (kind, request)));
     let mut all = Vec::from_iter(all);
-    all.sort_by_key(|(_, one)| one.index);
+    all.sort_by_key(|(_, request)| request.index);
     let mut lasts: HashMap<_, _> = all
         .iter()
-        .map(|(_, one)| (one.session, one.index))
+        .map(|(_, request)| (request.session, request.index))
         .collect();
     all.retain(|(kind, _)| filter.allows(RequestFault::Expire, kind));
     let first = all.first().copied();
-    all.retain(|(_, one)| lasts.remove(&one.session) > Some(one.index));
+    all.retain(|(_, request)| lasts.remove(&request.session) > Some(request.index));
     all.truncate(2);
     if all.is_empty() {
         Vec::from_iter(first)
@@ -289,45 +299,51 @@ pub(super) fn cases_from_baseline(
     for (kind, all) in &kinds {
         for fault in RequestFault::ALL {
             let ranked = targets(fault, kind, all, filter).into_iter().enumerate();
-            chosen.extend(ranked.map(|(rank, one)| (rank, fault, kind, one)));
+            chosen.extend(ranked.map(|(rank, request)| (rank, fault, kind, request)));
         }
     }
-    let has_case =
-        |chosen: &[(_, RequestFault, _, _)], fault| chosen.iter().any(|one| one.1 == fault);
+
+    let has_case = |chosen: &[(_, RequestFault, _, _)], fault| {
+        chosen.iter().any(|(_, other, ..)| *other == fault)
+    };
     if !has_case(&chosen, RequestFault::Expire) {
         let targets = stateless_expiry_targets(&kinds, filter).into_iter();
-        chosen.extend(targets.map(|(kind, one)| (0, RequestFault::Expire, kind, one)));
+        chosen.extend(targets.map(|(kind, request)| (0, RequestFault::Expire, kind, request)));
     }
+
     // An application without ephemeral znodes meets one outage, when it has set its watches.
     if !has_case(&chosen, RequestFault::Outage) {
         let firsts = kinds.iter().map(|(kind, all)| (kind, &all[0]));
         let mut firsts = firsts.filter(|(kind, _)| filter.allows(RequestFault::Outage, kind));
-        let last = firsts
-            .rfind(|(_, one)| one.sets_watch || filter.faults.contains(&RequestFault::Outage));
-        chosen.extend(last.map(|(kind, one)| (0, RequestFault::Outage, kind, one)));
+        let last = firsts.rfind(|(_, request)| {
+            request.sets_watch || filter.faults.contains(&RequestFault::Outage)
+        });
+        chosen.extend(last.map(|(kind, request)| (0, RequestFault::Outage, kind, request)));
     }
+
     chosen.sort_by_key(|(rank, fault, kind, _)| {
         (*rank, *fault, kind.mode.as_deref() == Some("persistent"))
     });
-    let (all, targeted) = (
-        kinds.iter().flat_map(|(_, all)| all),
-        chosen.iter().map(|one| one.3),
-    );
+
+    let all = kinds.iter().flat_map(|(_, all)| all);
+    let targeted = chosen.iter().map(|(.., request)| *request);
     let untried = RequestFault::ALL
         .into_iter()
         .filter(|fault| !has_case(&chosen, *fault) && !filter.waived.contains(fault));
     let coverage = Coverage {
         requests: all.clone().count(),
-        targeted_requests: HashSet::<_>::from_iter(targeted.clone().map(|one| one.index)).len(),
-        sessions: HashSet::<_>::from_iter(all.map(|one| one.session)).len(),
-        targeted_sessions: HashSet::<_>::from_iter(targeted.map(|one| one.session)).len(),
+        targeted_requests: HashSet::<_>::from_iter(targeted.clone().map(|request| request.index))
+            .len(),
+        sessions: HashSet::<_>::from_iter(all.map(|request| request.session)).len(),
+        targeted_sessions: HashSet::<_>::from_iter(targeted.map(|request| request.session)).len(),
         depth: kinds.iter().map(|(_, all)| all.len()).max().unwrap_or(0),
         waived_faults: filter.waived.iter().map(|fault| fault.name()).collect(),
         untried_faults: untried.map(RequestFault::name).collect(),
     };
-    let cases = chosen
-        .iter()
-        .map(|(_, fault, kind, one)| injection_for_request(baseline, one.index, *fault, kind));
+
+    let cases = chosen.iter().map(|(_, fault, kind, request)| {
+        injection_for_request(baseline, request.index, *fault, kind)
+    });
     (cases.collect(), coverage)
 }
 
@@ -366,6 +382,7 @@ pub(super) fn retarget_missed_injection(
             ..missed.clone()
         };
     }
+
     let new = kinds(trace)
         .into_iter()
         .filter(|kind| !known.contains(kind));

@@ -188,6 +188,7 @@ impl CaseQueue {
         if run.end == CommandEnd::Cancelled {
             return self.abandon(job);
         }
+
         let has_failed = self.policy.has_failed(&run);
         if has_failed {
             run.cause = FailureCause::of(&run, &self.usual_output, &self.policy);
@@ -200,13 +201,17 @@ impl CaseQueue {
             self.tally.pending_control_runs -= 1;
             return;
         }
+
         job.attempts += 1;
         if let Some(absence) = job.shorter_absence(&run, has_failed) {
             job.set_absence(Some(absence));
             return self.jobs.push_front(job);
         }
+
         // A client may only have needed more time to stop before its session expired.
-        let was_hurried = job.expiries().any(|one| one.absence != Some(SHORT_ABSENCE));
+        let was_hurried = job
+            .expiries()
+            .any(|expiry| expiry.absence != Some(SHORT_ABSENCE));
         // Giving up neither confirms nor refutes misbehavior.
         let is_undecided = self.policy.is_allowed(&run)
             && (job.failure_to_reproduce.as_ref())
@@ -214,6 +219,7 @@ impl CaseQueue {
         if has_failed && !is_undecided {
             return self.on_failure(job, run);
         }
+
         let has_fired = !run.effects.fired.contains(&false);
         // A repetition has a longer time limit. If it needed that time, the command is only slow.
         let was_slow = job.failure_to_reproduce.as_ref().is_some_and(|first| {

@@ -195,13 +195,14 @@ impl TreeEditor {
     ) -> Result<(), SessionError> {
         for (path, znode) in &saved.0 {
             let Some(found) = current.0.get(path) else {
-                let children = saved.0.keys().filter(|it| parent(it) == Some(path));
+                let children = saved.0.keys().filter(|child| parent(child) == Some(path));
                 let deleted = usize::try_from(znode.sequence).unwrap_or(0);
                 let deleted = deleted.saturating_sub(children.take(deleted).count());
                 let created = self.create(path, znode, containers.contains(path), deleted);
                 unless_raced(created.await)?;
                 continue;
             };
+
             if found.data != znode.data {
                 unless_raced(set_data(&mut self.session, path, znode).await)?;
             }
@@ -241,9 +242,11 @@ impl TreeEditor {
                 session => create(&mut session?, path, znode, EPHEMERAL_FLAG).await?,
             }
         }
+
         for _ in 0..znode.version {
             set_data(&mut self.session, path, znode).await?;
         }
+
         let filler = format!("{path}/{FILLER_NAME}");
         for _ in 0..deleted {
             create(&mut self.session, &filler, znode, 0).await?;

@@ -38,7 +38,7 @@ impl RecoveryCoverage {
     /// Counts the recoveries since `begin_us`.
     pub(crate) fn of_run(events: &[LabEvent], begin_us: u64) -> Self {
         let mut coverage = Self::default();
-        let mut nodes = BTreeSet::from_iter(events.iter().filter_map(|event| event.node));
+        let mut voters = BTreeSet::from_iter(events.iter().filter_map(|event| event.node));
         for event in events {
             if let (
                 LabEventKind::NodeServing {
@@ -48,26 +48,28 @@ impl RecoveryCoverage {
                 Some(observer),
             ) = (&event.kind, event.node)
             {
-                nodes.remove(&observer);
+                voters.remove(&observer);
             }
         }
+
         let has_packets = events
             .iter()
             .any(|event| matches!(event.kind, LabEventKind::WireMessage(_)));
+
         let mut down = BTreeSet::new();
         for (at, event) in events.iter().enumerate() {
             match &event.kind {
                 _ if event.t_us < begin_us => {}
                 LabEventKind::EpochBumped { .. } => coverage.elections += 1,
                 LabEventKind::NodeExited { .. }
-                    if event.node.is_some_and(|id| nodes.contains(&id)) =>
+                    if event.node.is_some_and(|id| voters.contains(&id)) =>
                 {
                     down.insert(event.node);
                 }
                 LabEventKind::NodeSpawned { .. } => {
-                    let was_majority = down.len() * 2 > nodes.len();
+                    let was_majority = down.len() * 2 > voters.len();
                     down.remove(&event.node);
-                    let is_over = was_majority && down.len() * 2 <= nodes.len();
+                    let is_over = was_majority && down.len() * 2 <= voters.len();
                     coverage.majority_restarts += u64::from(is_over);
                 }
                 LabEventKind::FaultOn(fault) => {
@@ -126,6 +128,7 @@ impl RecoveryCoverage {
             Self::SYNCS.len() * Self::STEPS.len(),
             counts.join(", ")
         )];
+
         let missing = Self::SYNCS.into_iter().filter_map(|sync| {
             let mut steps = Self::STEPS.to_vec();
             steps.retain(|step| self.interruptions(sync, step) == 0);
@@ -136,7 +139,9 @@ impl RecoveryCoverage {
             }
         });
         let missing = Vec::from_iter(missing).join("; ");
-        lines.extend((!missing.is_empty()).then(|| format!("not reached: {missing}")));
+        if !missing.is_empty() {
+            lines.push(format!("not reached: {missing}"));
+        }
         lines
     }
 }
@@ -149,12 +154,13 @@ fn name_interruption(
 ) -> Option<String> {
     let sync_of = |learner: NodeId| {
         move |event: &LabEvent| match &event.kind {
-            LabEventKind::WireMessage(one) if one.to == learner => RecoveryCoverage::SYNCS
+            LabEventKind::WireMessage(sent) if sent.to == learner => RecoveryCoverage::SYNCS
                 .into_iter()
-                .find(|sync| *sync == one.msg),
+                .find(|sync| *sync == sent.msg),
             _ => None,
         }
     };
+
     let acks_new_leader = message.zxid.is_some_and(|zxid| Zxid(zxid.0).counter() == 0);
     let (sync, step) = match message.msg.as_str() {
         sync @ ("DIFF" | "TRUNC" | "SNAP") => (sync, "data"),
@@ -185,11 +191,15 @@ fn name_reported_interruption((before, after): (&[LabEvent], &[LabEvent])) -> Op
             _ => None,
         });
     // A leader reports its proposal with the same event.
-    winner.filter(|winner| **winner != learner.to_string())?;
+    if *winner? == learner.to_string() {
+        return None;
+    }
+
     let sync = after.iter().find_map(|event| match &event.kind {
         LabEventKind::Sync { to, mode, .. } if *to == learner.to_string() => Some(mode),
         _ => None,
     });
+
     let mut step = "data";
     for event in after.iter().filter(is_own) {
         match event.kind {

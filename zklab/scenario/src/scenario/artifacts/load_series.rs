@@ -105,10 +105,12 @@ impl LoadSeries {
             notes.push("history.ndjson is missing, so there are no workload charts".to_owned());
             return load;
         };
+
         let mut reader = BufReader::with_capacity(1 << 20, file);
         let mut names = HashMap::new();
         let mut line = Vec::with_capacity(512);
-        let (mut number, mut invalid) = (0_u64, 0_u64);
+        let mut number = 0_u64;
+        let mut invalid = 0_u64;
         loop {
             line.clear();
             match reader.read_until(b'\n', &mut line) {
@@ -119,10 +121,12 @@ impl LoadSeries {
                     break;
                 }
             }
+
             if number == 1 {
                 names = node_names(&line);
                 continue;
             }
+
             match HistoryLine::decode(&line) {
                 Ok(Some(decoded)) => {
                     load.add_line(&decoded, lab_start_us, &names);
@@ -140,6 +144,7 @@ impl LoadSeries {
                 Err(_) => invalid += 1,
             }
         }
+
         if invalid > 0 {
             notes.push(format!("history.ndjson has {invalid} invalid lines"));
         }
@@ -245,6 +250,7 @@ impl LoadSeries {
         let len = usize::try_from(end_us / width_us + 1).unwrap_or(1);
         let mut columns = vec![TimeBucket::default(); len];
         let mut times: Vec<Vec<u64>> = vec![Vec::new(); len];
+
         for point in &self.points {
             let at = usize::try_from(point.at_us / width_us).unwrap_or(usize::MAX);
             let Some(column) = columns.get_mut(at) else {
@@ -259,13 +265,15 @@ impl LoadSeries {
                 times[at].push(point.latency_us);
             }
         }
+
         for (column, times) in columns.iter_mut().zip(&mut times) {
             times.sort_unstable();
             let rank = |percent: usize| {
                 let rank = (times.len() * percent).div_ceil(100);
                 times.get(rank.saturating_sub(1)).copied()
             };
-            (column.p50_us, column.p99_us) = (rank(50), rank(99));
+            column.p50_us = rank(50);
+            column.p99_us = rank(99);
         }
         columns
     }
@@ -302,6 +310,7 @@ impl LoadSeries {
         gaps.retain(|gap| gap.length_us() >= min_us);
         gaps.sort_by_key(|gap| std::cmp::Reverse(gap.length_us()));
         gaps.truncate(max_count);
+
         // The workload measures in the order in which it handles responses, which can differ
         // slightly from time order. Use its value.
         if let Some(longest) = gaps.first_mut()
@@ -309,6 +318,7 @@ impl LoadSeries {
         {
             longest.from_us = longest.to_us.saturating_sub(longest_us);
         }
+
         gaps.sort_by_key(|gap| gap.from_us);
         gaps
     }

@@ -82,7 +82,8 @@ fn record(
     mut copy: Option<File>,
     start_us: u64,
 ) -> VecDeque<OutputLine> {
-    let (mut lines, mut partial) = (VecDeque::new(), Vec::new());
+    let mut lines = VecDeque::new();
+    let mut partial = Vec::new();
     let mut end_line = |partial: &mut Vec<u8>| {
         if lines.len() == LINES_MAX {
             lines.pop_front();
@@ -93,28 +94,37 @@ fn record(
         });
         partial.clear();
     };
-    let (mut buffer, mut drained) = (vec![0; 64 << 10], 0);
+
+    let mut buffer = vec![0; 64 << 10];
+    let mut drained = 0;
     while drained < READ_AFTER_EXIT_BYTES_MAX {
         let mut fds = [input.as_fd(), stop.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         if poll(&mut fds, PollTimeout::NONE) == Err(Errno::EINTR) {
             continue;
         }
         let [has_input, is_stopped] = fds.map(|fd| fd.any() == Some(true));
-        let Some(Ok(count @ 1..)) = has_input.then(|| input.read(&mut buffer)) else {
+        if !has_input {
+            break;
+        }
+
+        let Ok(count @ 1..) = input.read(&mut buffer) else {
             break;
         };
         drained += if is_stopped { count } else { 0 };
+
         for piece in buffer[..count].split_inclusive(|byte| *byte == b'\n') {
             partial.extend(piece.iter().take(LINE_BYTES_MAX - partial.len()));
             if piece.ends_with(b"\n") {
                 end_line(&mut partial);
             }
         }
+
         // Closing the pipe passes the error on to the command.
         if (copy.as_mut()).is_some_and(|copy| copy.write_all(&buffer[..count]).is_err()) {
             break;
         }
     }
+
     if !partial.is_empty() {
         end_line(&mut partial);
     }

@@ -497,31 +497,37 @@ impl RunData {
     pub fn read(dir: &Path) -> Result<Self, LabError> {
         let mut run = read_run(dir)?;
         let mut notes = Vec::new();
+
         let mut events: Vec<RecordedEvent> = read_ndjson(dir, "events.ndjson", &mut notes)
             .into_iter()
             .map(RecordedEvent::from_json)
             .collect();
         events.sort_by_key(|event| event.t_us);
+
         let mut actions: Vec<RecordedAction> = read_ndjson(dir, "schedule.ndjson", &mut notes)
             .iter()
             .map(RecordedAction::from_json)
             .collect();
-        actions.sort_by_key(|deed| deed.t_us);
+        actions.sort_by_key(|action| action.t_us);
+
         let mut samples: Vec<RecordedSample> = read_ndjson(dir, "samples.ndjson", &mut notes)
             .iter()
             .map(RecordedSample::from_json)
             .collect();
         samples.sort_by_key(|sample| sample.t_us);
+
         let (scope, flow, marks) = read_txn_trace(dir);
         let history = dir.join("history.ndjson");
         let mut load =
             LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
         add_writers(&mut load, dir);
         let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
+
         if run.file == SWEEP_FILE_PLACEHOLDER {
             run.load = None;
             notes.clear();
         }
+
         Ok(Self {
             dir: dir.to_owned(),
             run,
@@ -629,14 +635,17 @@ fn read_interrupted_run(dir: &Path) -> RunJson {
         Some((seed.to_owned(), file.trim_end_matches('.').to_owned()))
     });
     let (seed, file) = header_fields.unwrap_or_default();
+
     let plan: toml::Table = scenario.parse().unwrap_or_default();
     let name = plan.get("name").and_then(toml::Value::as_str);
-    let mut first = Vec::new();
+
+    let mut first_line = Vec::new();
     // Without the history's header, times stay on the host's clock.
     if let Ok(file) = File::open(dir.join("history.ndjson")) {
-        let _ = BufReader::new(file).read_until(b'\n', &mut first);
+        let _ = BufReader::new(file).read_until(b'\n', &mut first_line);
     }
-    let header: Value = serde_json::from_slice(&first).unwrap_or_default();
+    let header: Value = serde_json::from_slice(&first_line).unwrap_or_default();
+
     RunJson {
         name: name.unwrap_or_default().to_owned(),
         file,
@@ -730,6 +739,7 @@ fn read_ndjson(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
         notes.push(format!("{name} is missing from the run directory"));
         return Vec::new();
     };
+
     let mut values = Vec::new();
     let mut invalid = 0_u64;
     let mut last_was_invalid = false;
@@ -741,6 +751,7 @@ fn read_ndjson(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
         if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         }
+
         match serde_json::from_slice(&line) {
             Ok(value) => {
                 invalid += u64::from(last_was_invalid);
@@ -753,6 +764,7 @@ fn read_ndjson(dir: &Path, name: &str, notes: &mut Vec<String>) -> Vec<Value> {
             }
         }
     }
+
     if invalid > 0 {
         notes.push(format!(
             "{name} has {invalid} lines that are not valid JSON"

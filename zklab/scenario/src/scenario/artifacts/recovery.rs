@@ -54,13 +54,16 @@ impl Recovery {
         });
         let mut bumps: Vec<_> = bumps.collect();
         bumps.sort_unstable_by_key(|(_, to)| *to);
+
         let sampled = || samples.iter().filter_map(|sample| sample.epoch).max();
         let first_epoch = bumps.first().map(|(from, _)| *from).or_else(sampled);
         let elected = |(_, epoch)| ElectedLeader {
             epoch,
             leader: leader_of_epoch(epoch, events),
         };
-        let took_us = convergence_period(events, samples, begin_us).map(|it| it.end - it.start);
+
+        let took_us =
+            convergence_period(events, samples, begin_us).map(|period| period.end - period.start);
         Self {
             first_epoch: first_epoch.filter(|epoch| *epoch > 0),
             elections: bumps.into_iter().map(elected).collect(),
@@ -135,25 +138,29 @@ pub(crate) fn convergence_period(
         wanted.map(|event| event.t_us).max()
     };
     let healed_us = last(u64::MAX, |kind| matches!(kind, LabEventKind::FaultOff(_)))?;
-    let (before, after) = samples.split_at(samples.partition_point(|one| one.t_us <= healed_us));
+    let (before, after) =
+        samples.split_at(samples.partition_point(|sample| sample.t_us <= healed_us));
     let goal = before.iter().filter_map(|sample| sample.zxid).max();
+
     // Once every server has a newer transaction, further events have another cause.
     let mut rounds = after.chunk_by(|a, b| a.t_us == b.t_us);
     let settled = rounds.find(|round| {
-        let is_ahead = |one: &Sample| one.zxid > goal && one.epoch == round[0].epoch;
+        let is_ahead = |sample: &Sample| sample.zxid > goal && sample.epoch == round[0].epoch;
         round
             .iter()
-            .all(|one| one.state == "serving" && is_ahead(one))
+            .all(|sample| sample.state == "serving" && is_ahead(sample))
     });
     let settled_us = settled.map_or(u64::MAX, |round| round[0].t_us);
     let serving_us = last(settled_us, |kind| {
         matches!(kind, LabEventKind::NodeServing { .. })
     });
+
     // A server behind a slow link keeps serving, so only the samples show when it has caught up.
     let behind = after
         .iter()
-        .rfind(|one| one.t_us < settled_us && one.zxid.is_some() && one.zxid < goal);
-    let caught_up = behind.and_then(|behind| after.iter().find(|one| one.t_us > behind.t_us));
+        .rfind(|sample| sample.t_us < settled_us && sample.zxid.is_some() && sample.zxid < goal);
+    let caught_up = behind.and_then(|behind| after.iter().find(|sample| sample.t_us > behind.t_us));
+
     let end_us = serving_us.max(caught_up.map(|sample| sample.t_us));
     Some(healed_us..end_us.unwrap_or(0).max(healed_us))
 }

@@ -140,6 +140,7 @@ impl WorkflowBuilder<'_> {
         if kind == crate::fault::partition::FIREWALL {
             return Err("Chaos Mesh cannot block only new connections".into());
         }
+
         let links = self.partition_links(kind, rest)?;
         if request.style != PartitionStyle::Drop {
             self.note_difference("packets are dropped regardless of the style");
@@ -147,16 +148,19 @@ impl WorkflowBuilder<'_> {
         if request.clients == ClientScope::Include {
             self.note_difference("clients are not cut off");
         }
+
         let spec = |_| json!({"action": "partition"});
         if kind != "flap" {
             self.add_link_experiments("cut", &links, spec);
             return Ok(());
         }
+
         let end = self.step_end_us.ok_or("a flap needs `for`")?;
         let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS).max(1);
         if (end - self.step_start_us) / 1000 / period_ms > FLAPS_MAX {
             return Err(format!("it flaps more than {FLAPS_MAX} times"));
         }
+
         while self.step_start_us < end {
             let [on, off] =
                 [(); 2].map(|()| partition::draw_flap_delay_ms(period_ms, &mut self.prng) * 1000);
@@ -228,7 +232,8 @@ impl WorkflowBuilder<'_> {
             );
         }
         if let Some(percent) = 100_u64.checked_div(request.fail_every) {
-            let (errno, percent) = (Errno::EIO as i32, percent.max(1));
+            let errno = Errno::EIO as i32;
+            let percent = percent.max(1);
             specs.push(json!({"action": "fault", "methods": ["fsync"], "percent": percent, "errno": errno}));
         }
         if request.full {
@@ -241,6 +246,7 @@ impl WorkflowBuilder<'_> {
         if specs.is_empty() {
             return Err("Chaos Mesh cannot modify files on disk".into());
         }
+
         self.end_healed_experiments("disk", &request.nodes)?;
         for mut spec in specs {
             spec["volumePath"] = self.cluster.volume.as_str().into();

@@ -249,7 +249,9 @@ impl<'a> WorkflowBuilder<'a> {
             .map(|chaos| chaos.until.unwrap_or(chaos.from));
         let last = times.fold(self.plan.duration_us, u64::max);
         let end = last.saturating_add(UNHEALED_FAULT_EXTRA_TICKS * self.plan.tick_us);
-        let (mut templates, mut lines) = (Vec::new(), Vec::new());
+
+        let mut templates = Vec::new();
+        let mut lines = Vec::new();
         for (number, chaos) in (1..).zip(&self.experiments) {
             let [line, wait, fault] =
                 ["line", "wait", chaos.category].map(|word| format!("{word}-{number}"));
@@ -267,6 +269,7 @@ impl<'a> WorkflowBuilder<'a> {
             0,
             json!({"name": "all", "templateType": "Parallel", "children": lines}),
         );
+
         let stem = self
             .plan
             .stem

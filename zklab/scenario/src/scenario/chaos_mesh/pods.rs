@@ -65,10 +65,11 @@ impl WorkflowBuilder<'_> {
             let nodes = nodes.map_err(|failure| failure.cause)?;
             return Ok(nodes.into_iter().map(NodeId::index).collect());
         }
+
         let all = self.all_pods();
         let (voters, observers) = all.split_at(self.plan.nodes.into());
         let (role, index) = selector.split_once('[').unwrap_or((selector, ""));
-        let places = match (role, selector.parse::<NodeId>()) {
+        let pods = match (role, selector.parse::<NodeId>()) {
             (_, Ok(id)) => vec![id.index()],
             _ if !select::is_node_selector(selector) => Vec::new(),
             ("all", _) => all,
@@ -80,6 +81,7 @@ impl WorkflowBuilder<'_> {
                 self.note_difference(&format!(
                     "{leader} is assumed to be the leader when this step runs"
                 ));
+
                 let leader = [leader.index()];
                 let followers = partition::complement(voters, &leader);
                 let first = |count| {
@@ -100,9 +102,10 @@ impl WorkflowBuilder<'_> {
                 }
             }
         };
+
         Ok(match index.trim_end_matches(']').parse::<usize>() {
-            Ok(index) => Vec::from_iter(places.get(index).copied()),
-            Err(_) => places,
+            Ok(index) => Vec::from_iter(pods.get(index).copied()),
+            Err(_) => pods,
         })
     }
 

@@ -19,6 +19,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
     // The end time of each process fault.
     let mut down: Vec<u64> = Vec::new();
     let mut at = scenario.pace.draw_time(prng);
+
     while at < plan.duration_us {
         let model = pick_weighted_fault(&scenario.faults, prng);
         let hold = model.hold.draw_time(prng);
@@ -32,6 +33,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
             "link" => draw_link_action(model, &target, prng),
             _ => action_with_target(model, prng.pick::<String>(&model.do_), &target),
         };
+
         let is_process = model.kind == "process";
         down.retain(|until| *until > at);
         // A skipped fault still draws all its values, so that skipping does not change later
@@ -41,6 +43,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
             if is_process {
                 down.push(at + hold + ASSUMED_RECOVERY_US);
             }
+
             let is_kill = text.starts_with("kill");
             // An action such as a bit flip has no duration.
             let timed = format!("{text} for 1s");
@@ -60,6 +63,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
                 optional: true,
             });
         }
+
         at += scenario.pace.draw_time(prng).max(1);
     }
     steps

@@ -96,9 +96,12 @@ fn without_steps(plan: &Plan, range: std::ops::Range<usize>) -> Plan {
     let mut smaller = plan.clone();
     let removed: Vec<PlannedStep> = smaller.steps.drain(range).collect();
     for step in &mut smaller.steps {
-        if action::healed_step(&step.do_).is_some_and(|id| removed.iter().any(|one| one.id == id)) {
+        if action::healed_step(&step.do_)
+            .is_some_and(|id| removed.iter().any(|other| other.id == id))
+        {
             action::WAIT.clone_into(&mut step.do_);
         }
+
         while let Some(StepTrigger::Step(id, later)) = step.after.clone() {
             let Some(missing) = removed.iter().find(|other| other.id == id) else {
                 break;
@@ -158,6 +161,7 @@ fn shrink_load(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> O
             }
         }
     }
+
     let halves: [fn(&mut Plan); 3] = [
         |plan| plan.duration_us /= 2,
         |plan| plan.clients = (plan.clients / 2).max(1),

@@ -20,6 +20,7 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
         out.push_str(&text);
         out.push('\n');
     };
+
     line(format!(
         "# Resolved with seed {} from {}.",
         plan.seed,
@@ -27,6 +28,7 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
     ));
     line(format!("name = {}", quoted(&plan.name)));
     line(format!("duration = {}", time(plan.duration_us)));
+
     let profile = plan.profile.as_deref();
     let profile = profile.map_or_else(String::new, |word| format!(", profile = {}", quoted(word)));
     line(format!(
@@ -50,13 +52,15 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
             .map(canaries::to_toml)
             .unwrap_or_default(),
     ));
+
     if !plan.steps.is_empty() {
         line("step = [".to_owned());
-        for one in &plan.steps {
-            line(format!("  {},", render_step(one)));
+        for step in &plan.steps {
+            line(format!("  {},", render_step(step)));
         }
         line("]".to_owned());
     }
+
     line(format!("final = {}", render_final(plan)));
     line(format!("expect = {}", render_expectations(&plan.expect)));
     line(format!("check = {}", render_checks(plan)));
@@ -132,6 +136,7 @@ fn render_final(plan: &Plan) -> String {
         FinalHeal::RandomCore => "random core quorum".to_owned(),
         FinalHeal::Core(nodes) => format!("core {}", nodes.join(",")),
     };
+
     let then: Vec<String> = plan
         .then
         .iter()
@@ -151,6 +156,7 @@ fn render_final(plan: &Plan) -> String {
             })
         })
         .collect();
+
     if then.is_empty() {
         format!("{{ heal = {} }}", quoted(&heal))
     } else {
@@ -169,6 +175,7 @@ fn render_expectations(expect: &Expectations) -> String {
             parts.push(format!("{key} = {value}"));
         }
     };
+
     add("no_writes_max", expect.no_writes_max.map(time));
     add("p99_max", expect.p99_max.map(time));
     add("sessions_lost", expect.sessions_lost.map(|n| n.to_string()));
@@ -179,6 +186,7 @@ fn render_expectations(expect: &Expectations) -> String {
         expect.quorum_regained_within.map(time),
     );
     add("ops_min", expect.ops_min.map(|n| n.to_string()));
+
     for (key, limits) in [
         ("no_owner_max", &expect.no_owner_max),
         ("takeover_max", &expect.takeover_max),
@@ -191,6 +199,7 @@ fn render_expectations(expect: &Expectations) -> String {
             (!limits.is_empty()).then(|| render_inline_table(&limits)),
         );
     }
+
     add("apache", expect.apache.as_deref().map(render_expectations));
     render_inline_table(&parts)
 }

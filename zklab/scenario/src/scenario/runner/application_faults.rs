@@ -217,16 +217,16 @@ impl LiveSession {
             // An older connection may close after the session has moved to a new one.
             self.connection.take_if(|number| *number <= record.conn);
         }
-        let (op, path, mode) = (
-            traffic::op(record),
-            traffic::path(record),
-            record.mode.as_deref(),
-        );
+
+        let op = traffic::op(record);
+        let path = traffic::path(record);
+        let mode = record.mode.as_deref();
         let sets_watch = traffic::sets_watch(record) && !path.starts_with("/zookeeper/");
         self.has_watched |= sets_watch;
         if record.kind != TraceKind::Response {
             return;
         }
+
         if record.dropped && traffic::is_ephemeral(mode) {
             let deferral = if traffic::is_sequential(mode) {
                 ORPHAN_LOCK_EXPIRY_DEFERRAL
@@ -242,9 +242,11 @@ impl LiveSession {
             let parent = traffic::parent(&orphan.path);
             orphan.is_replaced = traffic::is_sequential(mode) && traffic::parent(path) == parent;
             if op == "getChildren" && path == parent {
-                (self.orphan, self.stateful_since_us) = (None, Some(record.t_us));
+                self.orphan = None;
+                self.stateful_since_us = Some(record.t_us);
             }
         }
+
         if sets_watch || traffic::is_ephemeral(mode) {
             self.stateful_since_us.get_or_insert(record.t_us);
         }
@@ -311,6 +313,7 @@ impl FaultInjector {
             ephemerals: Ephemerals::default(),
             armed_rule_ids: HashMap::new(),
         };
+
         injector.find_existing_sessions().await;
         injector.arm_drop_response_rules().await;
         injector
@@ -347,17 +350,17 @@ impl FaultInjector {
         faults.sort_by_key(|fault| *fault == ApplicationFault::DropResponse);
         let every_us =
             u64::try_from(self.rotation.max_time_between_faults.as_micros()).unwrap_or(u64::MAX);
+
         let mut turn = 0;
         while !faults.is_empty() {
             if self.connected_apps.is_empty() {
                 self.follow_trace_for(self.rotation.max_time_between_faults, true)
                     .await;
-                turn = if self.connected_apps.is_empty() {
-                    turn
-                } else {
-                    0
-                };
+                if !self.connected_apps.is_empty() {
+                    turn = 0;
+                }
             }
+
             // The first round is faster, so that a short test meets every fault.
             let longest_us = if turn < faults.len() {
                 every_us / 3
@@ -368,6 +371,7 @@ impl FaultInjector {
             if !self.follow_trace_for(gap, false).await {
                 break;
             }
+
             if *self.is_completing.borrow() {
                 self.complete_round().await;
                 break;
@@ -375,12 +379,14 @@ impl FaultInjector {
             self.inject_if_due(faults[turn % faults.len()]).await;
             turn += 1;
         }
+
         let absences = self.pending_expiries.iter().map(|expiry| &expiry.rule);
         for id in self.armed_rule_ids.values().chain(absences) {
             // The rule may have fired meanwhile, and is then already gone.
             let action = format!("heal {id}");
             let _ = call_step(&self.executor.lab, &action, &StepOptions::default()).await;
         }
+
         // This request flushes the trace.
         let rules = Request::Fault(Fault::Client(ClientRequest::Rules));
         let _ = self.executor.lab.call::<Value>(rules).await;
@@ -444,7 +450,8 @@ impl FaultInjector {
         self.armed_rule_ids
             .retain(|_, id| Some(&*id) != record.rule.as_ref());
         if self.armed_rule_ids.len() < armed {
-            let (lab, origin_us) = (&self.executor.lab, self.trace_origin_us());
+            let lab = &self.executor.lab;
+            let origin_us = self.trace_origin_us();
             let action = format!(
                 "{DROP_RESPONSE} {} {}",
                 traffic::op(record),
@@ -459,10 +466,12 @@ impl FaultInjector {
                 Ok(()),
             );
         }
+
         let Some(id) = record.session.filter(|_| is_from_application(record)) else {
             return;
         };
         self.ephemerals.observe(record);
+
         if completes_handshake(record) {
             self.connected_apps.insert(record.app.clone());
             let session = self.sessions.entry(id).or_insert(LiveSession {
@@ -504,9 +513,10 @@ impl FaultInjector {
             let connected = self
                 .sessions
                 .values()
-                .filter(|one| one.connection.is_some());
-            (self.reached).extend(connected.map(|one| (one.app.clone(), fault)));
+                .filter(|session| session.connection.is_some());
+            (self.reached).extend(connected.map(|session| (session.app.clone(), fault)));
         }
+
         match fault {
             ApplicationFault::DropResponse => self.arm_drop_response_rules().await,
             ApplicationFault::Expire => {
@@ -577,6 +587,7 @@ impl FaultInjector {
         if !self.rotation.faults.contains(&name) {
             return;
         }
+
         for app in self.apps.clone() {
             for (group, (ops, mode)) in LOST_RESPONSE_WRITE_GROUPS.into_iter().enumerate() {
                 // The first writes of the last group usually only set the test up.
@@ -586,6 +597,7 @@ impl FaultInjector {
                 if self.armed_rule_ids.contains_key(&key) {
                     continue;
                 }
+
                 let rule = ClientFault {
                     ops: ops.iter().map(ToString::to_string).collect(),
                     mode: mode.map(str::to_owned),

@@ -37,6 +37,7 @@ pub(super) fn save_logs_and_record_crashes(
         fs::create_dir_all(&dir).doing(|| format!("cannot create {}", dir.display()))?;
         // Ignore the error: an application that was never started has no log.
         let _ = fs::copy(&app.log, dir.join(format!("{}.log", app.name)));
+
         let Some((end, period)) = first_crash(&app.name, events).filter(|_| !app.restarts) else {
             continue;
         };
@@ -90,9 +91,11 @@ fn restart_notes(plan: &Plan, info: &LabInfo, events: &[LabEvent]) -> Vec<String
             "lab.restart_apps was not applied; start the lab with --restart-apps".to_owned(),
         ];
     }
+
     let restarted = info.apps.iter().filter(|app| app.restarts);
     let notes = restarted.filter_map(|app| {
-        let (mut exits, mut restarts) = (Vec::new(), 0);
+        let mut exits = Vec::new();
+        let mut restarts = 0;
         for event in events {
             match event.kind {
                 LabEventKind::AppEnded {
@@ -107,6 +110,7 @@ fn restart_notes(plan: &Plan, info: &LabInfo, events: &[LabEvent]) -> Vec<String
                 _ => {}
             }
         }
+
         Some(format!(
             "{} exited on its own {} (last: {}), and was restarted {}",
             app.name,

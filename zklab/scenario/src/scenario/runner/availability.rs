@@ -45,6 +45,7 @@ pub(super) async fn measure(
         return Ok(());
     };
     let results = canaries.finish().await;
+
     let start_us = executor.lab.start_us;
     let faulty_since_us = faulty_since_us(executor, convergence);
     let heal_us = convergence
@@ -54,6 +55,7 @@ pub(super) async fn measure(
         availability::FILE,
         &summarize(&results, &faulty_since_us, heal_us),
     )?;
+
     let burst = executor
         .plan
         .canaries
@@ -86,7 +88,11 @@ fn faulty_since_us(executor: &Executor, convergence: &Convergence) -> BTreeMap<N
             matches!(fault.what, FaultKind::Pause | FaultKind::Partition)
                 && ended.contains(&&fault.id)
         };
-        for event in events.iter().filter(|it| it.t_us >= executor.begin_us) {
+
+        for event in events
+            .iter()
+            .filter(|event| event.t_us >= executor.begin_us)
+        {
             if let LabEventKind::FaultOn(fault) = &event.kind
                 && !is_transient(fault)
             {
@@ -133,6 +139,7 @@ fn summarize(
     times_us.sort_unstable();
     let gaps = times_us.windows(2).map(|pair| (pair[1] - pair[0], pair[0]));
     let (gap_us, gap_begin_us) = gaps.max().unwrap_or_default();
+
     let is_from_healthy = |lost: &Disconnect| {
         let since_us = faulty_since_us.get(&lost.node);
         since_us.is_none_or(|since_us| lost.at_us + FAULT_EVENT_LAG_US < *since_us)
@@ -142,6 +149,7 @@ fn summarize(
     let disconnected = logs
         .iter()
         .filter(|log| log.disconnects.iter().any(is_from_healthy));
+
     Availability {
         clients: logs.len(),
         longest_gap_ms: ms(gap_us),

@@ -41,10 +41,12 @@ impl Executor {
     pub(crate) async fn converge(self: &Arc<Self>) -> Convergence {
         self.await_limited_takeovers().await;
         self.decide_outage().await;
+
         let mut result = Convergence {
             begin_us: Some(self.lab.timeline_now_us()),
             ..Convergence::default()
         };
+
         // The workload's final read then checks what the servers have loaded.
         let reloads = self.plan.then.contains(&FinalCondition::Reload);
         let _delay = reloads.then(|| self.load.delay_final_read());
@@ -55,6 +57,7 @@ impl Executor {
             }
             _ => self.recover(&mut result).await,
         }
+
         // The final conditions may pause the applications.
         self.record_owners(result.begin_us.unwrap_or(0)).await;
         for condition in self.plan.then.clone() {
@@ -119,6 +122,7 @@ impl Executor {
         if result.trees == TreeComparison::Unknown {
             result.trees = self.compare_trees(None).await;
         }
+
         let is_own = self.lab.existing.is_none() && self.lab.cluster.is_none();
         // A restart could repair a server, and so hide what went wrong.
         let has_failed = result.is_unrecovered()
@@ -128,6 +132,7 @@ impl Executor {
         if has_failed || !is_own {
             return;
         }
+
         result.reload_us = Some(self.lab.timeline_now_us());
         let restart = Fault::Restart {
             nodes: vec!["all".to_owned()],
@@ -137,6 +142,7 @@ impl Executor {
         };
         self.run_final_action("restart all hard", Request::Fault(restart))
             .await;
+
         let took = self.wait_converged(None, self.converge_timeout()).await;
         result.time_to_converge_us = took.and(result.time_to_converge_us);
         self.probe_converged_servers(result).await;
@@ -307,6 +313,7 @@ impl Executor {
             {
                 *zxid = HexZxid::default();
             }
+
             let status = tokio::select! {
                 status = self.lab.status() => status,
                 () = self.await_sessions_after_late_status(only) => {
@@ -319,6 +326,7 @@ impl Executor {
                 self.sample(&status);
                 return Some(self.lab.timeline_now_us() - begin);
             }
+
             if self.has_timed_out(begin, timeout) {
                 return None;
             }
@@ -378,8 +386,11 @@ impl Executor {
         timeout: Duration,
     ) -> (TreeComparison, Option<u64>) {
         self.load.stop();
-        let (begin, begin_us) = (Instant::now(), self.lab.timeline_now_us());
-        let (mut level_after_us, mut failure) = (None, TreeComparison::Unknown);
+
+        let begin = Instant::now();
+        let begin_us = self.lab.timeline_now_us();
+        let mut level_after_us = None;
+        let mut failure = TreeComparison::Unknown;
         loop {
             // The time that the servers take to respond does not count against them.
             let elapsed_us = self.lab.timeline_now_us() - begin_us;
@@ -390,8 +401,9 @@ impl Executor {
                 let is_level = status
                     .nodes
                     .windows(2)
-                    .all(|two| two[0].zxid == two[1].zxid);
+                    .all(|pair| pair[0].zxid == pair[1].zxid);
                 level_after_us = level_after_us.or((is_complete && is_level).then_some(elapsed_us));
+
                 match self.compare(&status).await {
                     Some(TreeComparison::Equal(..)) if !is_complete => {}
                     Some(error @ TreeComparison::Unreadable(_)) => failure = error,
@@ -410,6 +422,7 @@ impl Executor {
                     None => {}
                 }
             }
+
             let has_timed_out = match level_after_us {
                 Some(us) => self.has_timed_out(begin_us + us, timeout.max(TREE_COMPARE_TIMEOUT)),
                 None => self.has_timed_out(begin_us, timeout),

@@ -94,23 +94,26 @@ impl StepSummary {
     pub(crate) fn from_response(parsed: &ParsedStep, response: &Value) -> Self {
         let summary = match &parsed.request {
             Fault::Add(_) => {
-                MemberReport::deserialize(response).map(|r| Self::of_member(&r, false))
+                MemberReport::deserialize(response).map(|report| Self::of_member(&report, false))
             }
             Fault::Rm { .. } => {
-                MemberReport::deserialize(response).map(|r| Self::of_member(&r, true))
+                MemberReport::deserialize(response).map(|report| Self::of_member(&report, true))
             }
             Fault::Network(NetworkRequest::Heal { .. }) => {
                 HealReport::deserialize(response).map(|report| Self::healed(&report.healed))
             }
-            Fault::Network(_) => FaultReport::deserialize(response).map(|r| Self::of_links(&r)),
+            Fault::Network(_) => {
+                FaultReport::deserialize(response).map(|report| Self::of_links(&report))
+            }
             Fault::Withhold(_) => DropOrHoldReport::deserialize(response).map(Self::of_rule),
             Fault::Client(request) => {
                 RuleStatus::deserialize(response).map(|rule| Self::of_client_rule(request, rule))
             }
-            _ => ActionReport::deserialize(response).map(|r| Self::of_action(parsed, &r)),
+            _ => ActionReport::deserialize(response).map(|report| Self::of_action(parsed, &report)),
         };
         let mut summary =
             summary.unwrap_or_else(|_| Self::new("done".to_owned(), ObservedEffect::Certain));
+
         let has_effect = !matches!(summary.effect, ObservedEffect::None(_));
         if has_wait(&parsed.request) && response["exit"] == "missed" && has_effect {
             summary.effect =
@@ -192,11 +195,13 @@ impl StepSummary {
             .iter()
             .map(|act| format!("{} {}", act.name, act.text));
         let texts: Vec<String> = of_nodes.chain(of_apps).collect();
+
         let ids: Vec<NodeId> = report.nodes.iter().map(|act| act.id).collect();
         let names = ids.iter().map(NodeId::to_string);
         let names = names
             .chain(report.apps.iter().map(|act| act.name.clone()))
             .collect();
+
         let if_running = |ids| match report.nodes.iter().find_map(|act| act.pid) {
             Some(_) => ObservedEffect::Certain,
             None => ObservedEffect::IfStarted(ids, parsed.lasts_us),
@@ -214,6 +219,7 @@ impl StepSummary {
             Fault::Clock(clock) if !clock.reset => if_running(ids),
             _ => ObservedEffect::Certain,
         };
+
         Self {
             nodes: names,
             ..Self::new(texts.join(", "), effect)
@@ -380,6 +386,7 @@ pub(crate) fn find_ineffective_steps(
                 continue;
             }
         };
+
         reasons
             .entry(line.step.clone())
             .or_insert_with(|| Some(format!("had no effect: {reason}")));
@@ -389,12 +396,14 @@ pub(crate) fn find_ineffective_steps(
             line.text = format!("no effect: {reason}");
         }
     }
+
     let mut random = attempts
         .iter()
         .filter(|attempt| attempt.is_random)
         .peekable();
     found.all_random_faults_missed =
-        random.peek().is_some() && random.all(|one| !schedule[one.schedule_index].ok);
+        random.peek().is_some() && random.all(|attempt| !schedule[attempt.schedule_index].ok);
+
     let required = steps
         .iter()
         .filter(|step| !step.optional)
@@ -405,6 +414,7 @@ pub(crate) fn find_ineffective_steps(
             Some(format!("step {} ({}) {reason}", step.id, step.text()))
         });
     found.required_step_descriptions = required.collect();
+
     if found.required_step_descriptions.len() > LISTED_MAX {
         let more = found.required_step_descriptions.split_off(LISTED_MAX).len();
         found

@@ -197,12 +197,15 @@ impl Executor {
             step_completion_times: steps.iter().map(channel).collect(),
             begin_us: self.lab.timeline_now_us(),
         });
+
         let mut tasks = JoinSet::new();
         for step in steps {
-            let (executor, round) = (Arc::clone(self), Arc::clone(&round));
+            let executor = Arc::clone(self);
+            let round = Arc::clone(&round);
             tasks.spawn(async move { executor.run_step(&round, step).await });
         }
         let _ = tasks.join_all().await;
+
         let end_us = round.begin_us + self.plan.duration_us;
         let end_us = end_us.max(self.records().last_heal_us);
         let end = async {
@@ -292,6 +295,7 @@ impl Executor {
             () = self.stopped() => return,
             waited = due => waited,
         };
+
         let (mut line, effect) = match waited {
             Ok(resolved) => match step.exec_command() {
                 Some(command) => tokio::select! {
@@ -306,6 +310,7 @@ impl Executor {
         if action::healed_step(&step.do_).is_none() && line.do_ != action::WAIT {
             line.do_ = step.text();
         }
+
         let t_us = self.lab.timeline_now_us();
         let mut records = self.records();
         let effect = StepAttempt::new(&step, records.schedule.len(), effect);
@@ -329,15 +334,18 @@ impl Executor {
                 self.sleep_until(at + later).await;
             }
             Some(StepTrigger::Event(kind, later)) => {
-                let (what, first) = (format!("the event {kind}"), self.first_event(round, kind));
+                let what = format!("the event {kind}");
+                let first = self.first_event(round, kind);
                 let at = self.limit_wait(round, &what, first).await?;
                 self.sleep_until(at + later).await;
             }
             None => {}
         }
+
         if let Some(at_us) = step.at_us {
             self.sleep_until(round.begin_us + at_us).await;
         }
+
         match &step.when {
             Some(WhenCondition::Wire(trigger)) => {
                 let seen = self
@@ -384,7 +392,9 @@ impl Executor {
         };
         let mut changes = self.lab.events.subscribe();
         let start_us = self.lab.timeline_now_us();
-        let (mut state, mut processed) = (ObservedLab::default(), 0);
+        let mut state = ObservedLab::default();
+        let mut processed = 0;
+
         loop {
             changes.mark_unchanged();
             let writes = self.load.writes().saturating_sub(earlier_writes);
@@ -399,6 +409,7 @@ impl Executor {
             if holds {
                 return;
             }
+
             // Poll as well, because acknowledged writes produce no events.
             let _ = tokio::time::timeout(RETRY_INTERVAL, changes.changed()).await;
         }
@@ -420,6 +431,7 @@ impl Executor {
                 .lab
                 .scale_timeout(TRIGGER_TIMEOUT)
                 .max(failover * 4 / 3);
+
         let mut trigger = std::pin::pin!(trigger);
         loop {
             if let Ok(result) = tokio::time::timeout(SAMPLE_INTERVAL, &mut trigger).await {
@@ -513,30 +525,32 @@ impl Executor {
     /// time.
     async fn send_step_with_retries(&self, step: &PlannedStep) -> (ScheduleLine, ObservedEffect) {
         let parsed = match step.parse_action(self.last_node) {
-            Ok(Some(deed)) => deed,
+            Ok(Some(parsed)) => parsed,
             Ok(None) => {
                 let line = self.schedule_line(step, true, "done".to_owned());
                 return (line, ObservedEffect::Certain);
             }
             Err(failure) => return self.record_failure(step, failure.cause),
         };
+
         let due_us = self.lab.timeline_now_us();
         if let Some(cluster) = &self.lab.cluster {
             cluster.await_returning_nodes().await;
         }
+
         let deadline = Instant::now() + self.lab.scale_timeout(RETRY_TIMEOUT);
         loop {
             let t_us = self.lab.timeline_now_us();
             match self.send(&parsed).await {
                 Ok(summary) => {
                     let heal_us = self.lab.timeline_now_us() + parsed.lasts_us;
-                    let mut notes = self.records();
-                    notes.last_heal_us = notes.last_heal_us.max(heal_us);
-                    let fault = summary.fault_id.clone();
-                    notes
-                        .fault_ids
-                        .extend(fault.map(|id| (step.id.clone(), id)));
-                    drop(notes);
+                    let mut records = self.records();
+                    records.last_heal_us = records.last_heal_us.max(heal_us);
+                    if let Some(id) = &summary.fault_id {
+                        records.fault_ids.insert(step.id.clone(), id.clone());
+                    }
+                    drop(records);
+
                     let line = ScheduleLine {
                         t_us,
                         step: step.id.clone(),

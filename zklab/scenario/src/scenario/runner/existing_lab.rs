@@ -65,7 +65,9 @@ impl ExistingLab {
     /// # Errors
     /// Fails if there is no such lab.
     pub fn inspect(name: &str) -> Result<Self, LabError> {
-        let (info, status): (LabInfo, Status) = (call(name, &Request::Info)?, status(name)?);
+        let info: LabInfo = call(name, &Request::Info)?;
+        let status = status(name)?;
+
         let observers = info.nodes.iter();
         let observers = observers.filter(|node| node.membership == VotingRole::Observer);
         // A node's server log is in the node's directory.
@@ -73,6 +75,7 @@ impl ExistingLab {
         let data_dir = logs.filter_map(|log| log.ancestors().nth(2)).next();
         let up = status.nodes.iter();
         let up = up.filter(|node| !matches!(node.state, NodeState::Down | NodeState::Paused));
+
         Ok(Self {
             name: name.to_owned(),
             net: status.net.parse().unwrap_or(NetKind::Loopback),
@@ -153,11 +156,14 @@ impl ExistingLab {
     pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
         let is_known = |name: &str| self.apps_and_was_running.iter().any(|(app, _)| app == name);
         if let Some(app) = plan.own.apps.iter().find(|app| !is_known(&app.name)) {
-            let (file, lab, app) = (&plan.file, &self.name, &app.name);
+            let file = &plan.file;
+            let lab = &self.name;
+            let app = &app.name;
             let cause = format!("{file}: lab {lab} has no application {app}; nothing was changed");
             return Err(LabError::usage(cause).hint("start the lab with --app, or omit -L"));
         }
         plan.check_link_faults(self.net)?;
+
         let links = plan
             .first_step_needing_links()
             .filter(|_| self.net == NetKind::Loopback);
@@ -178,7 +184,9 @@ impl ExistingLab {
         } else {
             return Ok(());
         };
-        let (file, name) = (&plan.file, &self.name);
+
+        let file = &plan.file;
+        let name = &self.name;
         let cause = format!(
             "{file}: step {:?} ({}) needs {what}, which lab {name} does not support; nothing was \
              changed",
@@ -202,6 +210,7 @@ impl ExistingLab {
             .faults
             .iter()
             .partition(|fault| self.preexisting_fault_ids.contains(&fault.id));
+
         let mut request = request.clone();
         let (targets, is_affected): (_, fn(FaultKind) -> bool) = match &mut request {
             _ if earlier.is_empty() => return Ok(ScopedRequest::Send(Box::new(request))),
@@ -231,6 +240,7 @@ impl ExistingLab {
             }
             _ => return Ok(ScopedRequest::Send(Box::new(request))),
         };
+
         let affected = earlier.iter().filter(|fault| is_affected(fault.what));
         let spared: Vec<NodeId> = affected.flat_map(|fault| fault.nodes.clone()).collect();
         let mut kept = Vec::new();
@@ -251,6 +261,7 @@ impl ExistingLab {
                 }
             }
         }
+
         if kept.is_empty() {
             return Ok(ScopedRequest::Nothing);
         }
@@ -374,6 +385,7 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
             ),
             _ => continue,
         }
+
         if !matches!(event.kind, LabEventKind::NodeExited { .. }) {
             event.t_us = 0;
             current.push(event);

@@ -27,6 +27,7 @@ pub(super) async fn elect(lab: &Lab, wanted: Option<NodeId>) -> Result<(), LabEr
             .iter()
             .all(|node| node.state == NodeState::Serving)
     };
+
     let mut restarts = 0;
     loop {
         let leader = wait_for_leader(lab, all_serve).await?;
@@ -38,6 +39,7 @@ pub(super) async fn elect(lab: &Lab, wanted: Option<NodeId>) -> Result<(), LabEr
             );
             return Err(LabError::new(Exit::Missed, cause));
         }
+
         lab.run_action(&format!("kill {leader}")).await?;
         wait_for_leader(lab, |status| status.quorum).await?;
         lab.run_action(&format!("start {leader}")).await?;

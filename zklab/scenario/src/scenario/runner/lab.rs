@@ -121,7 +121,10 @@ impl Lab {
     /// # Errors
     /// Fails if the lab is no longer running.
     pub(crate) fn attach(existing: &ExistingLab) -> Result<Self, LabError> {
-        let (root, name, start_us) = (RuntimeDir::open()?, existing.name.clone(), now_us());
+        let root = RuntimeDir::open()?;
+        let name = existing.name.clone();
+        let start_us = now_us();
+
         let mut past = Vec::new();
         Connection::open(&root, &name)?.call::<u64>(
             &Request::Events { follow: false },
@@ -132,6 +135,7 @@ impl Lab {
                 true
             },
         )?;
+
         let offset_us = start_us.saturating_sub(existing.start_us);
         Ok(Self {
             events: follow_events(&root, &name, past, offset_us)?,
@@ -272,9 +276,10 @@ fn follow_events(
         skipped_seq: last_seq,
         ..ReceivedEvents::default()
     });
-    current_state_events(past)
-        .into_iter()
-        .for_each(|event| events.push(event));
+    for event in current_state_events(past) {
+        events.push(event);
+    }
+
     let mut connection = Connection::open(root, lab)?;
     let log = Arc::clone(&events);
     thread::Builder::new()

@@ -29,6 +29,7 @@ pub(super) fn check_logs(
     if let Ok(found) = compare(&[]) {
         return logs_check(Ok(found), history);
     }
+
     let errors = dirs.iter().filter_map(|(node, dir, _)| {
         let error = logs::read(&node.to_string(), dir, |_| false).err()?;
         Some((*node, error.cause))
@@ -83,23 +84,25 @@ fn txn_witness(txn: &LoggedTxn) -> Value {
 /// xid and, because xids restart on each connection, also by zxid if there was a response.
 fn causing_operations(history: &Path, txns: &[LoggedTxn]) -> Vec<Value> {
     let mut found: BTreeMap<u64, Value> = BTreeMap::new();
-    let Ok(open) = std::fs::File::open(history) else {
+    let Ok(file) = std::fs::File::open(history) else {
         return Vec::new();
     };
     if txns.is_empty() {
         return Vec::new();
     }
+
     let sessions: Vec<String> = txns
         .iter()
         .map(|txn| format!("\"s\":\"{}\"", txn.session))
         .collect();
-    for line in BufReader::new(open).lines().map_while(Result::ok) {
+    for line in BufReader::new(file).lines().map_while(Result::ok) {
         if !sessions.iter().any(|session| line.contains(session)) {
             continue;
         }
         let Ok(op) = serde_json::from_str::<Value>(&line) else {
             continue;
         };
+
         let matches_op = |txn: &LoggedTxn| {
             let zxid = op["z"].as_str();
             op["s"] == txn.session.to_string()

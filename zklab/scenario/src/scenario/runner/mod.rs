@@ -201,10 +201,12 @@ fn run_within(
         .enable_all()
         .build()
         .doing(|| "cannot start clients".to_owned())?;
-    let meter = HostMonitor::start();
-    let mark = meter.start_interval();
+
+    let monitor = HostMonitor::start();
+    let interval = monitor.start_interval();
     let start_us = now_us();
     let mut record = initial_record(case, start_us);
+
     let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
     let mut request = up_request(case, start_us);
     scratch.pass_to_apps(&mut request);
@@ -213,8 +215,9 @@ fn run_within(
     // The elections for `lab.leader` must not disturb the applications.
     request.defers_apps = case.plan.own.leader.is_some();
     round.apply(&mut record, &mut request);
+
     let lab = match (&case.on, options) {
-        (Some(guest), _) => Lab::attach(guest),
+        (Some(existing), _) => Lab::attach(existing),
         (None, Some(options)) => Lab::up(options.apply(request)),
         (None, None) => Lab::up(request),
     };
@@ -224,8 +227,9 @@ fn run_within(
             record.server.clone_from(&lab.server);
             record.net = lab.net.to_string();
             record.lab_start_unix_ms = timestamp::to_unix_ms(lab.start_us);
+
             let options = (&options.cloned().unwrap_or_default(), round);
-            let host = || meter.reading_since(mark);
+            let host = || monitor.reading_since(interval);
             let result = runtime.block_on(run_on_lab(
                 case,
                 options,
@@ -249,9 +253,10 @@ fn run_within(
                 Exit::NodeDied => (Verdict::Died, failure.cause),
                 _ => (Verdict::Environment, failure.cause),
             };
-            record_host_load(&mut record, meter.reading_since(mark));
+            record_host_load(&mut record, monitor.reading_since(interval));
         }
     }
+
     record.exit = record.verdict.exit().code();
     record.ms = ms(now_us() - start_us);
     run_dir.write_json("run.json", &record)?;
@@ -277,8 +282,9 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
         .servers
         .version_of
         .iter()
-        .filter(|it| it.0.0 <= plan.total_nodes());
+        .filter(|(node, ..)| node.0 <= plan.total_nodes());
     let others = others.chain(chosen.map(|(node, _, server)| (*node, server.clone())));
+
     let startup_timeout = if case.servers.has_apache() {
         APACHE_STARTUP_TIMEOUT
     } else {
@@ -314,6 +320,7 @@ pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
             .map(Box::new),
         ..UpRequest::new(lab_name(case), plan.nodes, case.servers.server.clone())
     };
+
     if !plan.own.apps.is_empty() || plan.steps.iter().any(|step| step.exec_command().is_some()) {
         request.allow_long_sessions();
     }
@@ -331,6 +338,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
             format!("zklab shrink {}", shell_path(&case.folder)),
         ),
     };
+
     RunRecord {
         v: 1,
         name: plan.name.clone(),
@@ -497,6 +505,7 @@ fn merge_host_stalls(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabE
         reading.stall_us = longest_us;
         return;
     }
+
     let t_us = lab.to_timeline_us(reading.stall_end_us);
     // An overlapping event is the same stall, as the supervisor measured it.
     let is_recorded = events.iter().any(|event| match event.kind {
@@ -508,6 +517,7 @@ fn merge_host_stalls(lab: &Lab, reading: &mut HostReading, events: &mut Vec<LabE
     if is_recorded || reading.stall_us < STALL_EVENT_MIN_US {
         return;
     }
+
     let index = events.partition_point(|event| event.t_us <= t_us);
     let seq = events.last().map_or(1, |event| event.seq + 1);
     let event = LabEvent {

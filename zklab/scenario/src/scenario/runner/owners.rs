@@ -103,6 +103,7 @@ impl Executor {
         else {
             return Ok(step.clone());
         };
+
         let begin_us = self.lab.timeline_now_us();
         loop {
             let named = self.find_owner(path).await.and_then(|report| {
@@ -169,6 +170,7 @@ impl Executor {
             let report = self.find_owner(pattern).await;
             let report = report.map_err(|failure| format!("unknown ({})", failure.cause))?;
             self.await_events(report.last_seq).await;
+
             let now_us = self.lab.timeline_now_us();
             let period = self.begin_us..if has_contenders { now_us } else { heal_us };
             let paths = self
@@ -176,6 +178,7 @@ impl Executor {
                 .events
                 .with(|events| selected_changes(pattern, events));
             let gaps = Vec::from_iter(paths.iter().flat_map(|changes| gaps(changes, &period)));
+
             if paths.is_empty() {
                 if !has_contenders || now_us.saturating_sub(heal_us) > limit_us {
                     return Err("never an owner".to_owned());
@@ -184,7 +187,7 @@ impl Executor {
                 let owners = paths
                     .iter()
                     .flatten()
-                    .filter_map(|one| one.1.owner.as_ref());
+                    .filter_map(|(_, change)| change.owner.as_ref());
                 let timeout_ms = owners.map(|owner| owner.timeout_ms).max().unwrap_or(0);
                 let open_us = open.end - open.start;
                 if Duration::from_micros(open_us) >= successor_timeout(limit_us, timeout_ms) {

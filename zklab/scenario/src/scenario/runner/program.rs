@@ -111,16 +111,15 @@ impl ProgramRunner {
         let log = self.log_file(id);
         // Without a watchdog, the step still runs correctly.
         let _watchdog = self.start_watchdog();
-        let (end, succeeded) = match self
-            .spawn_shell(text, &log)
-            .map(|child| wait_or_kill(child, within))
-        {
-            Ok(exit) => match exit.await {
+
+        let (end, succeeded) = match self.spawn_shell(text, &log) {
+            Ok(child) => match wait_or_kill(child, within).await {
                 Some(status) => (ExitReason::from(status).to_string(), status.success()),
                 None => (format!("timed out after {within:?}"), false),
             },
             Err(error) => (format!("failed to start: {error}"), false),
         };
+
         ProgramResult {
             step: id.to_owned(),
             command: text.to_owned(),

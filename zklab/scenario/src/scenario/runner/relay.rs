@@ -97,6 +97,7 @@ pub(super) async fn collect_relay_results(
     if info.relay.is_none() && !is_needed(&executor.plan) {
         return Ok(());
     }
+
     // This request also flushes the trace. A lab that has stopped is reported by the verdict.
     let request = Request::Fault(Fault::Client(ClientRequest::Rules));
     let Ok(report) = lab.call::<RulesReport>(request).await else {
@@ -105,11 +106,13 @@ pub(super) async fn collect_relay_results(
     for effect in &mut executor.records().effects {
         effect.apply_client_rules(&report.rules);
     }
+
     let Some(relay) = &info.relay else {
         return Ok(());
     };
     let mut records =
         read_trace(&relay.trace).doing(|| format!("cannot read {}", relay.trace.display()))?;
+
     let offset_us = lab.start_us.saturating_sub(info.start_us);
     records.retain(|record| record.t_us >= offset_us);
     for record in &mut records {

@@ -47,6 +47,7 @@ pub(crate) fn detect(
         ),
         _ => false,
     });
+
     let was_killed = events.iter().any(|event| {
         matches!(
             event.kind,
@@ -60,7 +61,8 @@ pub(crate) fn detect(
     if was_killed && oom_kill_count() > oom_kills_before {
         return Some("the kernel's OOM killer terminated a process".to_owned());
     }
-    let mut nodes = nodes.filter_map(|(node, dir)| {
+
+    let mut shortages = nodes.filter_map(|(node, dir)| {
         let log = fs::read(dir.join("server.log")).ok()?;
         let log = String::from_utf8_lossy(&log);
         let lacks = |(message, resource): &&(&str, Resource)| {
@@ -69,7 +71,7 @@ pub(crate) fn detect(
         let (_, what) = EXHAUSTION_MESSAGES.iter().find(lacks)?;
         Some(explain(node, *what, &dir))
     });
-    nodes.next()
+    shortages.next()
 }
 
 fn explain(node: NodeId, resource: Resource, dir: &Path) -> String {

@@ -94,7 +94,9 @@ impl ServiceChecks {
         let Some(command) = &self.ready else {
             return Ok(());
         };
-        let (begin, limit) = (Instant::now(), self.timeout.unwrap_or(DEFAULT_TIMEOUT));
+
+        let begin = Instant::now();
+        let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
         loop {
             let left = limit.saturating_sub(begin.elapsed()).max(RETRY_INTERVAL);
             let attempt = executor.programs.run_step(name, command, left).await;
@@ -110,6 +112,7 @@ impl ServiceChecks {
                 sleep(RETRY_INTERVAL).await;
                 continue;
             };
+
             let ms = begin.elapsed().as_secs_f64() * 1e3;
             return Err(ProgramResult { end, ms, ..attempt });
         }

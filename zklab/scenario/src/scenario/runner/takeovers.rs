@@ -105,11 +105,11 @@ impl Executor {
             // An application may react to a fault of the servers only after the heal.
             let may_start = |(pattern, limit_us): (&String, &u64)| {
                 has_run_steps
-                    && !records.iter().any(|one| is_about(pattern, one))
+                    && !records.iter().any(|record| is_about(pattern, record))
                     && self.lab.timeline_now_us().saturating_sub(heal_us) < *limit_us
             };
-            let is_open =
-                records.iter().any(|one| self.is_awaited(one)) || limits.iter().any(may_start);
+            let is_open = records.iter().any(|record| self.is_awaited(record))
+                || limits.iter().any(may_start);
             if !is_open || !self.has_contenders() {
                 break records;
             }
@@ -126,8 +126,8 @@ impl Executor {
                 .insert(pattern.to_owned(), own);
         }
 
-        records.retain(|one| {
-            one.outcome == TakeoverOutcome::TakenOver || self.limit_us_of(one).is_some()
+        records.retain(|record| {
+            record.outcome == TakeoverOutcome::TakenOver || self.limit_us_of(record).is_some()
         });
         self.records().takeovers = records;
     }

@@ -81,6 +81,7 @@ async fn read_trees(status: &Status, root: &str) -> Result<Vec<(String, TreeCopy
     sort_majority_first(&mut nodes, |(node, _)| {
         node.digest.as_ref().map(|digest| digest.value.clone())
     });
+
     let addresses: Vec<SocketAddr> = nodes.iter().map(|(_, address)| *address).collect();
     let describe = |(index, error): (usize, _)| {
         format!(
@@ -88,11 +89,13 @@ async fn read_trees(status: &Status, root: &str) -> Result<Vec<(String, TreeCopy
             nodes[index].0.id
         )
     };
+
     // Only a lab's own servers are read completely, and only they may get its password.
     let readers = TreeReaders::open_as(&addresses, REQUEST_TIMEOUT, root == "/").await;
     let mut readers = readers.map_err(describe)?;
     let trees = readers.read_subtree(root).await;
     readers.close().await;
+
     let names = nodes.iter().map(|(node, _)| node.id.to_string());
     Ok(names.zip(trees.map_err(describe)?).collect())
 }
@@ -120,25 +123,33 @@ fn first_altered(tree: &TreeCopy, reference: &TreeCopy) -> Option<(String, Diffe
 }
 
 fn first_difference_lines(trees: &[(String, TreeCopy)]) -> Vec<Value> {
-    let Some(((most, reference), others)) = trees.split_first() else {
+    let Some(((reference_name, reference), others)) = trees.split_first() else {
         return Vec::new();
     };
+
     let found = others.iter().filter_map(|(name, tree)| {
         let altered = first_altered(tree, reference);
         let is_altered = altered.is_some();
         let (path, what) = altered.or_else(|| tree.first_difference(reference))?;
         let (description, is_creation_field) = match what {
-            Difference::OnlyFirst(_) => (format!("exists on {name} but not on {most}"), false),
-            Difference::OnlySecond(_) => (format!("exists on {most} but not on {name}"), false),
+            Difference::OnlyFirst(_) => (
+                format!("exists on {name} but not on {reference_name}"),
+                false,
+            ),
+            Difference::OnlySecond(_) => (
+                format!("exists on {reference_name} but not on {name}"),
+                false,
+            ),
             Difference::Data => (
-                format!("its data on {name} differs from that on {most}"),
+                format!("its data on {name} differs from that on {reference_name}"),
                 false,
             ),
             Difference::Stat(number, here, there) => (
-                format!("its {number} is {here:#x} on {name} and {there:#x} on {most}"),
+                format!("its {number} is {here:#x} on {name} and {there:#x} on {reference_name}"),
                 matches!(number, "ctime" | "czxid"),
             ),
         };
+
         let znode = tree
             .znodes
             .get(&path)
@@ -148,7 +159,8 @@ fn first_difference_lines(trees: &[(String, TreeCopy)]) -> Vec<Value> {
         } else {
             znode.stat.mzxid
         };
-        let mut line = json!({"k": "znode", "node": name, "than": most, "path": path,
+
+        let mut line = json!({"k": "znode", "node": name, "than": reference_name, "path": path,
             "differs": description, "z": zxid.to_string()});
         if is_altered {
             line["altered"] = true.into();

@@ -130,15 +130,18 @@ pub(crate) async fn run_with_faults(
             is_interrupted: false,
         });
     }
+
     let _watchdog = executor.programs.start_watchdog()?;
     let mut recorder = OutputRecorder::new(executor.lab.start_us);
     let mut process = command.build_command(&executor.programs);
     let is_recorded = (command.record_output(&mut process, &mut recorder))
         .doing(|| "cannot record the command's output".to_owned())?;
+
     let mut faults = FaultTask::start(executor, command, options, info).await;
     let mut outcome = command
         .run(process, executor, &mut signals, options.is_single_round)
         .await;
+
     let mut is_completed = false;
     if let Ok(outcome) = &mut outcome
         && outcome.result.ok
@@ -149,6 +152,7 @@ pub(crate) async fn run_with_faults(
             _ = signals.next() => outcome.is_interrupted = true,
         }
     }
+
     signals.exit_at_next();
     executor.request_stop();
     if let Ok(Some(unreached)) = faults.task.await
@@ -156,6 +160,7 @@ pub(crate) async fn run_with_faults(
     {
         unreached.save(run_dir)?;
     }
+
     let lines = recorder.finish();
     if is_recorded {
         output::save(run_dir, &lines)?;
@@ -182,6 +187,7 @@ impl FaultTask {
         let is_completing = watch::Sender::default();
         let (round_end, has_run_a_round) = watch::channel(false);
         let executor = Arc::clone(executor);
+
         let task = match options.rotation.as_ref().zip(info.relay.as_ref()) {
             Some((rotation, relay)) => {
                 let apps = info.apps.iter().map(|app| app.name.clone()).collect();
@@ -213,6 +219,7 @@ impl FaultTask {
                 })
             }
         };
+
         Self {
             task,
             is_completing,
@@ -263,10 +270,12 @@ impl UserCommand {
             process.process_group(0);
         }
         let mut child = self.spawn(process)?;
+
         let start_us = now_us();
         let deadline = sleep(self.within.unwrap_or(FOREVER));
         tokio::pin!(deadline);
-        let (mut is_interrupted, mut is_stopped) = (false, false);
+        let mut is_interrupted = false;
+        let mut is_stopped = false;
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status.ok(),
@@ -292,6 +301,7 @@ impl UserCommand {
                 }
             }
         };
+
         let is_terminated = is_stopped && status.is_some_and(is_from_sigterm);
         let succeeded = is_terminated || status.is_some_and(|status| status.success());
         is_interrupted &= !succeeded;
@@ -302,6 +312,7 @@ impl UserCommand {
             (None, false, Some(within)) => format!("timed out after {within:?}"),
             _ => "interrupted".to_owned(),
         };
+
         Ok(CommandOutcome {
             result: ProgramResult {
                 step: String::new(),
@@ -351,9 +362,11 @@ impl UserCommand {
         } else {
             File::from(io::stdout().as_fd().try_clone_to_owned()?)
         };
+
         let identity = |file: &File| file.metadata().map(|file| (file.dev(), file.ino()));
         let is_shared = identity(&stdout)? == identity(&stderr)?;
         let is_recorded = !stdout.is_terminal() || !stderr.is_terminal();
+
         let mut connect = |target: File| {
             if target.is_terminal() {
                 return Ok(OwnedFd::from(target));
@@ -367,6 +380,7 @@ impl UserCommand {
         } else {
             connect(stderr)?
         };
+
         process.stdout(stdout).stderr(stderr);
         Ok(is_recorded)
     }

@@ -30,6 +30,7 @@ pub(crate) async fn save_txn_trace(
     if !has_crashed && !checks.iter().any(CheckResult::has_failed) {
         return Ok(());
     }
+
     let read = |node: &NodeId| {
         logs::read(
             &node.to_string(),
@@ -39,12 +40,14 @@ pub(crate) async fn save_txn_trace(
         .ok()
     };
     let logs = Vec::from_iter(executor.lab.nodes.iter().filter_map(read));
+
     let mut zxids = zxids(checks);
     zxids.extend(divergence_points(&logs).iter().map(|zxid| HexZxid(zxid.0)));
     let request = WriteTraceRequest {
         zxids,
         marks: node_exits(events),
     };
+
     // The trace is optional; the verdict does not depend on it.
     let Ok(report) = executor
         .lab
@@ -56,6 +59,7 @@ pub(crate) async fn save_txn_trace(
     let Some(scope) = report.scope else {
         return Ok(());
     };
+
     let marks = report.marks.iter().map(|mark| json!(mark));
     let messages = report.messages.iter().map(|message| json!(message));
     let lines = std::iter::once(json!(scope)).chain(marks).chain(messages);

@@ -38,8 +38,12 @@ pub(super) struct LeaderKills {
 
 /// Converts the options of `kill-leader`, which must be in step syntax.
 pub(super) fn expand_kill_leader(options: &str) -> Result<LeaderKills, String> {
-    let (mut target, mut rest) = ("leader".to_owned(), String::new());
-    let (mut restart, mut times, mut every) = (None, 1, None);
+    let mut target = "leader".to_owned();
+    let mut rest = String::new();
+    let mut restart = None;
+    let mut times = 1;
+    let mut every = None;
+
     let mut words = options.split_whitespace();
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{word:?} has no value"));
@@ -53,12 +57,14 @@ pub(super) fn expand_kill_leader(options: &str) -> Result<LeaderKills, String> {
             _ => return Err(format!("the step \"kill-leader\" does not accept {word:?}")),
         }
     }
+
     if !(1 + u64::from(every.is_some())..=super::REPEAT_MAX).contains(&times) {
         return Err(format!(
             "\"times\" must be between 1 and {}, and at least 2 with \"every\"",
             super::REPEAT_MAX
         ));
     }
+
     if let Some(delay) = restart.or((times > 1).then_some(LEADER_RESTART_DELAY)) {
         rest += &format!(" restart-after {delay} wait");
     }

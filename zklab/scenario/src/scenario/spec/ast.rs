@@ -184,6 +184,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
             _ => Err((0..0, "invalid UTF-16; save the file as UTF-8".to_owned())),
         };
     }
+
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(text.to_owned()),

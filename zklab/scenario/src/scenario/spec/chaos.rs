@@ -138,6 +138,7 @@ impl ChaosRounds {
     ) -> Result<Self, LabError> {
         let mut base = spec.scenario()?;
         base.lab.observers = AmountDistribution::fixed(observers.into());
+
         let settings = BTreeMap::from_iter(settings.iter().cloned());
         let tls = settings.get("sslQuorum");
         let evidence = match tls.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
@@ -145,6 +146,7 @@ impl ChaosRounds {
             true if have_feeds => SyncEvidence::Events,
             true => SyncEvidence::States,
         };
+
         let episodes = (observers > 0).then_some(Episode::Observers).into_iter();
         let episodes = episodes.chain([Episode::First, Episode::Second]);
         let deck = |episode| CaseDeck::new(episode, |kind| spec.allows(kind), evidence);
@@ -231,6 +233,7 @@ impl ChaosRounds {
                 writer.write(case);
             }
         }
+
         let mut scenario = Scenario {
             duration: AmountDistribution::fixed(0),
             steps: writer.into_steps(),
@@ -243,6 +246,7 @@ impl ChaosRounds {
         };
         scenario.lab.tick = AmountDistribution::fixed(EPISODE_TICK_US);
         scenario.lab.own.leader = Some(NodeId(self.spec.nodes));
+
         let load = &mut scenario.load;
         load.clients = AmountDistribution::fixed(u64::from(self.spec.nodes + self.observers) * 3);
         load.rate = AmountDistribution::fixed(600);
@@ -268,6 +272,7 @@ impl ChaosRounds {
     fn random_round(&mut self) -> Scenario {
         let spec = &self.spec;
         let mut script = StepScript::default();
+
         if spec.allows("net") && spec.nodes > 1 {
             script.begin_group("throttle");
             for _ in 0..2 {
@@ -277,6 +282,7 @@ impl ChaosRounds {
                 script.run(&format!("throttle n{node} {rate} for 800ms"));
             }
         }
+
         if spec.allows("proc") && spec.nodes > 1 {
             script.begin_group("crash");
             script.sleep_until(spec.round_us);
@@ -287,6 +293,7 @@ impl ChaosRounds {
                 script.run("link follower[0] delay 100ms for 3s");
                 script.sleep(3_000_000);
             }
+
             let mut kill = "kill all";
             if spec.allows("disk") {
                 script.run("disk all write-back");
@@ -297,6 +304,7 @@ impl ChaosRounds {
             script.run(kill);
             script.run("start all");
         }
+
         // This group comes last, so that the steps of a released seed keep their ids and times.
         if spec.allows("net") && spec.nodes >= 3 {
             script.begin_group("locks");
@@ -305,6 +313,7 @@ impl ChaosRounds {
             script.await_writes(20);
             self.isolate_lock_holders(&mut script);
         }
+
         let mut scenario = Scenario {
             steps: script.into_steps(),
             ..self.base.clone()

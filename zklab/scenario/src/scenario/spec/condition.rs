@@ -170,22 +170,25 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
         None => None,
         Some(node) => {
             let word = expand_numbers(&node.text()?);
-            let known = word.parse::<NodeId>().ok();
-            words::parse(
+            let pause = words::parse(
                 &format!("pause {word}"),
                 &StepOptions::default(),
                 node_count,
-            )
-            .ok()
-            .and(known)
-            .map(Some)
-            .ok_or_else(|| {
-                node.error(format!("unknown node {word:?}"))
-                    .hint(format!("the nodes are n1 to n{node_count}"))
-            })?
+            );
+            let (Ok(_), Ok(id)) = (pause, word.parse::<NodeId>()) else {
+                let error = node.error(format!("unknown node {word:?}"));
+                return Err(error.hint(format!("the nodes are n1 to n{node_count}")));
+            };
+            Some(id)
         }
     };
-    let number = |key| section.get(key).map(|v| v.amount(Unit::Count)).transpose();
+    let number = |key| {
+        section
+            .get(key)
+            .map(|value| value.amount(Unit::Count))
+            .transpose()
+    };
+
     let kinds: Vec<&str> = [
         "event",
         "state",
@@ -204,6 +207,7 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
         ));
     };
     check_refining_keys(&section, kind)?;
+
     match kind {
         "event" => Ok(WhenCondition::Event {
             kind: section.require("event")?.one_of(&AWAITABLE_EVENTS)?,
@@ -288,6 +292,7 @@ impl ObservedLab {
             LabEventKind::EpochBumped { to, .. } => self.epoch = self.epoch.max(*to),
             _ => {}
         }
+
         // An event from the packet decoder can arrive after a newer one from the server.
         let Some(node) = event.node.filter(|_| event.src != EventSource::Wire) else {
             return;
@@ -305,6 +310,7 @@ impl ObservedLab {
             }
             _ => return,
         };
+
         match self.nodes.iter_mut().find(|(id, _)| *id == node) {
             Some((_, known)) => *known = state,
             None => self.nodes.push((node, state)),
@@ -368,6 +374,7 @@ pub(crate) fn reject_cycles(
         } => index.checked_sub(1),
         _ => None,
     };
+
     // For each step, the start of the last walk that reached it.
     let mut reached_from = vec![None; steps.len()];
     for first in 0..steps.len() {

@@ -78,11 +78,12 @@ fn load(
     let (paths, selections): (Vec<_>, Vec<_>) =
         paths.iter().map(|path| split_selection(path)).unzip();
     let mut origins: Vec<_> = (resolve(&paths)?.into_iter())
-        .map(|(argument, place)| (place, selections[argument]))
+        .map(|(argument, origin)| (origin, selections[argument]))
         .collect();
-    let names: Vec<String> = origins.iter().map(|(place, _)| place.name()).collect();
+
+    let names: Vec<String> = origins.iter().map(|(origin, _)| origin.name()).collect();
     if let Some(text) = filter {
-        origins.retain(|(place, _)| place.name().contains(text));
+        origins.retain(|(origin, _)| origin.name().contains(text));
         if origins.is_empty() {
             let cause = format!("no scenario has {text:?} in its file name");
             return Err(
@@ -90,9 +91,11 @@ fn load(
             );
         }
     }
+
     let mut found = Vec::new();
-    for (place, selection) in origins {
-        let (name, text) = (place.name(), place.read()?);
+    for (origin, selection) in origins {
+        let name = origin.name();
+        let text = origin.read()?;
         match selection {
             Some(selection) => {
                 found.extend(Scenario::parse_variants(&name, &text, selection, apps)?)
@@ -142,7 +145,8 @@ fn only_one<T>(path: &Path, found: Vec<T>) -> Result<T, LabError> {
 
 /// Resolves the arguments to the origins of their scenarios, each with the index of its argument.
 fn resolve(paths: &[PathBuf]) -> Result<Vec<(usize, ScenarioOrigin)>, LabError> {
-    let (mut found, mut arguments) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut arguments = Vec::new();
     for (index, path) in paths.iter().enumerate() {
         let word = path.to_str().unwrap_or_default();
         if path.is_dir() {
@@ -189,7 +193,7 @@ fn scenario_files(dir: &Path) -> Result<Vec<PathBuf>, LabError> {
     let paths = entries.flatten().map(|entry| entry.path());
     let mut found: Vec<PathBuf> = paths
         .filter(
-            |path| match path.extension().and_then(|ending| ending.to_str()) {
+            |path| match path.extension().and_then(|extension| extension.to_str()) {
                 Some("toml") => true,
                 Some("json") => looks_like_scenario(path),
                 _ => false,
@@ -200,6 +204,7 @@ fn scenario_files(dir: &Path) -> Result<Vec<PathBuf>, LabError> {
     if !found.is_empty() {
         return Ok(found);
     }
+
     let failure = LabError::usage(format!("no scenario in {}", dir.display()));
     let name = dir.to_string_lossy();
     Err(failure.hint(match builtin::by_name(&name) {

@@ -125,6 +125,7 @@ impl Expectations {
                 ..self.clone()
             };
         };
+
         Self {
             no_writes_max: apache.no_writes_max.or(self.no_writes_max),
             p99_max: apache.p99_max.or(self.p99_max),
@@ -366,13 +367,17 @@ pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<Ex
             timing,
         });
     };
+
     if let Some(limit) = expect.sessions_lost {
-        let (wanted, got) = (format!("at most {limit}"), measured.sessions_lost);
+        let wanted = format!("at most {limit}");
+        let got = measured.sessions_lost;
         record("sessions_lost", wanted, got, got <= limit, Timing::Sessions);
     }
+
     if let Some(wanted) = &expect.epoch_bumps {
         let got = measured.epoch_bumps;
-        let (low, high) = (wanted.smallest(), wanted.largest());
+        let low = wanted.smallest();
+        let high = wanted.largest();
         let text = if low == high {
             low.to_string()
         } else {
@@ -382,8 +387,10 @@ pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<Ex
         let extra = got.saturating_sub(high);
         record("epoch_bumps", text, got, ok, Timing::Elections { extra });
     }
+
     if let Some(least) = expect.ops_min {
-        let (wanted, got) = (format!("at least {least}"), measured.ops_ok);
+        let wanted = format!("at least {least}");
+        let got = measured.ops_ok;
         let timing = Timing::Operations { least, got };
         record("ops_min", wanted, got, got >= least, timing);
     }

@@ -37,6 +37,7 @@ pub(super) fn parse_faults(
 fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabError> {
     let section = item.section("a fault", &FAULT_KEYS)?;
     let kind = section.require("kind")?.one_of(&random_kinds())?;
+
     let check_key = |key: &'static str, is_allowed: bool| match section.get(key) {
         Some(value) if !is_allowed => {
             Err(value.error(format!("a {kind} fault does not accept {key:?}")))
@@ -50,6 +51,7 @@ fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabE
     for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
         check_key(key, kind == "link")?;
     }
+
     let mut settings = Vec::new();
     for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
         let unit = if matches!(key, "delay" | "jitter") {
@@ -67,14 +69,19 @@ fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabE
                 corrupt",
         ));
     }
+
     let model = RandomFaultSpec {
         line: section.line(),
         do_: parse_actions(&section)?,
-        style: section.get("style").map_or(Ok(Vec::new()), |v| v.texts())?,
-        on: section.get("on").map_or(Ok(Vec::new()), |v| v.texts())?,
+        style: section
+            .get("style")
+            .map_or(Ok(Vec::new()), |value| value.texts())?,
+        on: section
+            .get("on")
+            .map_or(Ok(Vec::new()), |value| value.texts())?,
         weight: section
             .get("weight")
-            .map_or(Ok(1), |v| v.amount(Unit::Count))?,
+            .map_or(Ok(1), |value| value.amount(Unit::Count))?,
         hold: match section.get("hold") {
             Some(hold) => bounded_choice(&hold, Unit::Time, 1_000, 3_600_000_000)?,
             None => AmountDistribution::Between(50_000, 800_000),
@@ -86,6 +93,7 @@ fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabE
         kind,
         settings,
     };
+
     if model.kind != "link" && model.do_.is_empty() {
         return Err(section.error(format!("a {} fault needs \"do\"", model.kind)));
     }
@@ -106,14 +114,16 @@ fn validate_random_fault(
     {
         return Err(on.error("\"on\" applies only to the partitions isolate and one-way"));
     }
+
     for target in section.get("on").iter().flat_map(Value::items) {
         words::parse(
             &format!("pause {}", target.text()?),
             &StepOptions::default(),
             node_count,
         )
-        .map_err(|wrong| error_at(&target, wrong))?;
+        .map_err(|error| error_at(&target, error))?;
     }
+
     for item in section.get("do").iter().flat_map(Value::items) {
         let text = action::action_with_placeholder(model, &item.text()?);
         for style in model.style.iter().map(Some).chain([None]) {
@@ -121,7 +131,7 @@ fn validate_random_fault(
                 style: style.cloned(),
                 ..StepOptions::default()
             };
-            words::parse(&text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
+            words::parse(&text, &options, node_count).map_err(|error| error_at(&item, error))?;
         }
     }
     Ok(())

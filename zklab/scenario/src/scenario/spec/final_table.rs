@@ -17,6 +17,7 @@ pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalMode
         return Ok(model);
     };
     let section = value.section("final", &["heal", "then"])?;
+
     if let Some(heal) = section.get("heal") {
         let text = heal.text()?;
         model.heal = match text.split_whitespace().collect::<Vec<_>>()[..] {
@@ -28,7 +29,7 @@ pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalMode
                     &StepOptions::default(),
                     node_count,
                 )
-                .map_err(|wrong| error_at(&heal, wrong))?;
+                .map_err(|error| error_at(&heal, error))?;
                 FinalHeal::Core(nodes.split(',').map(expand_numbers).collect())
             }
             _ => {
@@ -38,6 +39,7 @@ pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalMode
             }
         };
     }
+
     for item in section.get("then").iter().flat_map(Value::items) {
         model.then.push(parse_final_condition(&item)?);
     }
@@ -52,6 +54,7 @@ fn parse_final_condition(item: &Value<'_>) -> Result<FinalCondition, LabError> {
         "heal all",
         "reload all",
     ];
+
     let text = item.text()?;
     let text = text.trim();
     match text {
@@ -59,6 +62,7 @@ fn parse_final_condition(item: &Value<'_>) -> Result<FinalCondition, LabError> {
         "reload all" => return Ok(FinalCondition::Reload),
         _ => {}
     }
+
     let Some((what, within)) = text.rsplit_once(' ') else {
         return Err(item.error(format!("unknown final step {text:?}")));
     };

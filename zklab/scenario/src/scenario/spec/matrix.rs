@@ -53,12 +53,14 @@ pub(super) fn select_variants(
         return Err(LabError::usage(cause).hint(format!("omit @{selection}")));
     };
     let line = source.line_of_offset(*offset);
+
     let known = dimensions.iter().flatten().map(|value| value.name);
     let known: Vec<&str> = known.chain([ALL]).collect();
     let names: Vec<&str> = selection.split(',').collect();
     if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
         return Err(source.unknown(line, "matrix value", unknown, &known));
     }
+
     let mut variants = vec![Vec::new()];
     for mut values in dimensions {
         if values.iter().any(|value| names.contains(&value.name)) {
@@ -68,11 +70,13 @@ pub(super) fn select_variants(
             let cause = format!("@{selection} selects more than {VARIANTS_MAX} variants");
             return Err(source.error_at_line(line, cause));
         }
+
         let earlier = std::mem::take(&mut variants);
         for chosen in &earlier {
             variants.extend(values.iter().map(|value| [chosen, &[*value][..]].concat()));
         }
     }
+
     let expand = |values: &Vec<MatrixValue<'_>>| {
         let names: Vec<&str> = values.iter().map(|value| value.name).collect();
         (names.join(","), apply(&base, values))
@@ -88,7 +92,9 @@ fn parse_dimensions<'a>(
     let Some((_, matrix)) = base.get("matrix") else {
         return Ok(Vec::new());
     };
-    let (mut dimensions, mut taken) = (Vec::new(), vec![ALL]);
+
+    let mut dimensions = Vec::new();
+    let mut taken = vec![ALL];
     for (dimension, values) in entries(source, "matrix", matrix)? {
         let mut parsed = Vec::new();
         for (name, node) in entries(source, dimension, values)? {

@@ -315,9 +315,16 @@ impl Scenario {
     fn from_table(source: &SourceFile, table: &Table, apps: &[String]) -> Result<Self, LabError> {
         let top = Section::new(source, table, 0, "a scenario", &KEYS)?;
         let lab = parse_lab(&top)?;
-        let count = u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
-        let steps = parse_steps(source, &top, count, &[&lab.own.app_names(), apps].concat())?;
-        let faults = faults::parse_faults(&top, count)?;
+        let node_count =
+            u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
+        let steps = parse_steps(
+            source,
+            &top,
+            node_count,
+            &[&lab.own.app_names(), apps].concat(),
+        )?;
+        let faults = faults::parse_faults(&top, node_count)?;
+
         let duration = match top.get("duration") {
             Some(value) => value.choice(Unit::Time)?,
             None if faults.is_empty() => AmountDistribution::fixed(0),
@@ -330,16 +337,19 @@ impl Scenario {
         if !faults.is_empty() {
             faults::check_pace(&top, &duration, &pace)?;
         }
-        let seeds = top.get("seeds").map(|v| v.amount(Unit::Count));
+
+        let seeds = top.get("seeds").map(|value| value.amount(Unit::Count));
         let seeds = seeds.transpose()?;
         if seeds == Some(0) {
             return Err(top.require("seeds")?.error("seeds must be at least 1"));
         }
+
         let name = match top.get("name") {
             Some(name) => name.text()?,
             None if table.is_empty() => return Err(top.error("the scenario is empty")),
             None => stem(&source.name),
         };
+
         Ok(Self {
             about: match top.get("about") {
                 Some(about) => about.text()?,
@@ -351,11 +361,11 @@ impl Scenario {
             seeds,
             duration,
             lab,
-            load: parse_load(source, &top, count)?,
+            load: parse_load(source, &top, node_count)?,
             steps,
             faults,
             pace,
-            finale: final_table::parse_final(&top, count)?,
+            finale: final_table::parse_final(&top, node_count)?,
             expect: expect::parse_expectations(top.get("expect"))?,
             check: expect::parse_checks(top.get("check"))?,
         })
@@ -420,6 +430,7 @@ fn parse_lab(top: &Section<'_>) -> Result<LabModel, LabError> {
     let Some(value) = top.get("lab") else {
         return Ok(model);
     };
+
     let lab = value.section("lab", &LAB_KEYS)?;
     if let Some(nodes) = lab.get("nodes") {
         model.nodes = bounded_choice(&nodes, Unit::Count, 1, 25)?;
@@ -484,6 +495,7 @@ fn parse_load(
     let Some(value) = top.get("load") else {
         return Ok(model);
     };
+
     let load = value.section("load", &LOAD_KEYS)?;
     model.canaries = canaries::parse(&load, node_count)?;
     if let Some(clients) = load.get("clients") {
@@ -537,7 +549,9 @@ fn parse_steps(
     let Some(value) = top.get("step") else {
         return Ok(Vec::new());
     };
-    let (mut steps, mut ids) = (Vec::new(), HashSet::new());
+
+    let mut steps = Vec::new();
+    let mut ids = HashSet::new();
     for (index, item) in value.items().iter().enumerate() {
         let section = item.section("a step", &STEP_KEYS)?;
         let step = parse_step(&section, index, node_count, apps)?;
@@ -548,6 +562,7 @@ fn parse_steps(
             node_count.saturating_add(step.do_.iter().any(|text| is_add_step(text)).into());
         steps.push(step);
     }
+
     step_keys::check_heals(source, &steps)?;
     for step in &steps {
         if let Some(AfterTrigger::Step { id, .. }) = &step.after
@@ -588,8 +603,10 @@ fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActio
             when,
         });
     }
+
     let value = section.require("do")?;
-    let (mut words, mut repetition) = (value.texts()?, None);
+    let mut words = value.texts()?;
+    let mut repetition = None;
     for (item, text) in value.items().iter().zip(&mut words) {
         repetition = repetition.or(step_keys::normalize_action(section, item, text, apps)?);
     }
@@ -599,13 +616,17 @@ fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActio
             "\"times\" cannot be combined with the keys \"repeat\" and \"every\", or with a list",
         ));
     }
+
     let mut add = |word: &str| {
-        words
-            .iter_mut()
-            .for_each(|text| *text = format!("{text} {word}"));
+        for text in &mut words {
+            *text = format!("{text} {word}");
+        }
     };
     for (key, word) in [("lose_unsynced", "lose-unsynced"), ("torn", "torn")] {
-        if section.get(key).map_or(Ok(false), |v| v.boolean())? {
+        if section
+            .get(key)
+            .map_or(Ok(false), |value| value.boolean())?
+        {
             add(word);
         }
     }
@@ -614,6 +635,7 @@ fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActio
             add(&format!("{key} {}", value.scalar()?));
         }
     }
+
     // `when = { zxid_count = 3 }` selects the third matching message.
     if let Some(value) = when
         && let Some(nth) = condition::parse_nth_message(&value)?
@@ -621,6 +643,7 @@ fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActio
         add(&format!("nth {nth}"));
         when = None;
     }
+
     Ok(StepActions {
         value,
         texts: words,
@@ -637,14 +660,25 @@ fn parse_step(
     node_count: u8,
     apps: &[String],
 ) -> Result<UnresolvedStep, LabError> {
-    let time = |key| section.get(key).map(|v| v.choice(Unit::Time)).transpose();
-    let texts = |key| section.get(key).map_or(Ok(Vec::new()), |v| v.texts());
+    let time = |key| {
+        section
+            .get(key)
+            .map(|value| value.choice(Unit::Time))
+            .transpose()
+    };
+    let texts = |key| {
+        section
+            .get(key)
+            .map_or(Ok(Vec::new()), |value| value.texts())
+    };
+
     let id = match section.get("id") {
         Some(id) => id.text()?,
         None => format!("s{}", index + 1),
     };
     let actions = parse_actions(section, apps)?;
     let (times, every_us) = actions.repetition.unwrap_or((1, 500_000));
+
     let step = UnresolvedStep {
         id,
         line: section.line(),
@@ -658,19 +692,22 @@ fn parse_step(
         at: time("at")?,
         after: section
             .get("after")
-            .map(|v| condition::parse_after(&v))
+            .map(|value| condition::parse_after(&value))
             .transpose()?,
         when: actions
             .when
-            .map(|v| condition::parse_when(&v, node_count))
+            .map(|value| condition::parse_when(&value, node_count))
             .transpose()?,
         repeat: match section.get("repeat") {
             Some(repeat) => bounded_choice(&repeat, Unit::Count, 1, REPEAT_MAX)?,
             None => AmountDistribution::fixed(times),
         },
         every: time("every")?.unwrap_or_else(|| AmountDistribution::fixed(every_us)),
-        optional: section.get("optional").map_or(Ok(false), |v| v.boolean())?,
+        optional: section
+            .get("optional")
+            .map_or(Ok(false), |value| value.boolean())?,
     };
+
     let written = (!actions.are_programs).then_some(&actions.value);
     step_keys::check_step(section, &step, written, node_count)?;
     Ok(step)
@@ -686,6 +723,7 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
             None => Ok(None),
         };
     };
+
     const EXEC_KEYS: [&str; 9] = [
         "id", "exec", "within", "at", "after", "when", "repeat", "every", "optional",
     ];
@@ -699,6 +737,7 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
     {
         return Err(when.error("\"zxid_count\" applies only to drop and hold steps"));
     }
+
     let texts = exec.texts()?;
     if texts.iter().any(|text| text.trim().is_empty()) {
         return Err(exec.error("\"exec\" has no command"));

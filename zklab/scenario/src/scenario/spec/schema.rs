@@ -20,6 +20,7 @@ pub fn schema() -> Value {
     let chance = json!({ "type": ["string", "number", "array"], "description": "A probability (\"1%\") or a range (\"0..5%\")" });
     let words = json!({ "type": ["string", "array"] });
     let table = |properties: Value| json!({ "type": "object", "additionalProperties": false, "properties": properties });
+
     let mut step = table(json!({
         "id": { "type": "string" },
         "do": { "type": ["string", "array"], "description": "The action, written like a zklab \
@@ -41,12 +42,14 @@ pub fn schema() -> Value {
         "from": words, "to": words, "nth": { "type": "integer" }, "count": { "type": "integer" }, "zxid": words,
     }));
     step["oneOf"] = json!([{ "required": ["do"] }, { "required": ["exec"] }]);
+
     let mut fault = table(json!({
         "kind": { "enum": random_kinds() }, "do": words, "style": words, "as": words, "on": words,
         "weight": { "type": "integer" }, "hold": time, "max_down": { "enum": ["minority", "all"] },
         "delay": time, "jitter": time, "loss": chance, "dup": chance, "reorder": chance, "corrupt": chance,
     }));
     fault["required"] = json!(["kind"]);
+
     let expect = json!({
         "no_writes_max": time, "p99_max": time, "sessions_lost": { "type": "integer" }, "epoch_bumps": count,
         "converge_within": time, "quorum_regained_within": time, "ops_min": { "type": "integer" },
@@ -55,11 +58,13 @@ pub fn schema() -> Value {
     });
     let mut with_apache = expect.clone();
     with_apache["apache"] = table(expect);
+
     let mut check = json!({});
     for (key, _) in check_keys() {
         check[key] = json!({ "type": "boolean" });
     }
     check["digest"] = json!({ "enum": [true, false, "every-zxid"] });
+
     let mut top = table(json!({
         "$schema": { "type": "string", "description": "Location of this schema, for editors" },
         "v": { "type": "integer" },
@@ -78,6 +83,7 @@ pub fn schema() -> Value {
     }));
     top["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     top["title"] = json!("zklab scenario");
+
     debug_assert!(has_all_keys(&top));
     top
 }

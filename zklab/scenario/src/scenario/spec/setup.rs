@@ -76,6 +76,7 @@ impl LabSetup {
         let apps: Vec<_> = apps
             .map(|app| (app.name.clone(), app.command.clone()))
             .collect();
+
         let mut text = String::new();
         for (key, all) in [
             ("set", pairs(&self.settings.config)),
@@ -86,6 +87,7 @@ impl LabSetup {
                 text.push_str(&format!(", {key} = {{ {} }}", all.join(", ")));
             }
         }
+
         if let Some(us) = self.restart_apps_us {
             text.push_str(&format!(", restart_apps = \"{}\"", Unit::Time.render(us)));
         }

@@ -56,16 +56,14 @@ pub(super) fn check_step(
     if let Some(every) = section.get("every").filter(|_| step.repeat.largest() == 1) {
         return Err(every.error("\"every\" needs a \"repeat\" of at least 2"));
     }
+
     let Some(actions) = actions else {
         return Ok(());
     };
     for (item, text) in actions.items().iter().zip(&step.do_) {
         if let Some((_, label)) = action::awaited_owner(text) {
-            if !step
-                .apps
-                .iter()
-                .any(|app| label.is_none_or(|label| label == app))
-            {
+            let is_selected = |app: &String| label.is_none_or(|label| label == app);
+            if !step.apps.iter().any(is_selected) {
                 let error = item.error(format!("{text:?} matches no application"));
                 return Err(
                     error.hint("list the applications in lab.apps; a label is one of their names")

@@ -109,6 +109,7 @@ async fn serve() -> Result<(), LabError> {
         deleted: OnceLock::new(),
         orphaned: OnceLock::new(),
     });
+
     while let Ok(Some(NumberedRequest { id, request })) =
         timeout(IDLE_TIMEOUT, requests.recv()).await
     {
@@ -119,6 +120,7 @@ async fn serve() -> Result<(), LabError> {
             agent.send(AgentMessage::Response { id, result }).await;
         });
     }
+
     agent.orphaned.get_or_init(|| ());
     let deleted = agent.delete_znodes().await;
     // If the file remains, the Job ends after its timeout.
@@ -253,6 +255,7 @@ impl Agent {
             let Some(PodAddress { pod_uid, address }) = self.pod(node) else {
                 continue;
             };
+
             let result = probe::query([dial(address), dial(address)], PROBE_TIMEOUT).await;
             if self.orphaned.get().is_none() {
                 let report = ProbeReport {
@@ -313,17 +316,16 @@ impl Agent {
         let _writers = Monitors::start(writers, &self.workload, &recorder).await;
 
         let monitor = HostMonitor::start();
-        let (start, access, mut cancel) = (
-            monitor.start_interval(),
-            Arc::default(),
-            self.cancel.subscribe(),
-        );
+        let start = monitor.start_interval();
+        let access = Arc::default();
+        let mut cancel = self.cancel.subscribe();
         let summary = tokio::select! {
             summary = load::run_with(&config, &access, false, &self.workload) => summary?,
             _ = cancel.wait_for(|is_cancelled| *is_cancelled) => {
                 return Err(LabError::new(Exit::Interrupted, "interrupted"));
             }
         };
+
         let history = fs::metadata(HISTORY_FILE).doing(|| format!("cannot read {HISTORY_FILE}"))?;
         let host = monitor.reading_since(start);
         Ok(WorkloadResult {

@@ -63,6 +63,7 @@ impl AgentClient {
             "serve",
         ];
         let mut child = kubectl.spawn_with_input(&exec)?;
+
         let (lines, mut queued) = mpsc::channel::<String>(QUEUE_CAPACITY);
         let (report_sender, reports) = mpsc::channel(QUEUE_CAPACITY);
         let mut stdin = child.stdin.take().expect("the standard input is a pipe");
@@ -71,6 +72,7 @@ impl AgentClient {
                 && stdin.write_all(line.as_bytes()).await.is_ok()
             {}
         });
+
         let mut client = Self {
             lines,
             pending: Arc::default(),
@@ -78,12 +80,14 @@ impl AgentClient {
             clock_offset_us: 0,
         };
         tokio::spawn(receive(child, Arc::clone(&client.pending), report_sender));
+
         let version: String = client.call(AgentRequest::Hello { node_count }).await?;
         if version != VERSION {
             return Err(LabError::environment(format!(
                 "the Job's image has zklab {version}, but this is zklab {VERSION}"
             )));
         }
+
         let mut samples = Vec::new();
         for _ in 0..CLOCK_SAMPLES {
             let sent_us = now_us();
@@ -168,6 +172,7 @@ async fn receive(
             Err(error) => break format!("invalid message: {error}"),
         }
     };
+
     let error = LabError::environment(format!("lost the workload's Job: {reason}"));
     let mut pending = lock(&pending);
     for (_, sender) in pending.senders.drain() {

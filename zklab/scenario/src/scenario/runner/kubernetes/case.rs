@@ -63,7 +63,9 @@ impl ClusterTarget {
     pub fn run(self: &Arc<Self>, case: &Case) -> Result<RunRecord, LabError> {
         let run_dir = RunDir::create(&case.folder)?;
         run_dir.write("scenario.toml", &case.plan.to_toml())?;
-        let (start_us, scope) = (now_us(), RunScope::new(self));
+
+        let start_us = now_us();
+        let scope = RunScope::new(self);
         let mut record = self.label_record(case, runner::initial_record(case, start_us));
         let mut progress = CaseProgress::default();
         let (outcome, events, cleanup) = runtime()?.block_on(async {
@@ -111,7 +113,8 @@ impl ClusterTarget {
 
     /// Returns the record with the cluster as the environment of the case.
     pub fn label_record(&self, case: &Case, mut record: RunRecord) -> RunRecord {
-        let (plan, image) = (&case.plan, text(&self.container["image"]));
+        let plan = &case.plan;
+        let image = text(&self.container["image"]);
         let is_available = Path::new(&plan.file).exists() || builtin::by_name(&plan.file).is_some();
         let file = match is_available {
             true => shell_path(&plan.file),
@@ -127,6 +130,7 @@ impl ClusterTarget {
         let options = shell_join(&options.map(Into::into));
         record.repro = format!("zklab run {file} --seed {} {options}", plan.seed);
         record.shrink.clear();
+
         record.net = KUBERNETES_NETWORK.to_owned();
         record.server = format!("{} ({image})", case.servers.word);
         let pods = self
@@ -193,14 +197,17 @@ async fn execute_plan(
         job.get_or_init(|| (reading, result.sessions));
         Ok(result.summary)
     });
+
     runner::wait_for_setup(&lab.workload, Ok(&workload)).await;
     // The agent of an older image reports only its writes, not the end of its setup.
     // A mix without writes waits for the whole timeout.
     let is_set_up = |_: &ClusterState| lab.workload.writes() > 0 || workload.is_finished();
     lab.wait_until(WORKLOAD_SETUP_TIMEOUT, is_set_up).await;
+
     let mut new_roots: Vec<String> = lab.agent.call(AgentRequest::ListWorkloadRoots).await?;
     new_roots.retain(|root| !roots.contains(root));
     progress.workload_root = new_roots.pop().filter(|_| new_roots.is_empty());
+
     runner::wait_for_first_writes(&lab.workload, Ok(&workload)).await;
     if workload.is_finished() {
         let error = workload.await.ok().and_then(Result::err);
@@ -209,6 +216,7 @@ async fn execute_plan(
             "the workload failed to start: {cause}"
         )));
     }
+
     let nodes = lab.target.nodes().collect();
     let pods = Lab::in_cluster(lab, lab.target.name(), nodes)?;
     let facts = recording::initial_facts(case, &pods);
@@ -220,6 +228,7 @@ async fn execute_plan(
         facts,
     ));
     progress.executor = Some(Arc::clone(&executor));
+
     // Dropping the set ends the sampling, also when the case ends early.
     let mut sampler = tokio::task::JoinSet::new();
     sampler.spawn(Arc::clone(&executor).sample_periodically());
@@ -242,6 +251,7 @@ async fn await_healthy(lab: &ClusterLab) -> Result<(), LabError> {
     if lab.wait_until(READY_TIMEOUT, is_healthy).await {
         return Ok(());
     }
+
     let nodes = lab.status().nodes.into_iter().map(|node| {
         let state = match (node.role, node.state) {
             (Some(role), _) => role.to_string(),
@@ -274,6 +284,7 @@ async fn run_workload(
         seed: plan.load_seed(),
         origin_us: lab.agent.to_agent_time(lab.start_us),
     });
+
     let forward_stop = async {
         while !lab.workload.is_stopped() {
             sleep(STOP_POLL_INTERVAL).await;
@@ -282,6 +293,7 @@ async fn run_workload(
     };
     let run = lab.agent.call_and_wait::<WorkloadResult>(request);
     let (result, ()) = tokio::try_join!(run, forward_stop)?;
+
     let cannot = || format!("cannot write {}", history.display());
     let copy = [
         "exec",
@@ -294,15 +306,15 @@ async fn run_workload(
     let mut command = lab.target.kubectl.command(&copy);
     command.stdout(File::create(history).doing(cannot)?);
     kubectl::finish(kubectl::spawn(&mut command)?, "exec cat").await?;
-    let (received, expected) = (
-        fs::metadata(history).doing(cannot)?.len(),
-        result.history_bytes,
-    );
+
+    let received = fs::metadata(history).doing(cannot)?.len();
+    let expected = result.history_bytes;
     if received != expected {
         return Err(LabError::environment(format!(
             "received {received} of the history's {expected} bytes from the Job"
         )));
     }
+
     let host = HostReading {
         stall_us: result.stall_us,
         stall_end_us: lab.agent.to_host_time(result.stall_end_us),
@@ -326,6 +338,7 @@ async fn clean_up(scope: &RunScope, progress: &CaseProgress) -> Result<(), LabEr
             };
             lab.wait_until(limit, can_delete).await;
         }
+
         let delete = lab.agent.call_and_wait::<()>(AgentRequest::DeleteZnodes);
         let deleted = timeout(DELETE_ZNODES_TIMEOUT, delete).await;
         let deleted = deleted.unwrap_or_else(|_| Err(LabError::environment("timed out")));
@@ -333,10 +346,12 @@ async fn clean_up(scope: &RunScope, progress: &CaseProgress) -> Result<(), LabEr
         results.push(deleted.doing(|| {
             format!("the workload's znode {root} may remain (remove it with `deleteall`)")
         }));
+
         // A request that was in flight when the case ended may have taken effect since.
         results.push(scope.remove_faults().await);
     }
     results.push(scope.remove_job().await);
+
     let errors = results.into_iter().filter_map(Result::err);
     let causes: Vec<String> = errors.map(|error| error.cause).collect();
     match causes.is_empty() {

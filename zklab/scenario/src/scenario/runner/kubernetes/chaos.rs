@@ -103,23 +103,31 @@ impl ClusterLab {
         what: String,
         for_ms: Option<u64>,
     ) -> Result<Value, LabError> {
-        let (begin_us, experiments) = (now_us(), self.experiments(Some(request))?);
-        let links: Vec<_> = experiments.iter().flat_map(|one| self.links(one)).collect();
+        let begin_us = now_us();
+        let experiments = self.experiments(Some(request))?;
+        let links: Vec<_> = experiments
+            .iter()
+            .flat_map(|experiment| self.links(experiment))
+            .collect();
         let nodes: BTreeSet<NodeId> = links.iter().flat_map(|(from, to)| [*from, *to]).collect();
         let names: Vec<String> = links
             .iter()
             .map(|(from, to)| format!("{from}>{to}"))
             .collect();
         let what = format!("{what}: {}", names.join(" "));
+
         let mut id = None;
         if !links.is_empty() {
             let fault =
                 self.update(|state| state.new_fault(kind, what.clone(), Vec::from_iter(nodes)));
-            let labelled = experiments.iter().map(|one| (fault.id.clone(), one));
+            let labelled = experiments
+                .iter()
+                .map(|experiment| (fault.id.clone(), experiment));
             self.create_and_await(labelled.collect()).await?;
             id = Some(fault.id.clone());
             self.activate(vec![fault.on_links(names.clone())], for_ms);
         }
+
         let count = usize::from(self.target.replicas);
         Ok(json!(FaultReport {
             notes: Vec::new(),
@@ -191,11 +199,14 @@ impl ClusterLab {
         if experiments.is_empty() {
             return Ok(());
         }
+
         let numbered = experiments.iter().enumerate();
-        let items = numbered.map(|(number, (id, one))| self.resource(id, number, one));
+        let items =
+            numbered.map(|(number, (id, experiment))| self.resource(id, number, experiment));
         let list = json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter(items)});
         let kubectl = &self.target.kubectl;
         kubectl.create(&list).await?;
+
         let selector = self.fault_selector(experiments.iter().map(|(id, _)| id.as_str()));
         let get = [
             "get",
@@ -212,6 +223,7 @@ impl ClusterLab {
                 None => "a resource was deleted".to_owned(),
                 Some(problem) => problem,
             };
+
             if Instant::now() >= deadline {
                 let seconds = INJECT_TIMEOUT.as_secs();
                 return Err(unsupported(format!(

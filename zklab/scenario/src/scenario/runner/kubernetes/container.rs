@@ -38,7 +38,8 @@ fn values<'a>(output: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
 impl ClusterTarget {
     /// Determines the server program, its `tickTime`, and which process faults are possible.
     pub(super) async fn inspect_container(&mut self, spec: &Value, is_tick_given: bool) {
-        let (pod, container) = (self.pod_name(NodeId(1)), self.container_arg());
+        let pod = self.pod_name(NodeId(1));
+        let container = self.container_arg();
         let exec = ["exec", &pod, &container, "--", "sh", "-c", INSPECT_SCRIPT];
         let output = match self.kubectl.run(&exec).await {
             Ok(output) => output,
@@ -48,16 +49,20 @@ impl ClusterTarget {
                 return;
             }
         };
+
         self.is_apache = values(&output, "process").any(|name| name == "java");
         if !values(&output, "tool").any(|name| name == "prlimit") {
             let obstacle = "the server's image has no prlimit".to_owned();
             self.kill_obstacle.get_or_insert(obstacle);
         }
+
         // zoo.cfg is printed last, and overrides the environment.
         let ticks = values(&output, "tickTime").filter_map(|ms| ms.parse::<u32>().ok());
         if let Some(ms) = ticks.last().filter(|ms| *ms > 0 && !is_tick_given) {
-            (self.layout.tick, self.is_tick_assumed) = (Duration::from_millis(ms.into()), false);
+            self.layout.tick = Duration::from_millis(ms.into());
+            self.is_tick_assumed = false;
         }
+
         let data_dirs: Vec<&str> = values(&output, "data").collect();
         if let Some(obstacle) = data_loss_risk(spec, &self.container, &data_dirs) {
             self.replace_obstacle.get_or_insert(obstacle);

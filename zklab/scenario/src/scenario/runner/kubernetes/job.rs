@@ -50,6 +50,7 @@ pub(super) fn manifest(target: &ClusterTarget, scope: &RunScope) -> Value {
         },
         "volumeMounts": [{"name": "work", "mountPath": WORK_DIR}],
     });
+
     let pod = json!({
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": 1,
@@ -63,6 +64,7 @@ pub(super) fn manifest(target: &ClusterTarget, scope: &RunScope) -> Value {
         "containers": [container],
         "volumes": [{"name": "work", "emptyDir": {}}],
     });
+
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
@@ -84,7 +86,9 @@ pub(super) async fn start(
 ) -> Result<RunningJob, LabError> {
     let kubectl = &target.kubectl;
     let uid = kubectl.create(&manifest(target, scope)).await?;
-    let (started, selector) = (Instant::now(), scope.selector());
+
+    let started = Instant::now();
+    let selector = scope.selector();
     let problem = loop {
         let pods = kubectl
             .json(&["get", "pods", &selector, "--output=json"])
@@ -97,6 +101,7 @@ pub(super) async fn start(
             let pod = text(&pod["metadata"]["name"]).to_owned();
             return Ok(RunningJob { uid, pod });
         }
+
         if let Some(problem) = container_problem(state) {
             break format!("{problem}; --job-image must name an image with this version of zklab");
         }
@@ -114,6 +119,7 @@ pub(super) async fn start(
         }
         sleep(POLL_INTERVAL).await;
     };
+
     Err(LabError::environment(format!(
         "Job {} ({}) failed to start: {problem}",
         target.job_name(),

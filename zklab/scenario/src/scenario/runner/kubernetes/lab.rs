@@ -75,7 +75,9 @@ impl ClusterLab {
     ) -> Result<Arc<Self>, LabError> {
         let (agent, reports) =
             AgentClient::connect(&target.kubectl, &job.pod, target.replicas).await?;
-        let (events, start_us) = (Arc::<ReceivedEvents>::default(), now_us());
+
+        let events = Arc::<ReceivedEvents>::default();
+        let start_us = now_us();
         let state = ClusterState::new(Arc::clone(target), Arc::clone(&events), start_us);
         let lab = Arc::new(Self {
             target: Arc::clone(target),
@@ -90,6 +92,7 @@ impl ClusterLab {
             start_us,
             log_dir,
         });
+
         lab.spawn(Arc::clone(&lab).watch_pods());
         lab.spawn(Arc::clone(&lab).send_heartbeats());
         tokio::spawn(Arc::clone(&lab).receive_probes(reports));
@@ -155,6 +158,7 @@ impl ClusterLab {
             (Some(Condition::State { .. } | Condition::Quorum(_)), _) => false,
             _ => return effect,
         };
+
         let injected_us = self.events.with(|events| {
             let mut later = events.iter().filter(|event| event.t_us >= sent_us);
             let fault = later.find(|event| matches!(event.kind, LabEventKind::FaultOn(_)));
@@ -162,6 +166,7 @@ impl ClusterLab {
         });
         let delay_us = injected_us.saturating_sub(due_us);
         let delay = Unit::Time.render(delay_us / 1000 * 1000);
+
         if follows_event
             && delay_us > self.plan.tick_us
             && !step.optional
@@ -171,6 +176,7 @@ impl ClusterLab {
                 "it took effect {delay} after its trigger, which is more than a tick"
             ));
         }
+
         let note = format!("step {} took effect {delay} after its trigger", step.id);
         self.update(|state| state.note_difference(note));
         effect
@@ -224,17 +230,20 @@ impl ClusterLab {
     }
 
     async fn heal(&self, what: Option<&str>, core: &[String]) -> Result<HealReport, LabError> {
-        let (status, begin_us) = (self.status(), now_us());
+        let status = self.status();
+        let begin_us = now_us();
         let core = select::nodes(&status, core)?;
         let is_selected = |fault: &ActiveFault| match heal_kind_filter(what) {
             _ if !core.is_empty() => fault.nodes.iter().all(|node| core.contains(node)),
             Some(is_healed_kind) => is_healed_kind(fault.what),
             None => what == Some(&fault.id),
         };
+
         let healed = self.heal_matching(is_selected).await?;
         if let Some(id) = what.filter(|_| healed.is_empty() && heal_kind_filter(what).is_none()) {
             return Err(LabError::usage(format!("unknown fault {id:?}")));
         }
+
         Ok(HealReport {
             v: 1,
             cmd: "heal".to_owned(),
@@ -310,6 +319,7 @@ impl ClusterLab {
             "--request-timeout=5m",
         ];
         let args = [&["get", "pods", &selector], &options[..]].concat();
+
         let mut failures = 0;
         loop {
             let mut child = kubectl::spawn(&mut self.target.kubectl.command(&args))?;
@@ -318,13 +328,15 @@ impl ClusterLab {
             while let Ok(Some(line)) = lines.next_line().await {
                 let event: Value = serde_json::from_str(&line)
                     .doing(|| "kubectl printed an invalid watch event".to_owned())?;
-                let (pod, is_gone) = (&event["object"], event["type"] == "DELETED");
+                let pod = &event["object"];
+                let is_gone = event["type"] == "DELETED";
                 if let Some(container) = self.update(|state| state.on_pod(now_us(), pod, is_gone)) {
                     self.save_log(&container)?;
                 }
                 self.publish_addresses().await?;
                 failures = 0;
             }
+
             failures += 1;
             let exit = kubectl::finish(child, "get pods --watch").await;
             if failures > WATCH_FAILURES_MAX {

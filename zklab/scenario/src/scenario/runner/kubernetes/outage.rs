@@ -109,11 +109,13 @@ impl ClusterLab {
         let status = self.status();
         let mut nodes = select::nodes(&status, selectors)?;
         nodes.sort_by_key(|id| Some(*id) == status.leader);
+
         for group in nodes.chunks(if is_rolling { 1 } else { nodes.len().max(1) }) {
             let exclusive = self.outage_lock.lock().await;
             self.terminate(group, FaultKind::Restart, is_abrupt).await?;
             drop(exclusive);
             self.bring_up(group).await?;
+
             let id = group[0];
             let serves =
                 |state: &ClusterState| state.node(id).is_serving() && state.status().quorum;
@@ -258,6 +260,7 @@ impl ClusterLab {
             KILL_SCRIPT,
         ];
         let mut shell = self.target.kubectl.spawn_with_input(&exec)?;
+
         let stdout = shell
             .stdout
             .as_mut()
@@ -277,13 +280,16 @@ impl ClusterLab {
         mut prepared: PreparedTermination,
         kind: FaultKind,
     ) -> Result<String, LabError> {
-        let (node, pod) = (prepared.node, self.target.pod_name(prepared.node));
+        let node = prepared.node;
+        let pod = self.target.pod_name(prepared.node);
         let options = json!({
             "apiVersion": "v1",
             "kind": "DeleteOptions",
             "preconditions": {"uid": prepared.pod_uid},
         });
-        let (options, summary) = (options.to_string(), format!("delete pod {pod}"));
+        let options = options.to_string();
+        let summary = format!("delete pod {pod}");
+
         self.update(|state| state.begin_termination(node));
         if let Some(shell) = prepared.kill.as_mut() {
             let stdin = shell.stdin.as_mut().expect("the standard input is a pipe");
@@ -300,6 +306,7 @@ impl ClusterLab {
             kubectl::send_and_finish(prepared.delete, &options, &summary).await?;
             return Ok(id);
         }
+
         let grace = self.target.pod_spec["terminationGracePeriodSeconds"].as_u64();
         let limit = Duration::from_secs(grace.unwrap_or(DEFAULT_GRACE_SECONDS)) + KILL_TIMEOUT;
         let begin_us = now_us();
@@ -307,6 +314,7 @@ impl ClusterLab {
         let exit_us = self.await_exit(node, limit).await?.ok_or_else(|| {
             LabError::environment(format!("Kubernetes did not stop the deleted pod {pod}"))
         })?;
+
         let took = Duration::from_micros(exit_us.saturating_sub(begin_us));
         if took > SLOW_STOP {
             let note = format!(
@@ -342,12 +350,14 @@ impl ClusterLab {
             "{verb} {node} (pod {}, {signal})",
             self.target.pod_name(node)
         );
+
         self.update(|state| {
             let is_chaos = |fault: &Fault| !fault.what.ends_processes();
             if self.plan.profile.is_some() || state.faults.iter().any(is_chaos) {
                 let difference = "Chaos Mesh faults may not apply to a pod that was replaced";
                 state.note_difference(difference.to_owned());
             }
+
             let fault = state.new_fault(kind, description, vec![node]);
             let id = fault.id.clone();
             state.fault_on(begin_us, fault);

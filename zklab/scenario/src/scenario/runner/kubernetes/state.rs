@@ -114,6 +114,7 @@ impl NodeRecord {
             Some(_) if self.is_serving() => NodeState::Serving,
             Some(_) => NodeState::Looking,
         };
+
         NodeStatus {
             id,
             state,
@@ -159,6 +160,7 @@ pub(super) fn assumed_status(target: &ClusterTarget) -> Status {
 fn ensemble_status(target: &ClusterTarget, mut nodes: Vec<NodeStatus>, faults: &[Fault]) -> Status {
     let leader = status::find_leader_and_mark_stale(&mut nodes);
     status::fill_lag(&mut nodes, leader);
+
     let voters = || {
         nodes
             .iter()
@@ -166,7 +168,9 @@ fn ensemble_status(target: &ClusterTarget, mut nodes: Vec<NodeStatus>, faults: &
     };
     let is_current = |node: &&NodeStatus| !node.is_leader() || Some(node.id) == leader;
     let serving = voters().filter(|node| node.state == NodeState::Serving);
-    let (have, need) = (serving.filter(is_current).count(), voters().count() / 2 + 1);
+    let have = serving.filter(is_current).count();
+    let need = voters().count() / 2 + 1;
+
     Status {
         v: 1,
         cmd: "status".to_owned(),
@@ -257,32 +261,35 @@ impl ClusterState {
         pod: &Value,
         is_gone: bool,
     ) -> Option<StartedContainer> {
-        let (name, uid) = (
-            text(&pod["metadata"]["name"]),
-            text(&pod["metadata"]["uid"]),
-        );
+        let name = text(&pod["metadata"]["name"]);
+        let uid = text(&pod["metadata"]["uid"]);
         let id = self.target.node_of_pod(name)?;
         if !self.target.owns(pod) {
             let cause = format!("pod {name} no longer belongs to the StatefulSet under test");
             self.fail(LabError::environment(cause));
             return None;
         }
+
         let known = &self.node(id).pod;
-        let (predates_run, is_new) = (known.uid.is_empty(), known.uid != uid);
+        let predates_run = known.uid.is_empty();
+        let is_new = known.uid != uid;
         let is_leaving = is_gone || is_deleted(pod) || pod["status"]["phase"] == "Failed";
         let was_replaced = is_new && !predates_run;
         if known.termination == Termination::None && (is_leaving || was_replaced) {
             let cause = format!("pod {name} was deleted or evicted, but not by this run");
             self.fail(LabError::environment(cause));
         }
+
         if is_new {
             self.node_mut(id).pod = PodRecord {
                 uid: uid.to_owned(),
                 ..PodRecord::default()
             };
         }
+
         let mut containers = elements(&pod["status"]["containerStatuses"]).iter();
-        let container = containers.find(|one| one["name"] == *self.target.layout.container);
+        let container =
+            containers.find(|container| container["name"] == *self.target.layout.container);
         let container = container.unwrap_or(&Value::Null);
         let has_ended = is_gone || is_leaving && !container["state"]["running"].is_object();
         let ip = text(&pod["status"]["podIP"]).parse::<IpAddr>().ok();
@@ -290,6 +297,7 @@ impl ClusterState {
         let node = self.node_mut(id);
         node.pod.address = address.filter(|_| !has_ended);
         node.pending_reason = pending_reason(if is_gone { &Value::Null } else { pod });
+
         // A failure of the cluster also terminates containers.
         let is_server_exit = !predates_run && !is_leaving;
         for state in ["lastState", "state"] {
@@ -300,6 +308,7 @@ impl ClusterState {
                 self.on_container_exit(at_us, id, exit);
             }
         }
+
         self.on_container_id(id, container["containerID"].as_str()?, predates_run)
     }
 
@@ -346,10 +355,12 @@ impl ClusterState {
 
     /// Processes a probe that ended at `at_us` on this host's clock.
     pub(super) fn on_probe(&mut self, at_us: u64, report: ProbeReport) {
-        let (id, result) = (report.node, report.result);
+        let id = report.node;
+        let result = report.result;
         let Some(node) = self.nodes.get_mut(id.index()) else {
             return;
         };
+
         let is_current = node.pod.uid == report.pod_uid
             && match node.pod.termination {
                 Termination::None => node.is_up || result.is_some(),
@@ -363,20 +374,24 @@ impl ClusterState {
         if !is_current || role == Role::Leader && epoch.is_none() {
             return;
         }
+
         let has_started = !std::mem::replace(&mut node.is_up, true);
         node.last_probe = result;
         if node.is_serving() {
-            (node.is_returning, node.is_observer) = (false, role == Role::Observer);
+            node.is_returning = false;
+            node.is_observer = role == Role::Observer;
         }
         let changes = (node.history).events_since_last_poll(
             role,
             epoch.unwrap_or(0),
             zxid.unwrap_or_default(),
         );
+
         if has_started {
             let spawned = LabEventKind::NodeSpawned { pid: SERVER_PID };
             self.record(at_us, id, EventSource::Proc, spawned);
         }
+
         // The first leader to be observed was elected before the run.
         let is_initial = !self.has_seen_leader;
         self.has_seen_leader |= role.leads();
@@ -386,6 +401,7 @@ impl ClusterState {
             }
             self.record(at_us, id, EventSource::Probe, kind);
         }
+
         self.has_quorum_awaited_pods |= !self.is_majority(|node| node.is_up)
             && self.is_majority(|node| node.is_up || node.is_returning);
     }

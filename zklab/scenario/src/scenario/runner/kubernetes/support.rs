@@ -75,13 +75,16 @@ impl ClusterTarget {
 
     /// Scales the plan's times and time limits, so that each lasts as many ticks as in a lab.
     pub fn adapt_plan(&self, plan: &mut Plan) {
-        let (lab_tick_us, tick_us) = (u128::from(plan.tick_us), self.layout.tick.as_micros());
+        let lab_tick_us = u128::from(plan.tick_us);
+        let tick_us = self.layout.tick.as_micros();
         let scale = |us: &mut u64| {
             *us = u64::try_from(u128::from(*us) * tick_us / lab_tick_us).unwrap_or(u64::MAX);
         };
+
         scale(&mut plan.tick_us);
         scale(&mut plan.duration_us);
         scale(&mut plan.session_timeout_us);
+
         for step in &mut plan.steps {
             let options = &mut step.options;
             let times = [
@@ -96,6 +99,7 @@ impl ClusterTarget {
                 scale(delay_us);
             }
         }
+
         for condition in &mut plan.then {
             match condition {
                 FinalCondition::CoreServes(us)
@@ -136,6 +140,7 @@ impl ClusterTarget {
         if plan.canaries.is_some() || plan.own.leader.is_some() {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }
+
         let status = assumed_status(self);
         let about = |what: String| move |error: LabError| unsupported(format!("{what}: {error}"));
         if let Some(profile) = &plan.profile {
@@ -146,6 +151,7 @@ impl ClusterTarget {
             let checked = self.check_step(plan, &status, step);
             checked.map_err(about(format!("step {:?} ({})", step.id, step.text())))?;
         }
+
         if plan.heal != FinalHeal::All && plan.first_step_needing_links().is_some() {
             return Err(unsupported(
                 "the final heal of a core: Chaos Mesh cannot heal a part of a network fault",
@@ -164,9 +170,11 @@ impl ClusterTarget {
                 "a label needs a local lab; use a name or a role",
             ));
         }
+
         let parsed = step.parse_action(plan.last_node())?;
         let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
         crate::fault::syntax::check_portable(&parsed.request).map_err(|why| unsupported(&why))?;
+
         let reason = match &parsed.request {
             Request::Kill { lose_unsynced, .. } if *lose_unsynced => {
                 "a cluster cannot simulate a power loss"
@@ -247,6 +255,7 @@ impl ClusterTarget {
                     "Chaos Mesh is not installed, or you may not create and delete {resource}"
                 )));
             }
+
             let is_read_only = self.container["securityContext"]["readOnlyRootFilesystem"] == true;
             if is_read_only && resource.starts_with("iochaos") {
                 return Err(unsupported(
@@ -265,15 +274,19 @@ impl ClusterTarget {
         } else {
             "zkd"
         };
-        let (last, image) = (self.nodes().last(), text(&self.container["image"]));
+        let last = self.nodes().last();
+        let image = text(&self.container["image"]);
         let pods = [self.nodes().next(), last].map(|node| node.map(|node| self.pod_name(node)));
         let [first, last] = pods.map(Option::unwrap_or_default);
+
         let tick_us = u64::try_from(self.layout.tick.as_micros()).unwrap_or(u64::MAX);
-        let (count, tick) = (self.replicas, Unit::Time.render(tick_us));
+        let count = self.replicas;
+        let tick = Unit::Time.render(tick_us);
         let tick = match self.is_tick_assumed {
             true => format!("{tick} (assumed; set it with --tick)"),
             false => tick,
         };
+
         vec![
             format!(
                 "context      {} ({})",

@@ -97,23 +97,29 @@ impl ClusterTarget {
             let kubectl = Kubectl::pin(options.context.as_deref(), &options.namespace).await?;
             let server = "--output=jsonpath={.clusters[0].cluster.server}";
             let api_server = kubectl.run(&["config", "view", "--minify", server]).await?;
+
             let get = ["get", "statefulset", &options.stateful_set, "--output=json"];
             let stateful_set = kubectl.json(&get).await.map_err(|error| {
                 let list = kubectl.shell_command(&["get", "statefulsets"]);
                 error.hint(format!("`{list}` lists the StatefulSets"))
             })?;
+
             let mut target = Self::from_stateful_set(kubectl, &stateful_set, options)?;
             target.api_server = api_server;
             target.check_permissions().await?;
             target.find_chaos_resources().await?;
-            let (selector, kubectl) = (target.pod_selector(), &target.kubectl);
+
+            let selector = target.pod_selector();
+            let kubectl = &target.kubectl;
             let pods = kubectl
                 .json(&["get", "pods", &selector, "--output=json"])
                 .await?;
             let pods = elements(&pods["items"]);
             cleanup::check_no_leftovers(&target, pods).await?;
             target.check_pods(&stateful_set, pods)?;
-            let (spec, is_tick_given) = (&stateful_set["spec"], options.tick.is_some());
+
+            let spec = &stateful_set["spec"];
+            let is_tick_given = options.tick.is_some();
             target.inspect_container(spec, is_tick_given).await;
             Ok(target)
         })
@@ -124,13 +130,15 @@ impl ClusterTarget {
         stateful_set: &Value,
         options: &TargetOptions,
     ) -> Result<Self, LabError> {
-        let (name, spec) = (&options.stateful_set, &stateful_set["spec"]);
+        let name = &options.stateful_set;
+        let spec = &stateful_set["spec"];
         let replicas = spec["replicas"].as_u64().unwrap_or(1);
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return Err(LabError::environment(format!(
                 "StatefulSet {name} has {replicas} replicas; a run needs 1 to {REPLICAS_MAX}"
             )));
         }
+
         let pod_spec = &spec["template"]["spec"];
         let (container, client_port) = find_server(pod_spec, options.client_port);
         let image = text(&container["image"]);
@@ -139,11 +147,13 @@ impl ClusterTarget {
             LabError::usage(format!("cannot derive the Job's image from {image}"))
                 .hint("name an image that contains zklab with --job-image")
         })?;
+
         let volume = persistent_mount(spec, container);
         let first_ordinal = spec["ordinals"]["start"].as_u64().unwrap_or(0);
         let tick = options.tick.or_else(|| declared_tick(container));
         let no_volume = "the servers have no persistent volume, so a new pod would have no data";
         let shares_host = "the pods share the process namespace of their host";
+
         Ok(Self {
             layout: KubernetesTarget {
                 namespace: kubectl.namespace.clone(),

@@ -156,6 +156,7 @@ impl CaseDeck {
                 }));
             }
         }
+
         // Withholding a message and isolating a leader are network faults.
         all.retain(|case| case.step == Serving || allows("net"));
         all.retain(|case| match evidence {
@@ -172,6 +173,7 @@ impl CaseDeck {
         all.retain(|case| {
             case.sync != SyncMode::Trunc || allows("net") && episode != Episode::Observers
         });
+
         Self {
             all,
             drawn: Vec::new(),

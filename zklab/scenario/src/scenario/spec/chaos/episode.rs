@@ -117,6 +117,7 @@ impl<'a> EpisodeWriter<'a> {
             );
             self.script.await_writes(FEW_WRITES / 3);
             std::mem::swap(&mut self.leader[0], &mut self.learners[0]);
+
             // After a write in the next epoch, the new leader may send a SNAP instead.
             for node in self
                 .leader
@@ -127,12 +128,14 @@ impl<'a> EpisodeWriter<'a> {
                 self.client_cuts
                     .push(self.script.run(&format!("cut clients:{node}")));
             }
+
             cuts.push(
                 self.script
                     .run(&format!("isolate {}", join(&self.learners, " "))),
             );
             self.script.sleep(SETTLE_US);
         }
+
         let learners = self.learners.clone();
         let restarts = self.spec.allows("proc") && *self.prng.pick(&[true, false]);
         let mut absence = Absence::Killed;
@@ -149,6 +152,7 @@ impl<'a> EpisodeWriter<'a> {
         for step in cuts {
             self.heal(&step);
         }
+
         match sync {
             SyncMode::Diff => self.script.await_writes(FEW_WRITES),
             SyncMode::Trunc => self.await_state(&self.leader.clone(), "leader"),
@@ -214,17 +218,21 @@ impl<'a> EpisodeWriter<'a> {
     /// Removes the other followers, interrupts the learners, and lets these two parts elect the next
     /// leader.
     fn fail_servers(&mut self, case: EpisodeCase, absence: Absence) {
-        let (leader, learners) = (self.leader.clone(), self.learners.clone());
+        let leader = self.leader.clone();
+        let learners = self.learners.clone();
         let others = self.others.clone();
         let cuts_power = self.spec.allows("disk") && *self.prng.pick(&[true, false]);
+
         let others_absence = self.fail(&others, false);
         self.await_state(&leader, "looking");
+
         let rule = self.withhold("drop", case.sync, case.step);
         if cuts_power {
             self.script.run("disk all write-back");
         }
         self.bring_back(&learners, absence);
         self.await_step(case.sync, case.step);
+
         let crashes_learners = case.fault == Interruption::QuorumCrash;
         let mut victims = leader.clone();
         if crashes_learners {
@@ -234,6 +242,7 @@ impl<'a> EpisodeWriter<'a> {
             self.script.run("disk all write-back");
         }
         let leader_absence = self.fail(&victims, cuts_power);
+
         self.heal_if_injected(rule);
         self.reconnect_clients();
         if crashes_learners {
@@ -241,6 +250,7 @@ impl<'a> EpisodeWriter<'a> {
         }
         self.bring_back(&others, others_absence);
         self.script.await_writes(FEW_WRITES);
+
         self.bring_back(&leader, leader_absence);
         self.await_state(&leader, "serving");
     }
@@ -306,6 +316,7 @@ impl<'a> EpisodeWriter<'a> {
             self.reconnect_clients();
             return self.script.await_writes(FEW_WRITES);
         };
+
         if let (SyncEvidence::Events, Some(kind)) = (self.evidence, step.learner_event()) {
             return self.script.await_condition(WhenCondition::Event {
                 kind: kind.to_owned(),
@@ -313,6 +324,7 @@ impl<'a> EpisodeWriter<'a> {
                 nth: 1,
             });
         }
+
         for learner in &self.learners {
             let learner_if = |end| (direction == end).then(|| learner.to_string());
             self.script

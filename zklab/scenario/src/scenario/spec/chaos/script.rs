@@ -93,6 +93,7 @@ impl StepScript {
             Some(PendingWait::Until(us)) => (0, Some(us), None),
             Some(PendingWait::Condition(condition)) => (0, None, Some(condition)),
         };
+
         self.steps.push(UnresolvedStep {
             id: id.clone(),
             line: 0,
