@@ -26,6 +26,8 @@ pub(super) struct Connection {
     pub(super) frames: mpsc::Receiver<TimedFrame>,
     /// Session timeout that the server negotiated.
     pub(super) negotiated_timeout: Duration,
+    /// Whether a frame that was not the awaited response has arrived, which is a watch event.
+    pub(super) has_event: bool,
 }
 
 /// Response to a request.
@@ -52,6 +54,7 @@ impl Connection {
                 transport,
                 frames,
                 negotiated_timeout: session_timeout,
+                has_event: false,
             };
             connection.create_or_resume_session(session).await?;
             connection.authenticate(access).await?;
@@ -105,6 +108,7 @@ impl Connection {
                     body,
                 });
             }
+            self.has_event = true;
         }
     }
 

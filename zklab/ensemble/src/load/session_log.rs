@@ -87,6 +87,8 @@ pub struct SessionLog {
     pub listings: Vec<LockListing>,
     /// The connections that a writer or a canary lost: when, by which client, and to which server.
     pub disconnects: Vec<(u64, ClientRole, NodeId)>,
+    /// The sessions whose watched lock disappeared without an event, each with the watcher's server.
+    pub missed_events: Vec<(HexSessionId, NodeId)>,
 }
 
 impl SessionLog {
@@ -193,6 +195,16 @@ impl SessionRecorder {
     pub(super) fn add_disconnect(&self, role: ClientRole, node: NodeId, at_us: u64) {
         let at_us = self.since_origin(at_us);
         self.lock().log.disconnects.push((at_us, role, node));
+    }
+
+    pub(super) fn add_missed_event(&self, holder: HexSessionId, node: NodeId) {
+        self.lock().log.missed_events.push((holder, node));
+    }
+
+    pub(super) fn last_silent_session(&self) -> Option<HexSessionId> {
+        let sessions = &self.lock().log.sessions;
+        let silent = sessions.iter().rfind(|record| record.silent_us.is_some())?;
+        Some(silent.id)
     }
 
     pub(super) fn mark_locked(&self, session: SessionIndex, zxid: HexZxid) {

@@ -19,6 +19,7 @@ use crate::load::connection::{Connection, Response};
 use crate::load::request::LoadRequest;
 use crate::load::session_log::{ClientRole, SessionIndex};
 use crate::probe::session::SessionError;
+use crate::relay::HexSessionId;
 
 /// Client that connects only when it is asked to.
 #[derive(Debug)]
@@ -34,6 +35,8 @@ pub(super) struct MonitorClient {
     pub(super) record: SessionIndex,
     /// The timeout that the server granted.
     pub(super) granted: Duration,
+    /// The session whose lock the client watches on its current connection.
+    pub(super) watched: Option<HexSessionId>,
     requested: Duration,
     session: SessionState,
     connection: Option<Connection>,
@@ -54,6 +57,7 @@ impl MonitorClient {
             server: home,
             record: SessionIndex::default(),
             granted: session_timeout,
+            watched: None,
             requested: session_timeout,
             session: SessionState::default(),
             connection: None,
@@ -85,6 +89,7 @@ impl MonitorClient {
             self.record = recorder.open(id, self.role, self.requested, self.granted, asked_us);
         }
         self.connection = Some(connection);
+        self.watched = None;
         Ok(())
     }
 
@@ -131,13 +136,23 @@ impl MonitorClient {
         Ok(response)
     }
 
-    /// Waits for `duration`, or until the server closes the connection.
+    /// Waits for `duration`, or until the server sends an event or closes the connection.
     pub(super) async fn wait_while_connected(&mut self, duration: Duration) {
         let Some(connection) = &mut self.connection else {
             return;
         };
-        if let Ok(None) = timeout(duration, connection.frames.recv()).await {
-            self.disconnect();
+        match timeout(duration, connection.frames.recv()).await {
+            Ok(Some(_)) => connection.has_event = true,
+            Ok(None) => self.disconnect(),
+            Err(_) => {}
+        }
+    }
+
+    /// Returns true if a watch event has arrived on this connection since the last call.
+    pub(super) fn take_event(&mut self) -> bool {
+        match &mut self.connection {
+            Some(connection) => std::mem::take(&mut connection.has_event),
+            None => false,
         }
     }
 

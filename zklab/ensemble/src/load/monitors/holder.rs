@@ -37,6 +37,16 @@ pub(super) async fn hold_locks(mut client: MonitorClient, mut starting: StartTok
     }
 }
 
+/// Lists the locks without holding one, also after the workload has stopped.
+pub(super) async fn read_locks(mut client: MonitorClient) {
+    loop {
+        if client.connect().await.is_ok() {
+            keep_session(&mut client).await;
+        }
+        select_next_server(&mut client).await;
+    }
+}
+
 /// Abandons one lock per session timeout, so that every failover meets a silent session.
 pub(super) async fn abandon_locks(context: Arc<MonitorContext>, session_timeout: Duration) {
     let count = context.servers.len();
@@ -170,7 +180,35 @@ async fn list_locks(client: &mut MonitorClient) -> Result<(), SessionError> {
     holders.sort_unstable();
 
     let zxid = HexZxid(listed.stat.pzxid.0);
-    let listing = LockListing { zxid, holders };
+    let listing = LockListing {
+        zxid,
+        holders: holders.clone(),
+    };
     client.context.recorder.add_listing(client.record, listing);
+    watch_abandoned_lock(client, &holders).await
+}
+
+/// Waits for one abandoned lock at a time, as the next client in a queue does. `holders` is the
+/// client's latest listing. A server sends the event before any response that shows the change.
+async fn watch_abandoned_lock(
+    client: &mut MonitorClient,
+    holders: &[HexSessionId],
+) -> Result<(), SessionError> {
+    let recorder = client.context.recorder.clone();
+    if let Some(released) = client.watched.take_if(|id| !holders.contains(id))
+        && !client.take_event()
+    {
+        recorder.add_missed_event(released, client.node());
+    }
+
+    if client.watched.is_none()
+        && let Some(id) = recorder.last_silent_session()
+        && holders.contains(&id)
+    {
+        let mut request = LoadRequest::new(OpKind::Get, format!("{LOCKS_PATH}/{:x}", id.0));
+        request.watch = true;
+        client.call(Some(&request), None).await?;
+        client.watched = Some(id);
+    }
     Ok(())
 }

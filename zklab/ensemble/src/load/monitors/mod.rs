@@ -45,7 +45,7 @@ pub struct MonitorConfig {
 struct MonitorContext {
     servers: Vec<(NodeId, SocketAddr)>,
     recorder: SessionRecorder,
-    /// No monitor writes or opens a session after this workload has stopped.
+    /// No writer or holder writes or opens a session after this workload has stopped.
     workload: LoadHandle,
     /// The writers queue for its ticks, so that the others take the turns of one that waits.
     write_turns: Mutex<Interval>,
@@ -124,6 +124,16 @@ impl Monitors {
             context,
             _tasks: tasks,
         }
+    }
+
+    /// Lists the locks with a new session, until the result is dropped. After the workload has
+    /// stopped, the reading holders do not replace their expired sessions.
+    pub fn start_reader(&self, session_timeout: Duration) -> JoinSet<()> {
+        let role = ClientRole::ReadingHolder;
+        let client = MonitorClient::new(&self.context, role, 0, session_timeout);
+        let mut task = JoinSet::new();
+        task.spawn(holder::read_locks(client));
+        task
     }
 
     /// Returns when a writer's write was last acknowledged, on the monotonic clock, or 0.

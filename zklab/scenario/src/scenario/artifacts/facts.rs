@@ -75,6 +75,8 @@ pub(crate) struct RunSetup {
     pub(crate) has_burst: bool,
     pub(crate) has_writers: bool,
     pub(crate) has_holders: bool,
+    /// Whether the run left out the probes and the waits of the `availability` check.
+    pub(crate) skips_availability: bool,
     /// Whether the scenario uses the client relay, which can end any session.
     pub(crate) has_relay: bool,
     pub(crate) has_applications: bool,

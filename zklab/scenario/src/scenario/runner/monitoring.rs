@@ -28,13 +28,26 @@ impl Executor {
     pub(super) async fn start_monitors(&mut self, shares_request_faults: bool) {
         let mut facts = self.current_facts().await;
         let has_writes = OpMix::parse(&self.plan.mix).is_ok_and(|mix| mix.has_writes());
-        facts.setup.has_writers = has_writes && !shares_request_faults;
+
+        // On a slow disk or link, the workload would queue behind the writers.
+        let limits = &self.limits;
+        let limits_only_latency = limits.p99_max.is_some()
+            && limits.no_writes_max.is_none()
+            && limits.quorum_regained_within.is_none();
+
+        facts.setup.has_writers = has_writes && !shares_request_faults && !limits_only_latency;
         facts.setup.has_holders = facts.setup.tests_only_servers()
             && self.plan.check.is_on(checks::AVAILABILITY)
             && !facts.configs().any(|config| config.has_local_sessions);
 
         // Under a limit on connections, the workload comes first, and then the writers.
-        facts.setup.has_holders &= setting_that_limits_own_clients(&facts).is_none();
+        if facts.setup.has_holders
+            && let Some(key) = setting_that_limits_own_clients(&facts)
+        {
+            facts.setup.has_holders = false;
+            let note = format!("{key} leaves no room for the lab's lock holders");
+            self.records().facts.notes.push(note);
+        }
         facts.setup.has_writers &= setting_that_limits_own_clients(&facts).is_none();
 
         let writer_timeout = Duration::from_micros(self.plan.session_timeout_us);
@@ -86,6 +99,7 @@ impl Executor {
     pub(super) async fn decide_releases(&self) {
         let begin_us = self.lab.timeline_now_us();
         let timeout = Duration::from_micros(self.allowed().outage_us);
+        let mut reader = None;
         loop {
             let facts = self.current_facts().await;
             if !self
@@ -98,6 +112,10 @@ impl Executor {
             if self.has_timed_out(begin_us, timeout) {
                 let note = "the release of an abandoned lock was not observed";
                 return self.records().facts.notes.push(note.to_owned());
+            }
+
+            if let Some(monitors) = &self.monitors {
+                reader.get_or_insert_with(|| monitors.start_reader(holder_timeout(&facts)));
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -17,6 +17,7 @@ use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
 use crate::scenario::artifacts::record::RunRecord;
 use crate::scenario::spec::action;
+use crate::scenario::spec::checks::AVAILABILITY;
 use crate::scenario::verdict;
 use crate::supervisor::protocol::Request;
 
@@ -52,6 +53,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         has_burst: canaries.is_some_and(|all| all.burst.is_some()),
         has_writers: false,
         has_holders: false,
+        skips_availability: !plan.check.is_on(AVAILABILITY),
         has_relay: relay::is_needed(plan),
         has_applications: !plan.own.apps.is_empty(),
         has_step_commands: plan.steps.iter().any(|step| step.exec_command().is_some()),

@@ -9,11 +9,12 @@ use super::client_experience::{ClientExperience, FinalClientWait, Silence};
 use super::evidence::RunEvidence;
 use super::links::LinkDemand;
 use super::outages::{Outage, OutageRules, seconds};
-use super::sessions::{SessionLife, SessionModel, describe_client};
+use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
 use crate::event::LabEvent;
 use crate::scenario::artifacts::facts::{LabPlace, ProbeFailure, ProbeResponse, RunFacts};
 use crate::scenario::spec::action;
+use crate::scenario::spec::checks::AVAILABILITY;
 use crate::scenario::spec::expect::ExpectationResult;
 
 /// Returns why the lab cannot tell when the servers had to respond, if it cannot.
@@ -49,6 +50,9 @@ pub(super) fn check(
     findings: &mut Findings,
 ) {
     let facts = &run.facts;
+    if facts.setup.skips_availability {
+        findings.add_unchecked(AVAILABILITY, "the check was off during the run");
+    }
     check_probes(run, findings);
     if let Some(why) = why_unobserved(facts) {
         return findings.notes.push(format!("outages not checked: {why}"));
@@ -161,7 +165,10 @@ fn check_sessions(
     for (record, written_us) in &clients.expired {
         lives.push(SessionLife::new(record, *written_us));
     }
-    findings.expects.extend(model.first_violation(&lives));
+    let violation = model.first_violation(&lives);
+    findings
+        .expects
+        .extend(violation.or_else(|| first_missed_event(&run.facts.sessions)));
 
     if run.facts.sessions.listings.is_empty() {
         findings

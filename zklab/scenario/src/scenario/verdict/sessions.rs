@@ -274,6 +274,16 @@ impl<'a> SessionModel<'a> {
     }
 }
 
+/// The last part of statement 2: for a client that waits, a lock is gone only once it is notified.
+pub(super) fn first_missed_event(log: &SessionLog) -> Option<ExpectationResult> {
+    let (holder, node) = log.missed_events.first()?;
+    let got = format!(
+        "released the lock {LOCKS_PATH}/{:x}, but {node} did not notify the client that waited for it",
+        holder.0
+    );
+    Some(missed(EXPECTATION, got, "a watch event".to_owned()))
+}
+
 fn lock_path(record: &SessionRecord) -> String {
     format!("{LOCKS_PATH}/{:x}", record.id.0)
 }

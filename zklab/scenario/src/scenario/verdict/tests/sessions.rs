@@ -129,3 +129,14 @@ fn cut_off_server_stops_answering_a_holder_that_has_lost_its_lock() {
         lagging.assert_misses("", "", false);
     });
 }
+
+#[test]
+fn waiting_client_is_notified_of_a_release() {
+    let mut run = run_with_lock(ClientRole::CrashedHolder, 5 * S, 1, 7 * S);
+    run.assert_misses("", "", false);
+
+    let log = &mut run.facts.sessions;
+    log.missed_events
+        .push((log.sessions[0].id, crate::id::NodeId(2)));
+    run.assert_misses("", "n2 did not notify the client that waited", true);
+}
