@@ -135,6 +135,7 @@ impl CatchUp {
         else {
             return None;
         };
+
         let (received, discarded) = match mode {
             SyncMode::Diff => (txns.or(count_between(from_zxid, to_zxid)), Some(0)),
             SyncMode::Trunc => (txns, count_between(to_zxid, from_zxid)),
@@ -144,6 +145,7 @@ impl CatchUp {
                 (txns, discarded.or((from_zxid.0 == 0).then_some(0)))
             }
         };
+
         Some(Self {
             id: to.parse().ok()?,
             mode,
@@ -270,7 +272,10 @@ impl ElectionRecord {
         let others = || self.candidates.iter().skip(1).filter_map(Candidate::ballot);
         let (Some(criterion), Some(best), Some(second)) = (self.decided_by, best, others().max())
         else {
-            let is_known = self.candidates.iter().all(|one| one.ballot().is_some());
+            let is_known = self
+                .candidates
+                .iter()
+                .all(|candidate| candidate.ballot().is_some());
             return match others().max() {
                 _ if !is_known => format!(
                     "{leader} won; the reason is unknown, because {}",
@@ -280,6 +285,7 @@ impl ElectionRecord {
                 None => format!("{leader} won: it was the only candidate"),
             };
         };
+
         let (epoch, zxid, _) = best;
         let why = match criterion {
             Criterion::Epoch => format!("its epoch {epoch} was the newest"),
@@ -297,8 +303,8 @@ impl ElectionRecord {
         let mut losers = vec![parts.join(" ")];
         // Readers expect the highest id to win, so say why it did not.
         let favorite = others().max_by_key(|(.., id)| *id);
-        let favorite = favorite.filter(|one| one.2 > leader && *one != second);
-        losers.extend(favorite.map(|one| describe_defeat(one, best)));
+        let favorite = favorite.filter(|ballot| ballot.2 > leader && *ballot != second);
+        losers.extend(favorite.map(|ballot| describe_defeat(ballot, best)));
         format!("{leader} won: {why} ({})", losers.join("; "))
     }
 
@@ -376,6 +382,7 @@ impl ElectionRecord {
             Some(previous) => format!("epoch {previous} → {}", self.epoch),
             None => format!("epoch {}", self.epoch),
         };
+
         let mut skipped = Vec::new();
         for (epoch, leader) in &self.skipped_epochs {
             let leader = leader.map_or_else(|| "a server".to_owned(), |id| id.to_string());
@@ -394,6 +401,7 @@ impl ElectionRecord {
         if !skipped.is_empty() {
             text += &format!(" ({})", skipped.join("; "));
         }
+
         if let (Some(from), Some(to)) = (self.fault_us.or(self.started_us), self.caught_up_us) {
             let took = format_span(from, to);
             let origin = if self.fault_us.is_some() {
