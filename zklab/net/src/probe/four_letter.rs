@@ -49,6 +49,7 @@ pub fn parse_status(mntr: &str, srvr: &str) -> ProbeResult {
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
             .map(str::trim)
     };
+
     let role = parse_role(
         values
             .get("zk_server_state")
@@ -65,6 +66,7 @@ pub fn parse_status(mntr: &str, srvr: &str) -> ProbeResult {
         .get("zk_current_epoch")
         .or_else(|| values.get("zk_epoch"))
         .and_then(|text| text.parse::<i64>().ok());
+
     let version = values
         .get("zk_version")
         .copied()
@@ -75,6 +77,7 @@ pub fn parse_status(mntr: &str, srvr: &str) -> ProbeResult {
                 .unwrap_or(text)
                 .to_owned()
         });
+
     ProbeResult {
         role,
         zxid,

@@ -303,6 +303,7 @@ impl Session {
         };
         self.next_xid += 1;
         let request = request(xid, op, body);
+
         let exchange = async {
             self.stream.write_all(&request).await?;
             loop {
@@ -312,6 +313,7 @@ impl Session {
                 if header.xid != xid {
                     continue;
                 }
+
                 if header.zxid > Zxid::ZERO {
                     self.state.last_zxid = header.zxid;
                 }
@@ -322,6 +324,7 @@ impl Session {
                 };
             }
         };
+
         timeout(self.request_timeout, exchange)
             .await
             .unwrap_or(Err(SessionError::Silent))
