@@ -119,6 +119,7 @@ impl TestLab {
             hosts: String::new(),
             faults_required_to_fire: Mutex::default(),
         };
+
         let mut up = vec!["up", "--relay", "--owner", &pid];
         // zkd would otherwise hide a short election from most clients, which Apache does not.
         up.extend(["--set", "leaderGapMaxMs=0"]);
@@ -127,6 +128,7 @@ impl TestLab {
             up.extend(["--nodes", "3"]);
         }
         up.extend(options);
+
         lab.run(&up)?;
         lab.hosts = lab.query("env", "ZK_HOSTS")?;
         Ok(lab)
