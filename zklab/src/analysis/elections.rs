@@ -161,6 +161,7 @@ pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
             && event.kind != "wire.message"
             && with_feed.contains(event.node.as_str())
     };
+
     let (records, periods) = replay(events);
     let election = |period: LookingPeriod| {
         let mut election = Election {
@@ -187,11 +188,13 @@ pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
             write_us: None,
             rows: Vec::new(),
         };
+
         let is_involved = |event: &RecordedEvent| {
             let ends = [event.node.clone(), event.text("from"), event.text("to")];
             election.is_won() || ends.iter().any(|node| election.looking.contains(node))
         };
-        let shown = during(events, &election).filter(|one| !is_repeated(one) && is_involved(one));
+        let shown =
+            during(events, &election).filter(|event| !is_repeated(event) && is_involved(event));
         election.rows = rows(&Vec::from_iter(shown));
         election.write_us = first_acked_write_us(events, &election);
         election
@@ -315,6 +318,7 @@ fn row(event: &RecordedEvent, has_packets: bool) -> Option<DiagramRow> {
         "node.exited" => ("process exited".to_owned(), RowKind::Bad),
         _ => return None,
     };
+
     Some(DiagramRow {
         at_us: event.t_us,
         from: event.node.clone(),
@@ -333,6 +337,7 @@ fn message_row(event: &RecordedEvent) -> DiagramRow {
         "UPTODATE" => RowKind::Good,
         _ => RowKind::Sync,
     };
+
     // A server that has a leader answers a vote with its role, which is no vote.
     let vote = event.text("for");
     let (mut text, tone) = match event.text("state").as_str() {
@@ -342,6 +347,7 @@ fn message_row(event: &RecordedEvent) -> DiagramRow {
         _ if vote.is_empty() => ("vote".to_owned(), tone),
         _ => (format!("vote for {vote}"), tone),
     };
+
     let details: Vec<String> = [("epoch", "epoch "), ("zxid", "zxid "), ("round", "round ")]
         .into_iter()
         .filter(|(key, _)| !event.text(key).is_empty())
@@ -350,6 +356,7 @@ fn message_row(event: &RecordedEvent) -> DiagramRow {
     if !details.is_empty() {
         text.push_str(&format!(" ({})", details.join(", ")));
     }
+
     let delivery = event.text("fate");
     let arrived = matches!(
         delivery.as_str(),
@@ -358,6 +365,7 @@ fn message_row(event: &RecordedEvent) -> DiagramRow {
     if !arrived {
         text.push_str(&format!(" – {delivery}"));
     }
+
     let from = event.text("from");
     DiagramRow {
         at_us: event.t_us,

@@ -32,21 +32,30 @@ impl OwnerHistory {
     /// number of applications that have owned them.
     pub(crate) fn all_of(run_dir: &RunData, end_us: u64) -> Vec<Self> {
         let mut by_path: BTreeMap<String, Vec<(u64, OwnerChange)>> = BTreeMap::new();
-        for event in run_dir.events.iter().filter(|one| one.kind == OWNER_KIND) {
+        for event in run_dir
+            .events
+            .iter()
+            .filter(|event| event.kind == OWNER_KIND)
+        {
             if let Ok(change) = OwnerChange::deserialize(&event.rest) {
                 (by_path.entry(change.path.clone()).or_default()).push((event.t_us, change));
             }
         }
+
         let mut takeovers = takeovers_of(run_dir, end_us);
         let mut ranked = Vec::from_iter(by_path.into_iter().map(|(path, changes)| {
             let mut steps = run_dir.deeds.iter().flat_map(|step| step.what.split(' '));
             let expectation = format!("{NO_OWNER_MAX} {path}");
-            let takeovers = Vec::from_iter(takeovers.extract_if(.., |one| one.path == path));
+            let takeovers =
+                Vec::from_iter(takeovers.extract_if(.., |takeover| takeover.path == path));
             let is_named = !takeovers.is_empty()
                 || steps.any(|word| word == path)
-                || (run_dir.run.expects.iter()).any(|one| one.what == expectation);
-            let owners = changes.iter().filter_map(|(_, one)| one.owner.as_ref());
+                || (run_dir.run.expects.iter()).any(|expect| expect.what == expectation);
+            let owners = changes
+                .iter()
+                .filter_map(|(_, change)| change.owner.as_ref());
             let count = BTreeSet::from_iter(owners.map(ZnodeOwner::name)).len();
+
             let history = Self {
                 gaps: gaps(&changes, &(0..end_us)),
                 is_prominent: is_named || count > 1,
@@ -56,6 +65,7 @@ impl OwnerHistory {
             };
             (Reverse((is_named, count)), history)
         }));
+
         ranked.sort_by_key(|(rank, _)| *rank);
         Vec::from_iter(ranked.into_iter().map(|(_, history)| history))
     }

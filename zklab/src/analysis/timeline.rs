@@ -151,10 +151,12 @@ impl FaultSpan {
         if what.is_empty() {
             what = infer_fault_kind(&text);
         }
+
         let mut nodes = event.name_list_field("nodes");
         if nodes.is_empty() && !event.node.is_empty() {
             nodes.push(event.node.clone());
         }
+
         let at_us = event.rest["effective_us"].as_u64();
         Self {
             id: event.text("id"),
@@ -366,6 +368,7 @@ fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
         changes.extend(samples.filter_map(|sample| Some((sample.t_us, state_of_sample(sample)?))));
         changes.sort_by_key(|(t_us, _)| *t_us);
     }
+
     let mut pauses = pauses(&run_dir.events, node, end_us);
     let mut spans: Vec<StateSpan> = Vec::new();
     let mut add = |from_us: u64, to_us: u64, state: NodeDisplayState| {
@@ -381,6 +384,7 @@ fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
             }),
         }
     };
+
     changes.push((end_us, NodeDisplayState::Down));
     for pair in changes.windows(2) {
         let (mut from, state) = pair[0];
@@ -396,6 +400,7 @@ fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
         }
         add(from, to, state);
     }
+
     TimelineLane {
         node: node.to_owned(),
         spans,
@@ -442,16 +447,6 @@ fn faults(events: &[RecordedEvent], end_us: u64) -> Vec<FaultSpan> {
 }
 
 fn epochs(events: &[RecordedEvent], samples: &[RecordedSample]) -> Vec<EpochStart> {
-    let mut epochs: Vec<EpochStart> = Vec::new();
-    let mut add = |at_us: u64, epoch: i64, leader: &str| {
-        if epochs.last().is_none_or(|last| last.epoch < epoch) {
-            epochs.push(EpochStart {
-                at_us,
-                epoch,
-                leader: leader.to_owned(),
-            });
-        }
-    };
     let mut starts: Vec<(u64, i64, &str)> = events
         .iter()
         .filter(|event| event.kind == "leader.elected")
@@ -465,8 +460,16 @@ fn epochs(events: &[RecordedEvent], samples: &[RecordedSample]) -> Vec<EpochStar
             .filter_map(|sample| Some((sample.t_us, sample.epoch?, &sample.node[..]))),
     );
     starts.sort();
+
+    let mut epochs: Vec<EpochStart> = Vec::new();
     for (at_us, epoch, leader) in starts {
-        add(at_us, epoch, leader);
+        if epochs.last().is_none_or(|last| last.epoch < epoch) {
+            epochs.push(EpochStart {
+                at_us,
+                epoch,
+                leader: leader.to_owned(),
+            });
+        }
     }
     epochs
 }

@@ -78,6 +78,7 @@ impl WitnessEntry {
             ),
             _ => Default::default(),
         };
+
         let session = entry.session.filter(|_| entry.kind != EntryKind::Txn);
         let server = session.zip(entry.conn);
         let server = server.and_then(|(session, conn)| load.node(session, conn));
@@ -116,6 +117,7 @@ impl WitnessEntry {
                 ..Self::default()
             };
         };
+
         let rest = fields
             .iter()
             .filter(|(key, _)| !COMMON_KEYS.contains(&key.as_str()));
@@ -124,6 +126,7 @@ impl WitnessEntry {
         let node = fields
             .get("node")
             .filter(|node| node.is_string() && known.who.is_empty());
+
         Self {
             name: fields
                 .get("kind")

@@ -169,11 +169,11 @@ impl BenchArgs {
             1 => "1 server".to_owned(),
             more => format!("{more} servers"),
         };
-        let (size, kills) = (self.size, self.kills);
-        let (keys, clients) = (
-            format_count(self.keys().into()),
-            format_count(self.clients.into()),
-        );
+        let size = self.size;
+        let kills = self.kills;
+        let keys = format_count(self.keys().into());
+        let clients = format_count(self.clients.into());
+
         let what = match self.mode {
             BenchMode::Read => "reads".to_owned(),
             BenchMode::Write => "writes".to_owned(),
@@ -203,6 +203,7 @@ impl BenchArgs {
                 return format!("follower catch-up with {keys} znodes of {size} B, {servers}");
             }
         };
+
         let rate = match self.rate.filter(|_| self.mode != BenchMode::Churn) {
             Some(rate) => format!("fixed rate of {rate} ops/s"),
             None => format!("depth {}", self.depth),

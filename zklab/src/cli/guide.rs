@@ -153,6 +153,7 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
     let verb = words.first().copied().unwrap_or_default();
     let is_kind = PARTITION_VERBS.contains(&verb);
     let command = root.find_subcommand(if is_kind { "partition" } else { verb });
+
     // These tips propose `-- --flag`, which would pass the flag as the name of a node.
     error.remove(ContextKind::Suggested);
     let synonym = command.and_then(|command| find_option(&error, command));
@@ -169,12 +170,15 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
     }
+
     let topic = command.map_or_else(|| find_topic(words), |_| verb.to_owned());
     if command.is_none() && !examples_for(&topic).is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::Usage);
     }
-    let (text, mut examples) = (error.to_string(), format_examples(&topic));
+
+    let text = error.to_string();
+    let mut examples = format_examples(&topic);
     // Other tools name the action later, as in `toxic add -t bandwidth` or `node pause n1`.
     let is_other_action = |word: &&&str| {
         let first = row(word).map(|(_, examples)| examples[0]);
@@ -194,6 +198,7 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
     examples += &command
         .map(|command| further_advice(root, command, words))
         .unwrap_or_default();
+
     match text.rsplit_once("\nFor more information") {
         Some((cause, rest)) => format!("{cause}\n{examples}\n\nFor more information{rest}"),
         None => format!("{text}\n{examples}\n"),
@@ -205,7 +210,7 @@ fn further_advice(root: &Command, command: &Command, words: &[&str]) -> String {
     let mut advice = String::new();
     let takes_nodes = command
         .get_positionals()
-        .any(|it| it.get_id().as_str().starts_with("node"));
+        .any(|arg| arg.get_id().as_str().starts_with("node"));
     if takes_nodes
         && words
             .iter()
@@ -214,13 +219,14 @@ fn further_advice(root: &Command, command: &Command, words: &[&str]) -> String {
         advice +=
             "\n\nName a node as n1, n2 and so on, or use a role: leader, any-follower or all.";
     }
+
     let has = |command: &Command, name| {
         command
             .get_arguments()
-            .any(|it| it.get_long() == Some(name))
+            .any(|arg| arg.get_long() == Some(name))
     };
     for name in words.iter().filter_map(|word| word.strip_prefix("--")) {
-        let owners = Vec::from_iter(root.get_subcommands().filter(|it| has(it, name)));
+        let owners = Vec::from_iter(root.get_subcommands().filter(|other| has(other, name)));
         if let [owner] = owners[..]
             && !has(command, name)
             && !command.has_subcommands()

@@ -74,8 +74,10 @@ pub fn command_with_grouped_help() -> Command {
 
 fn template(command: &Command) -> String {
     let styles = Styles::styled();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+
     let mut rest: Vec<(&str, String)> = command
         .get_subcommands()
         .filter(|command| !command.is_hide_set())
@@ -92,6 +94,7 @@ fn template(command: &Command) -> String {
             "Print this help, or the help of a command".to_owned(),
         )])
         .collect();
+
     let width = rest.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let mut group = |title: &str, commands: Vec<(&str, String)>| {
         if commands.is_empty() {
@@ -103,6 +106,7 @@ fn template(command: &Command) -> String {
             let _ = writeln!(text, "  {}{pad}  {about}", styled(literal, name));
         }
     };
+
     for (title, names) in GROUPS {
         let mut commands = Vec::new();
         for name in names {
@@ -113,6 +117,7 @@ fn template(command: &Command) -> String {
         group(title, commands);
     }
     group("More", rest);
+
     let options = styled(header, "Global options");
     let _ = write!(text, "\n{options}:\n{{options}}{{after-help}}");
     text

@@ -41,6 +41,7 @@ pub(crate) fn parse(
     {
         words = vec![verb, "--help"];
     }
+
     let action = words.first().filter(|verb| options_of(verb).is_some());
     let mut parsed = root.try_get_matches_from_mut(args);
     let is_literal = words.contains(&"--") || args.iter().any(|arg| arg.to_str().is_none());
@@ -55,6 +56,7 @@ pub(crate) fn parse(
             parsed = root.try_get_matches_from_mut(globals);
         }
     }
+
     let invocation = parsed.and_then(|matches| {
         Ok(Invocation {
             cli: Cli::from_arg_matches(&matches)?,
@@ -73,7 +75,6 @@ fn split_global_options<'a>(
     root: &Command,
     mut args: impl Iterator<Item = &'a str>,
 ) -> (Vec<&'a str>, Vec<&'a str>) {
-    let (mut globals, mut words) = (Vec::from_iter(args.next()), Vec::new());
     let options = || root.get_arguments().filter(|option| option.is_global_set());
     // Returns whether the next word is the value, or `None` if this is no global option.
     let needs_value = |word: &str| {
@@ -81,21 +82,22 @@ fn split_global_options<'a>(
             let option = options().find(|option| option.get_long() == long.split('=').next())?;
             return Some(option.get_action().takes_values() && !long.contains('='));
         }
+
         let mut letters = word
             .strip_prefix('-')
             .filter(|rest| !rest.is_empty())?
             .chars();
         while let Some(letter) = letters.next() {
-            if options()
-                .find(|option| option.get_short() == Some(letter))?
-                .get_action()
-                .takes_values()
-            {
+            let option = options().find(|option| option.get_short() == Some(letter))?;
+            if option.get_action().takes_values() {
                 return Some(letters.next().is_none());
             }
         }
         Some(false)
     };
+
+    let mut globals = Vec::from_iter(args.next());
+    let mut words = Vec::new();
     while let Some(word) = args.next() {
         match needs_value(word) {
             Some(true) => globals.extend([word].into_iter().chain(args.next())),

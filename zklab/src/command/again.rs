@@ -84,11 +84,12 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
     if args.as_it_happened {
         plan.steps = recorded_steps(&args.run)?;
     }
+
     let servers = servers_for_rerun(&record, args.server.as_deref())?;
-    let one = case(plan, servers, args.net)?;
+    let attempt = case(plan, servers, args.net)?;
     let mut cases = Vec::new();
     for _ in 0..args.tries {
-        cases.push(one.clone());
+        cases.push(attempt.clone());
     }
     for (number, case) in cases.iter_mut().enumerate() {
         let mut single = [case.clone()];
@@ -99,8 +100,10 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
             case.folder = case.folder.with_extension(format!("{}", number + 1));
         }
     }
+
     let options = run_options(KeepPolicy::All);
     let summary = run_cases(context, &cases, &options)?;
+
     let same = summary
         .cases
         .iter()

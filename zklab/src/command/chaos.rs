@@ -66,6 +66,7 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
     };
     // An unwritable path must not be noticed only at the end.
     search.write_junit()?;
+
     let mut only_round = args.only_round;
     if only_round.is_none() && args.for_ < args.round {
         (context.out).stderr_line("note: --for is shorter than --round, so one whole round runs");
@@ -77,6 +78,7 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
         finds: FindLog::open(args.accept.as_deref())?,
         ..run_options(args.keep.unwrap_or(keep))
     };
+
     let result = search.run_rounds(only_round, &mut options);
     // An error must not lose the rounds before it.
     if result.is_ok() || !search.summary.cases.is_empty() {
@@ -101,6 +103,7 @@ impl RoundSource {
             ("--tick", args.tick.is_some()),
         ];
         let existing = target_lab::select_existing_lab(context, &new_lab_options)?;
+
         let spec = ChaosSpec {
             nodes: args.nodes,
             faults: args.faults.clone(),
@@ -112,6 +115,7 @@ impl RoundSource {
             existing.adapt_scenario(&mut scenario);
             return Ok(Self::RunningLab(Box::new(existing), Box::new(scenario)));
         }
+
         if args.observers > OBSERVERS_MAX {
             let cause = format!("--observers must be at most {OBSERVERS_MAX} for chaos");
             return Err(LabError::usage(cause));
@@ -122,6 +126,7 @@ impl RoundSource {
                 "--version-of names {node}, but the nodes are n1 to n{total}"
             )));
         }
+
         let servers = ServerSelection::find(args.server.as_deref())?
             .with_versions(args.version_of.clone())?;
         let have_feeds = !servers.has_apache();
@@ -129,7 +134,9 @@ impl RoundSource {
         if let Some(tick) = args.tick {
             rounds.set_tick(micros(tick));
         }
-        if servers.server.has_feed() || servers.version_of.iter().any(|it| it.2.has_feed()) {
+
+        let mut overrides = servers.version_of.iter();
+        if servers.server.has_feed() || overrides.any(|(_, _, kind)| kind.has_feed()) {
             let settings = Settings {
                 config: args.set.clone(),
                 ..Settings::default()
@@ -142,6 +149,7 @@ impl RoundSource {
                 context.out.stderr_line(&format!("warning: {warning}"));
             }
         }
+
         if let Some(limits) = rounds.describe_limits() {
             context.out.stderr_line(&format!("note: {limits}"));
         }
@@ -178,12 +186,14 @@ impl ChaosSearch<'_> {
         let end_us = only_round.is_none().then_some(limit_us);
         let first = only_round.unwrap_or(1);
         self.source.skip_rounds(first - 1);
+
         for number in first..=only_round.unwrap_or(u32::MAX) {
             options.round = Some(ChaosRound {
                 repeat_command: self.repeat_command(number),
                 end_us,
             });
             let round = self.run_round(number, options)?;
+
             // If a lab does not start, further rounds would fail in the same way, and at once.
             let cannot_run = round.cases.iter().any(|case| case.servers.is_empty());
             let must_stop = round.cases.is_empty() || self.args.fail_fast && round.failed > 0;
@@ -194,6 +204,7 @@ impl ChaosSearch<'_> {
             all.skipped += round.skipped;
             all.unfinished += round.unfinished;
             all.interrupted = round.interrupted;
+
             if must_stop || cannot_run || all.interrupted || now_us() >= limit_us {
                 break;
             }
@@ -206,6 +217,7 @@ impl ChaosSearch<'_> {
         let seed = HexSeed(self.first_seed.0.wrapping_add(u64::from(number - 1)));
         let mut cases = [self.source.next_case(seed, self.args.net)?];
         assign_run_dirs(&mut cases, &self.args.runs, true, false)?;
+
         let mut ineffective = Vec::new();
         let round = run_queue(
             self.context,
@@ -216,7 +228,9 @@ impl ChaosSearch<'_> {
                 ineffective = describe_ineffective_steps(&queued.case.folder);
             },
         )?;
-        let (out, repeat) = (&self.context.out, self.repeat_command(number));
+
+        let out = &self.context.out;
+        let repeat = self.repeat_command(number);
         let is_finished = !round.cases.is_empty();
         out.json(&json!({
             "v": 1, "kind": "round", "number": number, "seed": seed, "finished": is_finished,
@@ -242,6 +256,7 @@ impl ChaosSearch<'_> {
                 words.extend([option.into(), value.into()]);
             }
         };
+
         match &self.source {
             RoundSource::RunningLab(lab, _) => add("-L", lab.name.clone()),
             RoundSource::NewLabs(..) => add("-n", args.nodes.to_string()),
@@ -267,6 +282,7 @@ impl ChaosSearch<'_> {
         for (key, value) in &args.set {
             add("--set", format!("{key}={value}"));
         }
+
         add("--seed", self.first_seed.to_string());
         add("--only-round", number.to_string());
         shell_join(&words)

@@ -23,7 +23,8 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
     }
 
     let rules = resolve_rules(&args.only)?;
-    let (mut clean, mut is_complete) = (true, true);
+    let mut clean = true;
+    let mut is_complete = true;
     if let Some(path) = &args.history {
         let begun = now_us();
         let mut history = History::open(path)?;
@@ -38,6 +39,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
         if let Some(servers) = &args.external.servers {
             return check_servers::run(context, servers, &args.external, path, &history, &rules);
         }
+
         let mut verdict = check_history(&history, &rules);
         if history.end.is_none() {
             is_complete = false;
@@ -48,6 +50,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
             );
         }
         let took = ms(now_us() - begun);
+
         if let Some(to) = &args.export {
             export(&history, to).map_err(|error| {
                 LabError::usage(format!("cannot write {}: {error}", to.display()))
@@ -58,6 +61,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
         report::print_verdict(&context.out, &name, history.ops.len(), took, &verdict);
         clean &= verdict.is_clean();
     }
+
     if !args.data.is_empty() {
         let dirs = args.data.iter();
         let named: Vec<_> = dirs.map(|dir| (dir.display().to_string(), dir)).collect();
@@ -70,6 +74,7 @@ pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError>
                 .hint("give --data the data directories of at least two servers"));
         }
     }
+
     Ok(match (clean, is_complete) {
         (false, _) => Exit::Bug,
         (true, false) => Exit::Inconclusive,

@@ -34,15 +34,21 @@ pub(super) fn run(
 ) -> Result<Exit, LabError> {
     let runtime = client_runtime()?;
     let ensemble = runtime.block_on(ExternalEnsemble::connect(servers, args))?;
-    let (root, chroot) = (&history.root, &ensemble.credentials_and_tls.chroot);
+    let root = &history.root;
+    let chroot = &ensemble.credentials_and_tls.chroot;
     if !root.starts_with(&format!("{chroot}/")) {
         let cause = format!("the workload's znodes are under {root}, outside the chroot {chroot}");
         return Err(LabError::usage(cause).hint("use the connect string of `zklab load`"));
     }
+
     let was_deleted = history.end.is_some() && !were_znodes_kept(path)?;
     let mut problems: Vec<String> = ensemble.errors().collect();
     let mut is_clean = true;
-    for server in ensemble.servers.iter().filter(|s| s.error.is_none()) {
+    for server in ensemble
+        .servers
+        .iter()
+        .filter(|server| server.error.is_none())
+    {
         let start_us = now_us();
         let read = history_with_final_state(&ensemble, server, history, was_deleted);
         match runtime.block_on(read) {
@@ -57,6 +63,7 @@ pub(super) fn run(
             Err(cause) => problems.push(format!("{}: {cause}", server.name)),
         }
     }
+
     if !is_clean {
         if history.is_cut_off() && check_history(history, rules).is_clean() {
             let cause = format!(
@@ -68,6 +75,7 @@ pub(super) fn run(
         }
         return Ok(Exit::Bug);
     }
+
     if problems.is_empty() {
         return Ok(Exit::Ok);
     }
@@ -88,6 +96,7 @@ async fn history_with_final_state(
         &ensemble.credentials_and_tls,
         Prng::new(now_us()),
     );
+
     let mut current = history.clone();
     let exists = client.root_exists(root).await;
     if exists.is_some() && !was_deleted {
@@ -100,6 +109,7 @@ async fn history_with_final_state(
         read.await;
     }
     client.close().await;
+
     let note = match (exists.filter(|_| current.end.is_some()), was_deleted) {
         (None, _) => return Err(format!("failed to read {root}")),
         (Some(true), true) => return Err(format!("{root} exists, but `load` was to delete it")),

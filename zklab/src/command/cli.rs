@@ -33,6 +33,7 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
     let has_node = (arguments.get(..1))
         .is_some_and(|first| select::split(first).all(select::is_node_selector));
     let node = has_node.then(|| arguments.remove(0));
+
     if arguments.is_empty() {
         let error = zkd_cli(&find_servers(context, node)?.1)?.exec();
         return Err(error).doing(|| "failed to run `zkd cli`".to_owned());
@@ -42,6 +43,7 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
         Err(help) if !help.use_stderr() && arguments[0] != "help" => help.exit(),
         Err(_) => return forward(context, node, &arguments),
     };
+
     let (info, cluster) = find_servers(context, node)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -59,6 +61,7 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
             Ok(Err(error)) => return Err(no_session_error(&info, &cluster, &error.to_string())),
             Err(_) => return Err(no_session_error(&info, &cluster, "no response within 5 s")),
         };
+
         let done = tokio::time::timeout(TIMEOUT, execute(context, &client, inner.command)).await;
         let result = done.unwrap_or_else(|_| Err(no_response_error("timed out after 5 s")));
         // A session that is not closed expires later, which adds a transaction at a random time.
@@ -123,6 +126,7 @@ fn forward(
         None if has_server || is_help => String::new(),
         node => find_servers(context, node)?.1,
     };
+
     let out = &context.out;
     let mut command = zkd_cli(&cluster)?;
     command
@@ -135,6 +139,7 @@ fn forward(
     let output = command
         .output()
         .doing(|| "failed to run `zkd cli`".to_owned())?;
+
     let exit = match output.status.code() {
         Some(0) => Exit::Ok,
         Some(2 | 127) => Exit::Usage,
@@ -143,17 +148,15 @@ fn forward(
     };
     let text = String::from_utf8_lossy(&output.stdout);
     out.json(&json!({ "v": 1, "cmd": "cli", "output": text, "exit": exit }));
+
     let needs_session = |word: &String| {
         ["-e", "--ephemeral", "-w", "--watch", "addWatch", "addauth"].contains(&word.as_str())
     };
     if exit == Exit::Usage {
         let verb = arguments[0].as_str();
         let has_examples = ["create", "set", "delete", "ruok", "srvr", "mntr"].contains(&verb);
-        out.stderr_line(&guide::format_examples(if has_examples {
-            verb
-        } else {
-            "cli"
-        }));
+        let topic = if has_examples { verb } else { "cli" };
+        out.stderr_line(&guide::format_examples(topic));
     } else if has_server && output.status.code() == Some(4) {
         out.stderr_line("hint: -server takes an address; to use a node, run `zklab cli n2 ls /`");
     } else if exit == Exit::Ok && !is_help && arguments.iter().any(needs_session) {

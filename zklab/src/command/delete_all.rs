@@ -36,6 +36,7 @@ pub(super) async fn delete_tree(client: &Client, path: &str) -> Result<usize, Er
             Err(error) => return Err(error),
         }
     }
+
     paths.reverse();
     for batch in paths.chunks(BATCH_SIZE) {
         let mut writer = client.new_multi_writer();

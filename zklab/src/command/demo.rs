@@ -36,6 +36,7 @@ pub(super) fn run(context: &Context) -> Result<Exit, LabError> {
         "This demo uses a temporary lab, {lab}. Lines that start with $ are commands that you can \
          run yourself."
     ));
+
     for (args, about) in STEPS {
         context
             .out
@@ -51,6 +52,7 @@ pub(super) fn run(context: &Context) -> Result<Exit, LabError> {
             return Ok(Exit::from_code(code).unwrap_or(Exit::Interrupted));
         }
     }
+
     context.out.line(
         "\nNext: run `zklab up`, then `zklab watch` in another terminal. `zklab --help` lists all \
          commands.",

@@ -45,6 +45,7 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, LabError
             return Err(LabError::new(Exit::Missed, "no node is serving")
                 .hint("`zklab status` shows the state of each node"));
         }
+
         let all_have_digest = serving.clone().all(|node| node.digest.is_some());
         let found = if args.diff || !all_have_digest {
             read_and_compare(&status)?
@@ -54,6 +55,7 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, LabError
         if let Some(found) = found {
             return Ok(show(context, &found));
         }
+
         if Instant::now() >= deadline {
             let cause = match args.at {
                 Some(at) => format!(
@@ -88,8 +90,12 @@ fn compare_reported_digests(
         else {
             continue;
         };
-        if at.is_some_and(|at| digest.zxid.0 > at) {
-            let (at, now) = (HexZxid(at.unwrap_or_default()), digest.zxid);
+
+        if let Some(at) = at
+            && digest.zxid.0 > at
+        {
+            let at = HexZxid(at);
+            let now = digest.zxid;
             return Err(LabError::new(
                 Exit::Inconclusive,
                 format!("{} is at {now}, which is past {at}", node.id),
@@ -101,6 +107,7 @@ fn compare_reported_digests(
         }
         nodes.entry(digest.value.clone()).or_default().push(node.id);
     }
+
     let found = zxid.filter(|zxid| at.is_none_or(|at| zxid.0 == at));
     Ok(found.map(|zxid| TreeComparison {
         zxid,
@@ -119,6 +126,7 @@ fn read_and_compare(status: &Status) -> Result<Option<TreeComparison>, LabError>
         .filter_map(|node| Some((node.id, node.addr.parse().ok()?)))
         .collect();
     let addresses: Vec<SocketAddr> = nodes.iter().map(|(_, address)| *address).collect();
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -139,6 +147,7 @@ fn read_and_compare(status: &Status) -> Result<Option<TreeComparison>, LabError>
             ));
         }
     };
+
     let Some(first) = trees.first() else {
         return Ok(None);
     };
@@ -158,7 +167,8 @@ fn compare(nodes: &[(NodeId, SocketAddr)], trees: &[TreeCopy]) -> TreeComparison
         let digest = format!("{:016x}", tree.digest());
         by_digest.entry(digest).or_default().push(nodes[index].0);
         if let (None, Some((path, what))) = (&first, trees[0].first_difference(tree)) {
-            let (one, two) = (nodes[0].0, nodes[index].0);
+            let one = nodes[0].0;
+            let two = nodes[index].0;
             first = Some(match what {
                 crate::check::trees::Difference::OnlyFirst(owner) => {
                     format!(
@@ -176,6 +186,7 @@ fn compare(nodes: &[(NodeId, SocketAddr)], trees: &[TreeCopy]) -> TreeComparison
             });
         }
     }
+
     TreeComparison {
         zxid: HexZxid(trees[0].to.0),
         nodes_by_digest: by_digest,
@@ -200,6 +211,7 @@ fn show(context: &Context, found: &TreeComparison) -> Exit {
         "nodes": found.nodes_by_digest,
         "first_path": found.first_difference,
     }));
+
     let short = |digest: &str| {
         let digits = digest.trim_start_matches('0');
         if digits.is_empty() { "0" } else { digits }.to_owned()
@@ -208,6 +220,7 @@ fn show(context: &Context, found: &TreeComparison) -> Exit {
         let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
         ids.join(" ")
     };
+
     if equal {
         for (digest, ids) in &found.nodes_by_digest {
             let text = format!("({}) on {}", short(digest), names(ids));
@@ -215,6 +228,7 @@ fn show(context: &Context, found: &TreeComparison) -> Exit {
         }
         return Exit::Ok;
     }
+
     // List the largest group first.
     let mut sides: Vec<(&String, &Vec<NodeId>)> = found.nodes_by_digest.iter().collect();
     sides.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));

@@ -64,11 +64,13 @@ pub(super) fn run(context: &Context) -> Exit {
         finding("machine", false, check_stalls()),
         finding("Apache ZooKeeper", false, check_apache()),
     ];
+
     let exit = if findings.iter().any(|finding| finding.needed && !finding.ok) {
         Exit::Environment
     } else {
         Exit::Ok
     };
+
     out.json(&serde_json::json!({
         "v": 1,
         "cmd": "doctor",

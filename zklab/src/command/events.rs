@@ -27,6 +27,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
         let chosen = context.select_nodes(&info, &args.node)?;
         chosen.iter().map(|node| node.id.to_string()).collect()
     };
+
     let now = crate::clock::now_us();
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     if args.follow {
@@ -35,6 +36,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     let request = Request::Events {
         follow: args.follow,
     };
+
     // Event times are relative to the start of the lab, so convert `--since` using the lab's
     // uptime.
     let since = match args.since {
@@ -48,6 +50,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
                 .saturating_sub(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
         }
     };
+
     let mut duplicates = DuplicateFilter::default();
     let mut wanted = |event: &LabEvent| {
         let by_kind = has_wanted_kind(event, &args.kind, duplicates.admit(event));
@@ -62,6 +65,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
         context.out.json(event);
         context.out.line(&format_line(context, event));
     };
+
     // The servers' feeds arrive concurrently. Without `--follow`, collect the events and sort them
     // by time.
     let mut past = Vec::new();
@@ -77,11 +81,13 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
         }
         true
     });
+
     if args.follow {
         // The stream ends when the lab stops, which is not an error.
         context.out.print_verbose("the lab has stopped");
         return Ok(Exit::Ok);
     }
+
     result?;
     past.sort_by_key(|event| event.t_us);
     past.iter().for_each(show);
@@ -120,6 +126,7 @@ impl DuplicateFilter {
             self.nodes_with_feed.insert(node);
         }
         self.has_wire_events |= event.src == EventSource::Wire;
+
         match event.kind {
             // Only the packets show how much was sent.
             K::Sync { .. } if self.has_wire_events => event.src == EventSource::Wire,
@@ -127,7 +134,9 @@ impl DuplicateFilter {
                 ref to, to_zxid, ..
             } => {
                 let is_new = self.reported_syncs.remove(to) != Some(to_zxid);
-                (self.reported_syncs).extend(is_new.then(|| (to.clone(), to_zxid)));
+                if is_new {
+                    self.reported_syncs.insert(to.clone(), to_zxid);
+                }
                 is_new
             }
             K::NodeSpawned { .. } => {
@@ -201,7 +210,9 @@ fn format_line(context: &Context, event: &LabEvent) -> String {
         }
         _ => kind,
     };
-    let (seconds, micros) = (event.t_us / 1_000_000, event.t_us % 1_000_000);
+
+    let seconds = event.t_us / 1_000_000;
+    let micros = event.t_us % 1_000_000;
     let line = |text: &str| {
         format!("+{seconds}.{micros:06} {node:<3} {kind} {text}")
             .trim_end()

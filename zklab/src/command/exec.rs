@@ -36,10 +36,12 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
         }
         error
     };
+
     let request = Request::Door {
         node: expand_numbers(&args.node),
     };
     let access: EndpointAccess = context.request_supervisor(&request).map_err(explain)?;
+
     let cannot = || format!("cannot run {}", program.display());
     let mut command = Command::new(program);
     if let Some(paths) = &access.namespaces {
@@ -50,6 +52,7 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
         }
     }
     extend_environment(&mut command, &access.environment);
+
     let status = command
         .args(arguments)
         .env("ZKLAB_NODE", expand_numbers(&args.node))
@@ -76,6 +79,7 @@ fn enter_namespaces(paths: &NamespacePaths, has_own_pids: bool) -> Result<(), La
         (Some(&paths.net), CloneFlags::CLONE_NEWNET),
         (has_own_pids.then_some(&paths.pid), CloneFlags::CLONE_NEWPID),
     ];
+
     // Open all files first, because the paths are valid only outside the namespaces.
     let mut files = Vec::new();
     for (path, kind) in spaces {
@@ -88,6 +92,7 @@ fn enter_namespaces(paths: &NamespacePaths, has_own_pids: bool) -> Result<(), La
             files.push((space, kind));
         }
     }
+
     for (space, kind) in files {
         setns(space, kind)
             .doing(|| "cannot enter the node's network namespace".to_owned())

@@ -18,11 +18,13 @@ pub(super) fn run(
         let cause = format!("--leader {leader} is not one of the {} pods", args.replicas);
         return Err(LabError::usage(cause).hint("set the number of pods with --replicas"));
     }
+
     let mut scenario = discover::scenario(&args.file)?;
     scenario.lab.nodes = AmountDistribution::fixed(args.replicas);
     scenario.lab.observers = AmountDistribution::fixed(0);
     let plan = Plan::from_scenario(&scenario, args.seed);
     let plan = plan.map_err(|failure| failure.hint("set the number of pods with --replicas"))?;
+
     let cluster = KubernetesTarget {
         namespace: args.namespace,
         stateful_set: args.statefulset,
@@ -33,6 +35,7 @@ pub(super) fn run(
         leader: args.leader,
     };
     let Export { workflow, remarks } = chaos_mesh::export(&plan, &cluster);
+
     let out = &context.out;
     for remark in &remarks {
         let what = if remark.left_out {
@@ -42,6 +45,7 @@ pub(super) fn run(
         };
         out.stderr_line(&format!("{what}: {}: {}", remark.step, remark.why));
     }
+
     let nothing = || {
         LabError::usage(format!(
             "{} has no fault that Chaos Mesh can express",

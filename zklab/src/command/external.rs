@@ -94,7 +94,10 @@ impl ExternalServer {
         };
         let resolved = (host, port).to_socket_addrs();
         let resolved = resolved.doing(|| format!("--servers: failed to resolve {host}"))?;
-        let (mut accepting, mut failing, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+
+        let mut accepting = Vec::new();
+        let mut failing = Vec::new();
+        let mut errors = Vec::new();
         for address in resolved {
             access.host_names.insert(address, host.to_owned());
             match load::probe_server(address, access).await {
@@ -105,6 +108,7 @@ impl ExternalServer {
                 }
             }
         }
+
         errors.dedup();
         let error = accepting.is_empty().then(|| errors.join(", "));
         let addresses = if error.is_some() { failing } else { accepting };
@@ -153,9 +157,11 @@ fn load_credentials_and_tls(args: &ExternalArgs) -> Result<ConnectionSettings, S
     let tls = settings
         .secure
         .then(|| TlsClient::from_settings(&settings.tls, args.key.as_deref()));
+
     let from_env = std::env::var("ZKLAB_AUTH").ok();
     let from_env = from_env.filter(|text| !text.is_empty() && args.auth.is_empty());
     let identities = args.auth.iter().chain(&from_env);
+
     Ok(ConnectionSettings {
         tls: tls.transpose()?,
         login: load_client_login(&settings, &env_var).map_err(describe_error)?,

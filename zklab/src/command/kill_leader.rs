@@ -21,10 +21,12 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabE
     if let Some(file) = &args.html {
         check_writable(file)?;
     }
+
     let (exit, epoch) = match &args.owner {
         Some(path) => (super::kill_owner::run(context, args, path)?, None),
         None => kill_servers(context, args)?,
     };
+
     match &args.html {
         Some(file) if exit != Exit::Interrupted => {
             write_lab_page(context, file, epoch)?;
@@ -78,17 +80,18 @@ fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Optio
         budget_ms: args.budget.map(millis),
         timeout_ms: millis(args.timeout),
     });
+
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let mut number = 0;
     let report: Option<KillReport> = {
         let progress = Progress::start(out, "waiting for a new leader");
         connection.call(&request, |message| {
-            if let InterimMessage::News(ProgressMessage::Reelection(one)) = message {
+            if let InterimMessage::News(ProgressMessage::Reelection(reelection)) = message {
                 number += 1;
                 if args.times == 1 {
-                    progress.line(out, &election::waterfall(out, &one));
+                    progress.line(out, &election::waterfall(out, &reelection));
                 } else {
-                    progress.line(out, &election::table_row(out, number, &one));
+                    progress.line(out, &election::table_row(out, number, &reelection));
                     progress.set_message(&format!("{number} of {}", args.times));
                 }
             }
@@ -98,6 +101,7 @@ fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Optio
     let Some(report) = report else {
         return Ok((Exit::Interrupted, None));
     };
+
     if let [kill] = &report.kills[..]
         && (args.restart || args.restart_after.is_some())
     {
@@ -142,6 +146,7 @@ fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
         .iter()
         .max_by(|a, b| a.ms.no_writes.total_cmp(&b.ms.no_writes));
     let Some(longest) = longest else { return };
+
     let why = match report.exit {
         Exit::Inconclusive if longest.has_verdict(BudgetVerdict::Inconclusive) => format!(
             "; host stalls of up to {} can explain the excess, so the result is inconclusive",

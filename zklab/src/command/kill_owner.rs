@@ -96,6 +96,7 @@ fn kill_once(
         );
         return Err(LabError::usage(cause).hint("start each with `zklab up --app NAME=COMMAND`"));
     }
+
     let waiting = format!("waiting for an owner of {pattern}");
     let before = poll(
         context,
@@ -103,9 +104,11 @@ fn kill_once(
         || context.find_owner(pattern),
         has_live_owner,
     )?;
-    let (app, path) = (before.application(false)?, &before.path);
+
+    let app = before.application(false)?;
+    let path = &before.path;
     let Some(victim) =
-        (context.find_owner(path)?.owner).filter(|it| before.owner.as_ref() == Some(it))
+        (context.find_owner(path)?.owner).filter(|owner| before.owner.as_ref() == Some(owner))
     else {
         let cause = format!("{app} is not first in line for {path}; nothing was killed");
         return Err(LabError::new(Exit::Missed, cause).hint(format!("use --owner {path}")));
@@ -115,6 +118,7 @@ fn kill_once(
         "{app} owns {path} (session {}, timeout {timeout})",
         victim.session
     ));
+
     let begin_us = now_us().saturating_sub(info.start_us);
     let request = Fault::Kill {
         nodes: vec![app.to_owned()],
@@ -126,6 +130,7 @@ fn kill_once(
         wait: false,
     };
     context.request_supervisor::<ActionReport>(&Request::Fault(request))?;
+
     let limit = (args.timeout).saturating_add(Duration::from_millis(before.timeout_ms));
     let waiting = format!("killed {app}; waiting for its session to expire, and for a new owner");
     let measure = || {
@@ -143,6 +148,7 @@ fn kill_once(
         Ok(has_live_owner(&report) && measure()?.takeover.new_owner.is_some())
     };
     poll(context, (&waiting, limit), has_successor, |has| *has)?;
+
     let kill = measure()?;
     print_takeover(context, args, &kill);
     restart(context, args, app)?;
@@ -176,25 +182,28 @@ fn measure(
 ) -> Result<KillResult, LabError> {
     let mut records = Takeover::all_in(events, period).into_iter();
     let Some(takeover) =
-        records.find(|one| one.path == path && one.victim.session == victim.session)
+        records.find(|record| record.path == path && record.victim.session == victim.session)
     else {
         let cause = format!("{victim} was killed, but not seen to own {path} then");
         return Err(
             LabError::new(Exit::Missed, cause).hint("see `zklab events` and `zklab status`")
         );
     };
+
     let stalls = LostTime::new(events.iter().filter_map(|event| match event.kind {
         LabEventKind::HostStall { ms } => Some((event.t_us, ms * 1000)),
         _ => None,
     }));
-    let (killed_us, took_us) = (takeover.fault.t_us, takeover.observed_us);
+    let killed_us = takeover.fault.t_us;
+    let took_us = takeover.observed_us;
     let verdict = takeover.new_owner.is_some().then(|| {
         let stall_us = stalls.total_us(&(killed_us..killed_us + took_us));
         budget_verdict(budget.map(millis), took_us, stall_us)
     });
+
     Ok(KillResult {
         takeover,
-        verdict: verdict.map_or_else(|| "no takeover".to_owned(), |it| it.to_string()),
+        verdict: verdict.map_or_else(|| "no takeover".to_owned(), |verdict| verdict.to_string()),
         exit: match verdict {
             Some(BudgetVerdict::Pass) => Exit::Ok,
             Some(BudgetVerdict::Inconclusive) => Exit::Inconclusive,

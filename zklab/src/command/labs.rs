@@ -25,11 +25,13 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
     } else {
         vec![args.name.clone().unwrap_or_else(|| context.lab.clone())]
     };
+
     for lab in labs {
         if args.if_up && !root.list_running_and_clean_up()?.contains(&lab) {
             ensemble::not_up(&context.out, &lab);
             continue;
         }
+
         let mut connection = Connection::open(&root, &lab).map_err(|failure| {
             let hint = failure.hint.clone().unwrap_or_default();
             failure.hint(format!("{hint}; use --if-up to ignore this error"))
@@ -58,6 +60,7 @@ pub(super) fn ls(context: &Context) -> Result<Exit, LabError> {
             found.push(status);
         }
     }
+
     let labs: Vec<serde_json::Value> = found
         .iter()
         .map(|lab| {

@@ -40,6 +40,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     interrupt::install_signal_handler()?;
     let runtime = client_runtime()?;
     let target = find_target(context, &args, &runtime)?;
+
     let seed = match args.seed {
         Some(seed) => seed,
         None => super::seed::draw()?.0,
@@ -57,6 +58,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         seed,
     };
     context.out.print_verbose(&format!("seed {seed:#x}"));
+
     let handle = LoadHandle::default();
     runtime.spawn(stop_on_interrupt(handle.clone(), context.out.clone()));
     if !is_external {
@@ -67,6 +69,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         })?;
         hangup::exit_when_terminal_closes()?;
     }
+
     let result = runtime.block_on(async {
         let progress = Progress::start(&context.out, "running the workload");
         let summary = load::run_with(&plan, &target.access, args.keep, &handle).await?;
@@ -80,6 +83,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         client.close().await;
         Ok::<_, LabError>((summary, !is_deleted))
     });
+
     let servers = if is_external {
         Ok(())
     } else {
@@ -87,12 +91,14 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     };
     // A server's exit is the likely cause of a failed workload.
     let (summary, left) = result.map_err(|failure| servers.clone().err().unwrap_or(failure))?;
+
     let name = plan.history.display().to_string();
     if is_external {
         report::external_load(&context.out, seed, &name, &summary, left);
     } else {
         report::load(&context.out, seed, &name, &summary, left);
     }
+
     if interrupt::is_requested() {
         return Ok(Exit::Interrupted);
     }
@@ -147,6 +153,7 @@ fn find_target(
             access: ensemble.credentials_and_tls,
         });
     }
+
     if let Some(name) = &args.name {
         context.lab.clone_from(name);
     }

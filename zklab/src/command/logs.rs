@@ -29,6 +29,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, LabError> 
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
     let mut logs = select_logs(context, &info, &args.nodes)?;
     let wanted = |line: &str| args.grep.as_ref().is_none_or(|text| line.contains(text));
+
     let mut lines: Vec<(String, Vec<String>)> = Vec::new();
     for log in &mut logs {
         let mut new: Vec<String> = log.new_lines();
@@ -38,6 +39,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, LabError> 
         }
         lines.push((log.name.clone(), new));
     }
+
     let is_single = logs.len() == 1;
     if args.merge {
         for (name, line) in merge_by_timestamp(lines) {
@@ -53,6 +55,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, LabError> 
     if !args.follow {
         return Ok(Exit::Ok);
     }
+
     hangup::exit_when_output_closes()?;
     let (sender, stopped) = mpsc::channel::<()>();
     hangup::when_lab_stops(&context.lab, || drop(sender))?;
@@ -65,6 +68,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<Exit, LabError> 
             }
         }
     }
+
     context.out.print_verbose("the lab has stopped");
     Ok(Exit::Ok)
 }

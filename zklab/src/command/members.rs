@@ -54,6 +54,7 @@ fn change_membership(context: &Context, request: &Request) -> Result<Exit, LabEr
     let Some(report) = report else {
         return Ok(Exit::Interrupted);
     };
+
     ensemble::membership_changed(out, &report);
     Ok(report.exit)
 }

@@ -35,6 +35,7 @@ pub(super) fn drop_or_hold_messages(
         wait: args.wait,
         timeout_ms: millis(args.timeout),
     }));
+
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     let report: Option<DropOrHoldReport> = {
         let progress = Progress::start(out, "arming");
@@ -49,6 +50,7 @@ pub(super) fn drop_or_hold_messages(
     let Some(report) = report else {
         return Ok(Exit::Interrupted);
     };
+
     network::print_drop_or_hold_report(out, &report, hold);
     Ok(report.exit)
 }

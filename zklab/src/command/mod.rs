@@ -148,8 +148,10 @@ fn call_supervisor<T: DeserializeOwned>(lab: &str, request: &Request) -> Result<
 /// processes this way.
 fn run_internal_command() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
-    let (name, arg) = (args.next()?, args.next().unwrap_or_default());
+    let name = args.next()?;
+    let arg = args.next().unwrap_or_default();
     let arg = arg.to_string_lossy();
+
     let done = match name.to_str()? {
         SUPERVISE_SUBCOMMAND => crate::supervisor::run(),
         REAPER_SUBCOMMAND => {
@@ -166,6 +168,7 @@ fn run_internal_command() -> Option<ExitCode> {
         }
         _ => return None,
     };
+
     Some(match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => ExitCode::from(failure.exit.code()),
@@ -182,6 +185,7 @@ pub fn main() -> ExitCode {
     if let Some(exit) = complete::handle_request() {
         return exit;
     }
+
     let has_app = |lab: &str, name: &str| {
         let info = call_supervisor::<LabInfo>(lab, &Request::Info);
         info.is_ok_and(|info| info.apps.iter().any(|app| app.name == name))
@@ -198,6 +202,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(Exit::Usage.code());
         }
     };
+
     let color = match cli.global.color {
         Color::Auto => None,
         Color::Always => Some(true),
@@ -216,6 +221,7 @@ pub fn main() -> ExitCode {
         is_lab_explicit,
         out,
     };
+
     let done = dispatch(&mut context, cli.command);
     let done = hangup::check_lab_is_running()
         .and(done)
@@ -224,6 +230,7 @@ pub fn main() -> ExitCode {
             // A failure exit code is more informative than a report of incomplete output.
             _ => Ok(exit),
         });
+
     let exit = done.unwrap_or_else(|failure| {
         context.out.error(&failure);
         let names_command = failure.hint.is_some_and(|hint| hint.contains("zklab "));

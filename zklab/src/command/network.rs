@@ -63,12 +63,14 @@ fn set(context: &Context, args: LinkSetArgs) -> Result<Exit, LabError> {
         .as_deref()
         .map(LinkSettingsTrace::open)
         .transpose()?;
+
     if change.is_empty() && profile.is_none() && trace.is_none() {
         return Err(LabError::usage("no link setting was given").hint(
             "for example: zklab link set n1:n2 --delay 20ms --loss 1%; to cut links, use `zklab \
              partition`",
         ));
     }
+
     let report: FaultReport =
         context.request_supervisor(&Request::Fault(Fault::Network(NetworkRequest::LinkSet {
             links: context.with_owner(args.links, args.owner, false)?,

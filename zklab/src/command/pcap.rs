@@ -26,6 +26,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
         );
     }
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
+
     let cannot = || "cannot install the Ctrl-C handler".to_owned();
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
@@ -45,6 +46,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
             }
         })
         .doing(cannot)?;
+
     let request = Request::Pcap(PcapRequest {
         nodes: expand_all_numbers(&args.nodes),
         for_ms: args.for_.map(millis),
@@ -60,6 +62,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
         InterimMessage::Bytes(bytes) => target.write_or_store_error(&bytes),
         InterimMessage::News(_) | InterimMessage::Event(_) => true,
     })?;
+
     if let Some(error) = target.error {
         // The reader of stdout has closed the pipe, which is not an error.
         if is_stdout && error.kind() == ErrorKind::BrokenPipe {
@@ -70,6 +73,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
     let Some(report) = report else {
         return Ok(Exit::Interrupted);
     };
+
     network::captured(&context.out, &report, &args.output);
     Ok(report.exit)
 }

@@ -73,6 +73,7 @@ impl CaseQueue {
             self.deadline_us
                 .is_none_or(|until| now_us + estimate_us <= until)
         };
+
         let mut at = 0;
         loop {
             let stream = self.streams.get_mut(at)?;

@@ -112,7 +112,12 @@ fn inject(
 }
 
 fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {
-    let selector: Vec<&str> = args.op.iter().chain(&args.path).map(|a| &**a).collect();
+    let selector: Vec<&str> = args
+        .op
+        .iter()
+        .chain(&args.path)
+        .map(|word| &**word)
+        .collect();
     let (ops, pattern) = parse_request_selector(&selector).map_err(LabError::usage)?;
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
     let apps = info.apps.iter().map(|app| app.name.as_str());
@@ -123,14 +128,17 @@ fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {
         return Err(LabError::usage(format!("unknown application {app:?}"))
             .hint(format!("one of {}", apps.join(", "))));
     }
+
     hangup::exit_when_output_closes()?;
     let has_stopped = Arc::new(AtomicBool::new(args.no_follow));
     let flag = Arc::clone(&has_stopped);
     hangup::when_lab_stops(&context.lab, move || flag.store(true, Ordering::Relaxed))?;
+
     let report: serde_json::Value = call_relay(context, ClientRequest::Trace)?;
     if let Some(note) = report["note"].as_str() {
         context.out.stderr_line(&format!("note: {note}"));
     }
+
     let file = Path::new(report["trace"].as_str().unwrap_or_default());
     let show = |record: TraceRecord| {
         if (ops.is_empty() || has_operation(&ops, &record))

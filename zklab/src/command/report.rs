@@ -26,7 +26,9 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
     if args.runs.is_empty() {
         return report_running_lab(context, args);
     }
-    let (mut dirs, mut discarded) = (Vec::new(), DiscardedRuns::default());
+
+    let mut dirs = Vec::new();
+    let mut discarded = DiscardedRuns::default();
     for path in &args.runs {
         let gone = discarded_runs(path);
         match find(path) {
@@ -38,6 +40,7 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
         discarded.runs.extend(gone.runs);
         discarded.interrupted |= gone.interrupted;
     }
+
     if args.md {
         let kept = dirs.iter().map(|dir| RunData::read(dir));
         let others = discarded.runs.iter().cloned();
@@ -187,7 +190,9 @@ fn write_pages(
     if let Some(dir) = &paths.dir {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
-    let (mut cases, mut taken) = (Vec::new(), HashSet::new());
+
+    let mut cases = Vec::new();
+    let mut taken = HashSet::new();
     for dir in dirs {
         let name = paths.unused_report_path(dir, &mut taken);
         let folder = RunData::read(dir)?;
@@ -195,6 +200,7 @@ fn write_pages(
         let cause = cause_of(&folder);
         cases.push(case(folder.run, cause, Some(&name)));
     }
+
     let Some(name) = paths.index else {
         return Ok(());
     };
@@ -206,6 +212,7 @@ fn write_pages(
         ..RunIndex::default()
     };
     write_index_as(&name, &index)?;
+
     let name = name.display().to_string();
     context
         .out
@@ -216,11 +223,14 @@ fn write_pages(
 
 fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), LabError> {
     run::write(name, &page(folder))?;
-    let (run, name) = (&folder.run, name.display().to_string());
+
+    let run = &folder.run;
+    let name = name.display().to_string();
     context.out.json(&json!({
         "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.outcome.as_str(),
         "rule": run.rule, "message": run.message, "html": name,
     }));
+
     let paint = context.out.paint;
     let title = run.title();
     let title = match run.outcome {
@@ -236,6 +246,7 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
         "{title}  {}/{}{why}  → {name}",
         run.name, run.seed
     ));
+
     for note in &folder.notes {
         context
             .out
@@ -257,17 +268,20 @@ fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> 
         };
         folders.push(RunData::read(dir)?);
     }
+
     let html = args.html.clone();
     let html = html.map(|name| name.unwrap_or_else(|| PathBuf::from(COMPARISON)));
     if let Some(name) = &html {
         run::write(name, &compare(&folders))?;
     }
+
     let (titles, rows) = comparison(&folders);
     let cells = rows.into_iter().map(|row| (row.key, json!(row.cells)));
     let cells: serde_json::Map<String, serde_json::Value> = cells.collect();
     context
         .out
         .json(&json!({"v": 1, "cmd": "report", "runs": titles, "compared": cells, "html": html}));
+
     if args.md {
         context.out.line(comparison_markdown(&folders).trim_end());
         return Ok(Exit::Ok);

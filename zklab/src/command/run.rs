@@ -76,15 +76,19 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
         Some(_) => None,
         None => target_lab::select_existing_lab(context, &new_lab_options)?,
     };
+
     let mut scenarios = discover::scenarios(&args.files, args.filter.as_deref())?;
     if let Some(existing) = &on {
-        scenarios
-            .iter_mut()
-            .for_each(|one| existing.adapt_scenario(one));
+        for scenario in &mut scenarios {
+            existing.adapt_scenario(scenario);
+        }
     }
     if let Some(cluster) = &cluster {
-        (scenarios.iter_mut()).for_each(|one| cluster.adapt_scenario(one));
+        for scenario in &mut scenarios {
+            cluster.adapt_scenario(scenario);
+        }
     }
+
     let servers = match (&on, &cluster) {
         (Some(existing), _) => vec![existing.servers()],
         (None, Some(cluster)) => vec![cluster.servers()],
@@ -92,6 +96,7 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
     };
     let generators =
         CaseGenerator::for_scenarios(&scenarios, &servers, on.as_ref(), cluster.as_ref(), args)?;
+
     if args.dry_run {
         if let Some(cluster) = &cluster {
             let description = kubernetes::describe(cluster, &generators)?;
@@ -145,20 +150,24 @@ fn run_and_report_cases(
         finds: FindLog::open(args.accept.as_deref())?,
         ..run_options(context, args, is_single || compares)
     };
+
     prepare(context, args, &generators, &options)?;
     let home = create_invocation_dir(&args.runs, is_single.then(|| generators[0].first_seed))?;
     if let Some(dir) = &options.html {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
+
     let streams = generators
         .into_iter()
-        .map(|one| one.into_stream(&home, is_single));
+        .map(|generator| generator.into_stream(&home, is_single));
     let queue = CaseQueue::new(streams.collect(), count, options.deadline_us);
-    let (mut entries, mut comparable) = (Vec::new(), ComparableRuns::new());
+    let mut entries = Vec::new();
+    let mut comparable = ComparableRuns::new();
     let mut availability = AvailabilityTable::new(&args.server);
     let summary = run_queue(context, queue, &options, |queued| {
         availability.add(&queued.case);
-        let (plan, folder) = (&queued.case.plan, &queued.case.folder);
+        let plan = &queued.case.plan;
+        let folder = &queued.case.folder;
         entries.extend(report_entry(queued, &options));
         if compares {
             let key = (plan.stem.clone(), plan.seed.0, plan.file.clone());
@@ -170,6 +179,7 @@ fn run_and_report_cases(
                 .push((position, folder.clone()));
         }
     })?;
+
     if let Some(name) = &args.junit {
         let missing = count.saturating_sub(entries.len() as u64);
         let rest = (missing > 0).then(|| page::CaseEntry::without_result(missing));
@@ -178,6 +188,7 @@ fn run_and_report_cases(
             &page::junit(&Vec::from_iter(entries.iter().cloned().chain(rest))),
         )?;
     }
+
     let pages = options.html.as_ref().unwrap_or(&home);
     let compared = write_comparisons(context, comparable, pages)?;
     // The summary is the only record of a case whose run directory was not kept.
@@ -193,10 +204,12 @@ fn run_and_report_cases(
         };
         write_index(context, pages, &index)?;
     }
+
     // The directory is empty, and is removed, if the time budget allowed no case.
     if std::fs::remove_dir(&home).is_err() {
         update_last_symlink(&args.runs, &home);
     }
+
     availability.print(&context.out);
     if !is_single {
         options.finds.print_groups(&context.out);
@@ -264,15 +277,19 @@ fn fail_all_unsupported(
     else {
         return Err(LabError::usage("there is no case to run"));
     };
+
     if let Some(name) = args.junit.as_ref().filter(|_| why.exit != Exit::Usage) {
         let entries = unsupported
             .iter()
-            .filter_map(|one| report_entry(one, options));
+            .filter_map(|queued| report_entry(queued, options));
         page::write(name, &page::junit(&entries.collect::<Vec<_>>()))?;
     }
+
     if why.exit != Exit::Usage {
-        let record =
-            |one: &QueuedCase| Some(one.case.skipped_record(&one.unsupported.as_ref()?.cause));
+        let record = |queued: &QueuedCase| {
+            let why = queued.unsupported.as_ref()?;
+            Some(queued.case.skipped_record(&why.cause))
+        };
         let summary = Summary {
             v: 1,
             cases: unsupported.iter().filter_map(record).collect(),
@@ -309,6 +326,7 @@ pub(super) fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<
             },
         });
     }
+
     let run = page::read_run(&case.folder).ok()?;
     let has_passed = run.outcome == page::RunOutcome::Pass;
     let report = match &options.html {
@@ -318,7 +336,8 @@ pub(super) fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<
     let is_kept = options.html.is_some() || options.keep.keeps(has_passed);
     let is_unfinished = RunDir::open(&case.folder)
         .and_then(|dir| dir.record())
-        .is_ok_and(|it| it.unfinished);
+        .is_ok_and(|record| record.unfinished);
+
     Some(page::CaseEntry {
         run,
         report: (is_kept && report.is_file()).then(|| report.display().to_string()),
@@ -372,6 +391,7 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
             ..failure
         })?;
     }
+
     let requested = match wanted {
         NetKind::Auto => plan.net.parse().unwrap_or(NetKind::Auto),
         given => given,
@@ -383,6 +403,7 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
     if kind != NetKind::Loopback {
         return plan.check_link_faults(kind).map(|()| kind);
     }
+
     let what = match (plan.first_step_needing_links(), &plan.profile) {
         (Some(step), _) => format!("step {:?} ({})", step.id, step.text()),
         (None, Some(profile)) => format!("profile {profile:?}"),
@@ -468,6 +489,7 @@ fn write_comparisons(
         if folders.len() < 2 {
             continue;
         }
+
         let seed = HexSeed(seed);
         let name = dir.join(format!("{stem}-{seed}.html"));
         page::write(&name, &page::compare(&folders))?;
@@ -523,6 +545,7 @@ pub(super) fn run_queue(
     let _ = HostMonitor::start();
     let progress = Progress::bar(out, queue.remaining());
     let (work, results) = SharedQueue::start_workers(queue, options)?;
+
     let mut summary = Summary {
         v: 1,
         ..Summary::default()
@@ -540,6 +563,7 @@ pub(super) fn run_queue(
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => continue,
         };
+
         let case = &queued.case;
         target_lab::delete_workload_znodes(case);
         lock(&work.running).remove(&case.folder);
@@ -553,6 +577,7 @@ pub(super) fn run_queue(
             apply_keep_policy(case, &record, options);
             continue;
         }
+
         let has_run = queued.unsupported.is_none();
         let analysis = page::analyze(&record);
         let accepted = options.finds.add(&record, &analysis);
@@ -561,6 +586,7 @@ pub(super) fn run_queue(
         if has_run {
             write_page(&record, &case.folder, options);
         }
+
         progress
             .suspend_while(|| report::analyzed_case(out, &record, &analysis, accepted.as_deref()));
         let hint = queued.unsupported.as_ref().and_then(|why| why.hint.clone());
@@ -568,6 +594,7 @@ pub(super) fn run_queue(
             progress.line(out, &format!("       {hint}"));
             shown_hint = Some(hint);
         }
+
         inspect(&queued);
         apply_keep_policy(case, &record, options);
         if failed && options.fail_fast {
@@ -579,6 +606,7 @@ pub(super) fn run_queue(
         });
         progress.advance(&report::totals(&summary));
     }
+
     summary.interrupted = interrupt::is_requested();
     if options.deadline_us.is_some() && !summary.interrupted && !work.stop.load(Ordering::Relaxed) {
         summary.left_out = usize::try_from(lock(&work.queue).remaining()).unwrap_or(usize::MAX);
@@ -625,6 +653,7 @@ pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
     if summary.interrupted {
         return Exit::Interrupted;
     }
+
     let worst = summary
         .cases
         .iter()
@@ -635,7 +664,8 @@ pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
                 case.verdict
             }
         })
-        .max_by_key(|v| v.exit_precedence());
+        .max_by_key(|verdict| verdict.exit_precedence());
+
     match (worst, options.inconclusive_as) {
         // No case ran, for example because the time budget allowed none.
         (None, _) => Exit::Inconclusive,

@@ -114,6 +114,7 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
         actions,
         mut notes,
     } = from_lab::record(&report, &events::fetch_all(context)?);
+
     let name = file.display().to_string();
     let mut run = format!(
         "zklab run {} --seed {}",
@@ -127,6 +128,7 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
         );
         notes.push("a scenario does not name its server, so keep --server".to_owned());
     }
+
     let text = format!("# Run with: {}\n{text}", run.replace(char::is_control, "?"));
     Scenario::parse(&name, &text).map_err(|error| {
         LabError::usage(format!(
@@ -134,6 +136,7 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
             error.cause
         ))
     })?;
+
     create_file(file, &text)?;
     Ok(SavedLab {
         name,
@@ -179,13 +182,15 @@ fn list(context: &Context, scenarios: &[Scenario]) {
     let mut table = Builder::new();
     table.push_record(["NAME", "NODES", "LINKS", "DESCRIPTION"]);
     for scenario in scenarios {
-        let (low, high) = (scenario.lab.nodes.smallest(), scenario.lab.nodes.largest());
+        let low = scenario.lab.nodes.smallest();
+        let high = scenario.lab.nodes.largest();
         let needs_links = scenario.needs_links();
         context.out.json(&json!({
             "v": 1, "cmd": "scenario ls", "file": scenario.file, "name": scenario.name, "about": scenario.about,
             "nodes": [low, high], "steps": scenario.steps.len(), "faults": scenario.faults.len(),
             "needs_links": needs_links,
         }));
+
         let nodes = if low == high {
             low.to_string()
         } else {
@@ -198,6 +203,7 @@ fn list(context: &Context, scenarios: &[Scenario]) {
             &scenario.about,
         ]);
     }
+
     let mut table = table.build();
     table.with(Style::blank());
     for line in table.to_string().lines() {

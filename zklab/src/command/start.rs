@@ -35,6 +35,7 @@ pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> 
 fn explain(mut events: Vec<LabEvent>, last_seq: u64) -> Vec<String> {
     events.sort_by_key(|event| (event.seq > last_seq, event.t_us));
     let (old, new) = events.split_at(events.partition_point(|event| event.seq <= last_seq));
+
     let mut recorder = ElectionRecorder::default();
     let mut observe = |events: &[LabEvent]| {
         for event in events {
@@ -48,6 +49,7 @@ fn explain(mut events: Vec<LabEvent>, last_seq: u64) -> Vec<String> {
         let servers = servers.map(|line| format!("  {line}"));
         return [record.explain()].into_iter().chain(servers).collect();
     }
+
     // Only the packets show how much was sent, so their report replaces that of a server.
     let mut reports = Vec::from_iter(new);
     reports.sort_by_key(|event| event.src == EventSource::Wire);

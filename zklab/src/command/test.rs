@@ -30,19 +30,20 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
     let mut cases = [case];
     let home = assign_run_dirs(&mut cases, &args.runs, true, false)?;
     let [case] = cases;
+
     let verdict = if args.is_per_request() {
         run_sweep(context, &args, case, options)
     } else {
         run_once(context, &args, &case, &options)
     };
+
     let is_empty = home
         .read_dir()
         .is_ok_and(|mut files| files.next().is_none());
-    if verdict
+    let should_keep = verdict
         .as_ref()
-        .is_ok_and(|verdict| is_kept(&args, *verdict) || args.sweep.sweep)
-        && !is_empty
-    {
+        .is_ok_and(|verdict| is_kept(&args, *verdict) || args.sweep.sweep);
+    if should_keep && !is_empty {
         update_last_symlink(&args.runs, &home);
     } else {
         RunDir::create(&home)?.remove();
@@ -66,6 +67,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
     if let Some(existing) = &on {
         existing.adapt_scenario(&mut scenario);
     }
+
     let seed = match args.seed {
         FirstSeed::Given(seed) => seed,
         FirstSeed::Random => super::seed::draw()?,
@@ -74,6 +76,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
     // All rounds run on one lab, so fix its size to that of the first plan.
     scenario.lab.nodes = AmountDistribution::fixed(u64::from(plan.nodes));
     scenario.lab.observers = AmountDistribution::fixed(u64::from(plan.observers));
+
     let (net, servers) = match &on {
         Some(lab) => lab
             .check_support(&plan)
@@ -83,6 +86,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
             ServerSelection::find(args.server.as_deref())?,
         ),
     };
+
     let command = UserCommand {
         again: repro::with_seed(std::env::args_os().collect(), args.command.len(), seed),
         words: args.command.clone(),
@@ -148,7 +152,8 @@ fn run_sweep(
     mut case: Case,
     options: TestOptions,
 ) -> Result<Verdict, LabError> {
-    let (out, wanted) = (&context.out, &args.sweep);
+    let out = &context.out;
+    let wanted = &args.sweep;
     let sweep = SweepConfig {
         filter: CaseFilter {
             faults: setup::parse_faults(&args.faults)?,
@@ -181,12 +186,14 @@ fn run_sweep(
             options,
         }),
     };
+
     let outcome = if wanted.sweep {
         let mut display = SweepDisplay::start(out);
         sweep.run(&mut |progress| display.update(&progress))?
     } else {
         sweep.run_one(&wanted.inject)?
     };
+
     let failures = outcome.sweep.failed_runs();
     let failures = Vec::from_iter(failures.filter(|run| !run.folder.is_empty()));
     // A failure to write a report must not lose the verdict.
@@ -197,6 +204,7 @@ fn run_sweep(
         let _ = RunDir::create(&sweep.failures_dir)
             .and_then(|dir| dir.write_json("sweep.json", &outcome));
     }
+
     let index = wanted
         .sweep
         .then(|| page::write_sweep_html(&sweep.failures_dir, &outcome));

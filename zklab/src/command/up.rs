@@ -26,12 +26,15 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
     }
     let out = &context.out;
     RuntimeDir::open()?.lab_dir(&context.lab)?;
+
     let mut request = build_up_request(context, args)?;
     if !request.apps.is_empty() {
         request.allow_long_sessions();
     }
-    let (net, is_attached) = (request.net, request.lease);
+    let net = request.net;
+    let is_attached = request.lease;
     let request = Request::Up(request);
+
     let mut connection = Connection::launch(net)?;
     let report: Option<UpReport> = {
         let progress = Progress::start(out, "starting the servers");
@@ -52,6 +55,7 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
     if let Some(report) = report {
         ensemble::up(out, &report);
     }
+
     if is_attached {
         return wait_for_ctrl_c_then_stop(context);
     }
@@ -72,6 +76,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
     } else {
         Duration::from_secs(60)
     });
+
     let settings = Settings {
         config: args.set,
         env: args.env,
@@ -88,6 +93,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
         None if servers.all(|kind| kind.check_proxy_support().is_ok()) => NetKind::Proxy,
         None => NetKind::Loopback,
     };
+
     let profile = args.profile.as_deref().map(LinkProfile::open).transpose()?;
     if profile.is_some() && net == NetKind::Loopback {
         return Err(
@@ -95,6 +101,7 @@ fn build_up_request(context: &Context, args: UpArgs) -> Result<UpRequest, LabErr
                 .hint("remove --net loopback"),
         );
     }
+
     let disks = intercept_mode(args.disk_faults, args.disk_writes);
     Ok(UpRequest {
         observers: args.observers,

@@ -61,9 +61,11 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
         .enable_all()
         .build()
         .doing(|| "cannot start clients".to_owned())?;
+
     let _progress = Progress::start(&context.out, "waiting");
     let info = fetch_lab_info(context, deadline)?;
     let mut changes = subscribe(context)?;
+
     let is_quorum = args.nodes.is_empty() && !args.all;
     let nodes = if is_quorum {
         let mut nodes: Vec<&NodeInfo> = info.nodes.iter().collect();
@@ -74,6 +76,7 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
         resolve_nodes(context, args, &info, (&runtime, &mut changes, deadline))?
     };
     let servers = addresses(&nodes)?;
+
     let commands: Option<CommandsReport> = context.request_supervisor(&Request::Commands).ok();
     let has_serving_leader = commands.is_none_or(|report| report.up.settings.has_serving_leader());
     let work = async {
@@ -94,6 +97,7 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
             return Err(timeout_error(context, args.for_, waited_for));
         }
     };
+
     let of_served = nodes.iter().zip(&servers);
     let of_served = of_served.filter(|(_, server)| served.contains(server));
     let served: Vec<NodeId> = of_served.map(|(node, _)| node.id).collect();
@@ -106,6 +110,7 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
         "nodes": served,
         "ms": took,
     }));
+
     let message = match &served[..] {
         _ if is_quorum => "a quorum is serving".to_owned(),
         [one] => format!("{one} is serving"),
@@ -235,12 +240,14 @@ fn timeout_error(context: &Context, limit: Duration, nodes: Option<&[&NodeInfo]>
         Ok(status) => status,
         Err(failure) => return failure,
     };
+
     let is_selected = |id: NodeId| nodes.is_none_or(|nodes| nodes.iter().any(|node| node.id == id));
     let states = status.nodes.iter().filter(|node| is_selected(node.id));
     let states = states.filter(|node| nodes.is_none() || node.state != NodeState::Serving);
     let states: Vec<String> = states
         .map(|node| format!("{} {}", node.id, node.state))
         .collect();
+
     let problem = if nodes.is_none() {
         "no quorum is serving"
     } else {

@@ -14,13 +14,15 @@ const DAY_MS: i64 = 24 * 3_600_000;
 
 /// Describes the outcome, such as `pg1 took over 31.2 s after the kill`.
 pub(crate) fn describe_outcome(record: &Takeover) -> String {
-    let (victim, observed_ms) = (record.victim.name(), ms(record.observed_us));
+    let victim = record.victim.name();
+    let observed_ms = ms(record.observed_us);
     let time = format_ms(observed_ms);
     let fault = match record.fault.what {
         FaultKind::Kill => "the kill",
         FaultKind::Pause => "the pause began",
         _ => "the fault began",
     };
+
     match record.outcome {
         TakeoverOutcome::TakenOver => {
             let owner = record.new_owner.as_ref().map(ZnodeOwner::name);

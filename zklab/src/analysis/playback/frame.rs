@@ -124,10 +124,13 @@ impl Frame {
             Topic::Result if scene.record.is_some() => Some(Phase::Broadcast),
             _ => phase,
         };
+
         let is_drawn = |from, to| ring.contains(&from) && ring.contains(&to);
-        let (mut cuts, mut messages) = (state.cuts(), drawn_messages(step, earlier));
+        let mut cuts = state.cuts();
+        let mut messages = drawn_messages(step, earlier);
         cuts.retain(|(from, to)| is_drawn(*from, *to));
-        messages.retain(|one| is_drawn(one.from, one.to));
+        messages.retain(|message| is_drawn(message.from, message.to));
+
         Self {
             t_us: step.t_us,
             clock: format_clock(step.t_us.saturating_sub(scene.from_us)),
@@ -183,7 +186,9 @@ impl ServerCard {
 fn activity(state: &EnsembleState<'_>, id: NodeId) -> String {
     let server = &state.servers[&id];
     let leader = (server.leader).map_or_else(|| "a leader".to_owned(), |id| id.to_string());
-    let (is_leader, epoch) = (server.leader == Some(id), server.new_epoch.unwrap_or(0));
+    let is_leader = server.leader == Some(id);
+    let epoch = server.new_epoch.unwrap_or(0);
+
     match (server.stage, server.vote) {
         (Stage::Down(why), _) => why.to_owned(),
         _ if state.is_paused(id) => "does not respond".to_owned(),
@@ -267,7 +272,8 @@ fn earlier_causes<'e>(step: &Step<'e>, earlier: &[Step<'e>]) -> Vec<(u64, &'e Wi
 }
 
 fn drawn_messages<'e>(step: &Step<'e>, earlier: &[Step<'e>]) -> Vec<DrawnMessage> {
-    let (actors, mut drawn) = (step.actors(), Vec::<DrawnMessage>::new());
+    let actors = step.actors();
+    let mut drawn = Vec::<DrawnMessage>::new();
     let causes = earlier_causes(step, earlier);
     for (index, &(t_us, message)) in causes.iter().chain(&step.messages).enumerate() {
         let candidate = (message.vote.as_ref()).and_then(|name| name.parse::<NodeId>().ok());
@@ -284,9 +290,10 @@ fn drawn_messages<'e>(step: &Step<'e>, earlier: &[Step<'e>]) -> Vec<DrawnMessage
             (Some(_), Some(leader)) => format!("{leader} leads"),
             _ => message.msg.clone(),
         };
+
         let fate = Some(message.fate).filter(|fate| *fate != DeliveryStatus::Delivered);
         let key = (message.from, message.to, &label, fate);
-        if (drawn.iter()).all(|one| (one.from, one.to, &one.label, one.fate) != key) {
+        if (drawn.iter()).all(|other| (other.from, other.to, &other.label, other.fate) != key) {
             drawn.push(DrawnMessage {
                 t_us,
                 from: message.from,
@@ -326,11 +333,14 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
     let row = |id: NodeId| {
         let reached = |stage| {
             let voters = state.voters();
-            let voters = voters.filter(|(_, one)| one.leader == Some(id) && one.stage >= stage);
+            let voters =
+                voters.filter(|(_, server)| server.leader == Some(id) && server.stage >= stage);
             voters.map(|(id, _)| id).collect()
         };
-        let is_chosen = |one: &ServerState| one.leader == Some(id) && one.stage < Stage::Serving;
+        let is_chosen =
+            |server: &ServerState| server.leader == Some(id) && server.stage < Stage::Serving;
         let is_chosen = state.servers.values().any(is_chosen);
+
         let (label, voters): (_, Vec<_>) = match phase {
             Phase::Election
                 if state.is_leading(id) && (is_chosen || state.servers[&id].vote.is_some()) =>
@@ -345,6 +355,7 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
             }
             Phase::Broadcast => (format!("Serve under {id}"), reached(Stage::Serving)),
         };
+
         let is_shown = match phase {
             Phase::Election => !voters.is_empty(),
             // An established leader has had a quorum, even if the lab did not see who formed it.
@@ -352,9 +363,9 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
                 false
             }
             Phase::Broadcast
-                if state
-                    .voters()
-                    .any(|(_, one)| one.stage == Stage::Serving && one.leader.is_none()) =>
+                if state.voters().any(|(_, server)| {
+                    server.stage == Stage::Serving && server.leader.is_none()
+                }) =>
             {
                 false
             }
@@ -362,6 +373,7 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
         };
         is_shown.then_some((label, voters))
     };
+
     let mut rows = Vec::from_iter(state.voters().filter_map(|(id, _)| row(id)));
     rows.sort_by_key(|(_, voters)| std::cmp::Reverse(voters.len()));
     rows

@@ -79,18 +79,21 @@ impl<'e> Scene<'e> {
         let record = election.record_in(records);
         let next = all
             .iter()
-            .find(|one| one.is_won() && one.from_us > election.from_us);
-        let later = &events[events.partition_point(|one| one.t_us <= election.to_us)..];
-        let interruption = later.iter().find(|one| {
+            .find(|other| other.is_won() && other.from_us > election.from_us);
+        let later = &events[events.partition_point(|event| event.t_us <= election.to_us)..];
+        let interruption = later.iter().find(|event| {
             matches!(
-                one.kind,
+                event.kind,
                 LabEventKind::FaultOn(_) | LabEventKind::NodeAdded { .. }
             )
         });
+
         let rejoin_end_us = |node: String| {
-            let joins = all.iter().filter(|one| one.end == ElectionOutcome::Joined);
-            let own = joins.filter(|one| one.looking.contains(&node));
-            own.map(|one| one.to_us)
+            let joins = all
+                .iter()
+                .filter(|join| join.end == ElectionOutcome::Joined);
+            let own = joins.filter(|join| join.looking.contains(&node));
+            own.map(|join| join.to_us)
                 .find(|us| *us > election.from_us && next.is_none_or(|next| *us < next.from_us))
         };
         let late = record.into_iter().flat_map(|record| {
@@ -102,6 +105,7 @@ impl<'e> Scene<'e> {
             .filter_map(rejoin_end_us)
             .chain(record.and_then(|record| record.caught_up_us))
             .filter(|us| interruption.is_none_or(|event| *us < event.t_us));
+
         Self {
             election,
             record,
@@ -125,21 +129,26 @@ pub(crate) fn playbacks(
     let events = parse(events);
     let scenes = elections
         .iter()
-        .map(|one| Scene::of(one, elections, records, &events));
+        .map(|election| Scene::of(election, elections, records, &events));
     let mut scenes = Vec::from_iter(scenes.enumerate());
     scenes.sort_by_key(|(_, scene)| scene.from_us);
+
     let mut state = EnsembleState::new(&events, records);
-    let (mut rest, mut all) = (events.as_slice(), Vec::new());
+    let mut rest = events.as_slice();
+    let mut all = Vec::new();
     for (index, scene) in scenes {
-        let (before, later) = rest.split_at(rest.partition_point(|one| one.t_us < scene.from_us));
+        let (before, later) =
+            rest.split_at(rest.partition_point(|event| event.t_us < scene.from_us));
         for event in before {
             state.apply(event);
         }
         rest = later;
-        let during = &later[..later.partition_point(|one| one.t_us <= scene.to_us)];
+
+        let during = &later[..later.partition_point(|event| event.t_us <= scene.to_us)];
         let steps = steps(&scene, state.at_start_of_scene(), during);
         all.push((index, Playback::of(&scene, &steps, records)));
     }
+
     all.sort_by_key(|(index, _)| *index);
     all.into_iter().map(|(_, playback)| playback).collect()
 }
@@ -180,8 +189,10 @@ fn steps<'e>(
         t_us,
         state: state.clone(),
     };
+
     let mut step = new_step(Topic::Before, scene.from_us, &state);
-    let (mut steps, mut messages) = (Vec::<Step<'_>>::new(), Vec::new());
+    let mut steps = Vec::<Step<'_>>::new();
+    let mut messages = Vec::new();
     for event in events {
         if let LabEventKind::WireMessage(message) = &event.kind
             && (scene.is_about(message.from) || scene.is_about(message.to))
@@ -190,13 +201,15 @@ fn steps<'e>(
         {
             messages.push((event.t_us, message));
         }
+
         let action = state.apply(event);
-        let Some(action) = action.filter(|one| one.actor.is_none_or(|id| scene.is_about(id)))
+        let Some(action) = action.filter(|action| action.actor.is_none_or(|id| scene.is_about(id)))
         else {
             continue;
         };
+
         if action.topic != step.topic {
-            if action.is_routine && steps.iter().any(|one| one.topic == action.topic) {
+            if action.is_routine && steps.iter().any(|earlier| earlier.topic == action.topic) {
                 continue;
             }
             let next = new_step(action.topic.clone(), event.t_us, &state);
@@ -206,6 +219,7 @@ fn steps<'e>(
         step.messages.append(&mut messages);
         (step.t_us, step.state) = (event.t_us, state.clone());
     }
+
     let result = Step {
         messages,
         ..new_step(Topic::Result, scene.to_us, &state)
@@ -218,7 +232,8 @@ impl Playback {
     fn of(scene: &Scene<'_>, steps: &[Step<'_>], records: &[ElectionRecord]) -> Self {
         let members = steps.iter().flat_map(|step| step.state.members());
         let ring = BTreeSet::from_iter(members.map(|(id, _)| id));
-        let (mut frames, mut shown) = (Vec::<Frame>::new(), Vec::new());
+        let mut frames = Vec::<Frame>::new();
+        let mut shown = Vec::new();
         for (index, step) in steps.iter().enumerate() {
             let phase = Phase::of(&step.topic).or(frames.last().and_then(|last| last.phase));
             let mut frame = Frame::of(scene, step, &steps[..index], phase, &ring);
@@ -227,13 +242,15 @@ impl Playback {
             frame.show_ms = frame.reading_time_ms(&frames);
             frames.push(frame);
         }
+
         let cards = frames.iter().flat_map(|frame| &frame.servers);
-        let hidden_by = records.iter().find_map(|one| one.hidden_by.as_ref());
+        let hidden_by = records.iter().find_map(|record| record.hidden_by.as_ref());
         let gap = match hidden_by {
             _ if steps.iter().any(|step| !step.messages.is_empty()) => None,
             Some(why) => Some(format!("No messages were recorded, because {why}.")),
             None => Some("No messages were recorded.".to_owned()),
         };
+
         Self {
             zxids: cards
                 .flat_map(|card| &card.log)

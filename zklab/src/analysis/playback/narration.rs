@@ -45,8 +45,10 @@ fn clauses(ids: &Servers, predicate: impl Fn(NodeId) -> String) -> Vec<String> {
 
 /// Returns the sentence that explains a step.
 pub(super) fn sentence(scene: &Scene<'_>, step: &Step<'_>) -> String {
-    let (actors, state) = (step.actors(), &step.state);
+    let actors = step.actors();
+    let state = &step.state;
     let they = |predicate: &str| clause(&actors, predicate);
+
     let text = match &step.topic {
         Topic::Before => describe_start(state),
         Topic::Fault | Topic::Heal => describe_faults(step),
@@ -97,7 +99,7 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
         Topic::Before => {
             let faults = state.active_faults();
             Vec::from_iter(
-                faults.map(|one| format!("The lab has already injected “{}”", short_name(one))),
+                faults.map(|fault| format!("The lab has already injected “{}”", short_name(fault))),
             )
         }
         Topic::Looking => {
@@ -118,6 +120,7 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
         }
         _ => Vec::from_iter(explain_protocol(step).map(str::to_owned)),
     };
+
     if matches!(step.topic, Topic::Sync | Topic::Result)
         && let Some(record) = scene.record
         && let Some(zxid) = state.servers[&record.leader].zxid
@@ -129,6 +132,7 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
             record.leader
         ));
     }
+
     lines.extend(explain_several_leaders(state));
     lines.into_iter().map(|line| line + ".").collect()
 }
@@ -152,7 +156,9 @@ fn explain_several_leaders(state: &EnsembleState<'_>) -> Option<String> {
 fn explain_protocol(step: &Step<'_>) -> Option<&'static str> {
     let state = &step.state;
     let mut syncs = (step.actors().into_iter()).filter_map(|id| state.servers[&id].catch_up);
-    let has_discarded = syncs.any(|one| one.mode == SyncMode::Trunc || one.discarded > Some(0));
+    let has_discarded =
+        syncs.any(|catch_up| catch_up.mode == SyncMode::Trunc || catch_up.discarded > Some(0));
+
     Some(match step.topic {
         Topic::Vote(id) if state.servers[&id].stage == Stage::Serving => {
             "This repeats a vote of an election that is already over, with the values of that time"

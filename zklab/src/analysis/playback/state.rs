@@ -153,11 +153,15 @@ pub(super) struct EnsembleState<'e> {
 impl<'e> EnsembleState<'e> {
     /// Returns the state before the first of `events`.
     pub(super) fn new(events: &[ParsedEvent], records: &'e [ElectionRecord]) -> Self {
-        let absent = records.iter().flat_map(|one| &one.absent).map(|one| one.0);
-        let ids = BTreeSet::from_iter(events.iter().filter_map(|one| one.node).chain(absent));
+        let absent = records
+            .iter()
+            .flat_map(|record| &record.absent)
+            .map(|(id, _)| *id);
+        let ids = BTreeSet::from_iter(events.iter().filter_map(|event| event.node).chain(absent));
+
         let server = |id: NodeId| {
-            let own = events.iter().filter(|one| one.node == Some(id));
-            let mut own = own.map(|one| &one.kind).peekable();
+            let own = events.iter().filter(|event| event.node == Some(id));
+            let mut own = own.map(|event| &event.kind).peekable();
             let stage = match own.peek() {
                 None | Some(LabEventKind::NodeSpawned { .. }) => Stage::Down("not started"),
                 Some(_) => Stage::Unknown,
@@ -172,12 +176,13 @@ impl<'e> EnsembleState<'e> {
                 is_member: first_change.is_none_or(|(was_member, _)| was_member),
                 is_observer: match first_change {
                     Some((_, role)) => role == VotingRole::Observer,
-                    None => records.iter().any(|one| one.observers.contains(&id)),
+                    None => records.iter().any(|record| record.observers.contains(&id)),
                 },
                 ..ServerState::default()
             }
         };
-        let is_packet = |one: &ParsedEvent| matches!(one.kind, LabEventKind::WireMessage(_));
+
+        let is_packet = |event: &ParsedEvent| matches!(event.kind, LabEventKind::WireMessage(_));
         Self {
             servers: ids.into_iter().map(|id| (id, server(id))).collect(),
             faults: Vec::new(),
@@ -260,16 +265,20 @@ impl<'e> EnsembleState<'e> {
         let cause = match &event.kind {
             LabEventKind::FaultOn(fault) => self.on_fault(fault)?,
             LabEventKind::FaultOff(fault) => {
-                let index = self.faults.iter().position(|one| one.0.id == fault.id)?;
+                let index = self
+                    .faults
+                    .iter()
+                    .position(|active| active.0.id == fault.id)?;
                 Cause::FaultOff(self.faults.remove(index).0.clone())
             }
             LabEventKind::FaultFlipped { id, on } => {
-                self.faults.iter_mut().find(|one| one.0.id == *id)?.1 = *on;
+                self.faults.iter_mut().find(|active| active.0.id == *id)?.1 = *on;
                 return None;
             }
             LabEventKind::WireMessage(message) => return self.on_message(message),
             _ => return self.on_node_event(event.node?, event),
         };
+
         Some(Action {
             topic: if matches!(cause, Cause::FaultOn(_)) {
                 Topic::Fault
@@ -310,6 +319,7 @@ impl<'e> EnsembleState<'e> {
             let topic = Topic::Withheld(message.msg.clone(), fate);
             return Some(Action::routine(topic, learner));
         }
+
         let is_to_observer = self.is_observer(to);
         let sender = self.servers.get_mut(&from)?;
         // Apache responds to an observer with its previous vote. A healed link delivers old votes,
@@ -317,6 +327,7 @@ impl<'e> EnsembleState<'e> {
         let is_old = !sender.is_observer && message.epoch.is_some() && message.epoch < sender.epoch;
         sender.has_sent_old_vote =
             message.state == Some(Role::Looking) && (is_to_observer || is_old);
+
         // After a reconfiguration, a learner can change its leader without an election.
         if message.msg == "ACKEPOCH"
             && sender.stage == Stage::Serving
@@ -325,6 +336,7 @@ impl<'e> EnsembleState<'e> {
             sender.reset(Stage::Decided);
             sender.leader = Some(to);
         }
+
         // A message that arrives after its sender has given up that leader changes nothing.
         let (topic, learner) = match (message.msg.as_str(), sender.leader?) {
             ("LEADERINFO", leader) if leader == from => {
@@ -351,6 +363,7 @@ impl<'e> EnsembleState<'e> {
         let is_running = self.is_running(id);
         let server = self.servers.get_mut(&id)?;
         server.has_feed |= event.src == EventSource::Zkd;
+
         match &event.kind {
             LabEventKind::NodeSpawned { .. } => {
                 server.reset(Stage::Starting);
@@ -374,12 +387,10 @@ impl<'e> EnsembleState<'e> {
                 if event.src == EventSource::Wire && server.has_sent_old_vote => {}
             LabEventKind::ElectionEnded { .. }
                 if event.src == EventSource::Wire && server.stage == Stage::Serving => {}
-            kind => {
-                let is_best = self.is_best_source(id, event.src);
-                return is_best
-                    .then(|| self.on_progress(id, event.src, kind))
-                    .flatten();
+            kind if self.is_best_source(id, event.src) => {
+                return self.on_progress(id, event.src, kind);
             }
+            _ => {}
         }
         None
     }

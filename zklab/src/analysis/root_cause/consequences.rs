@@ -67,14 +67,16 @@ impl MissingTxns {
             line["op"] == "get" && line["out"] == "ok" && line["val"].as_u64().unwrap_or(0) == 0
         };
         let mut named = field("z").chain([&*check.message]).flat_map(zxids);
+
         // A list of children and a sequence number depend on all znodes that start with the path.
         let is_prefix =
             check.rule == Rule::Sequences.name() || field("op").any(|op| op == "children");
         let is_changed = |path| {
             self.paths
                 .iter()
-                .any(|it| it == path || is_prefix && it.starts_with(path))
+                .any(|changed| changed == path || is_prefix && changed.starts_with(path))
         };
+
         Rule::ALL.iter().any(|rule| rule.name() == check.rule)
             && !check.witness.iter().any(is_invented)
             && named.any(|zxid| zxid > self.after)

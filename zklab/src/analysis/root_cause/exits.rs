@@ -41,7 +41,9 @@ fn last_exit(
     log: &str,
 ) -> Option<Finding> {
     let is_start = |event: &LabEvent| matches!(event.kind, LabEventKind::NodeSpawned { .. });
-    let (mut exit_us, mut reason, mut has_started) = (None, None, false);
+    let mut exit_us = None;
+    let mut reason = None;
+    let mut has_started = false;
     for event in &events[events.iter().rposition(is_start)?..] {
         match &event.kind {
             // A process that a signal has killed has logged no reason.
@@ -59,11 +61,14 @@ fn last_exit(
             _ => {}
         }
     }
-    let (exit_us, error) = (exit_us?, reason.or_else(|| last_error(log))?);
+
+    let exit_us = exit_us?;
+    let error = reason.or_else(|| last_error(log))?;
     let mut text = format!(
         "Its error is: {}",
         String::from_iter(error.chars().take(ERROR_LENGTH_MAX))
     );
+
     // The last event that changed the data, unless the server has used that data since.
     let mut steps = evidence.protocol.steps.iter().rev();
     let last = steps.find(|step| {
@@ -78,6 +83,7 @@ fn last_exit(
         }
         _ => ("no-start", "failed to start"),
     };
+
     Some(Finding::new(
         exit_us,
         node,

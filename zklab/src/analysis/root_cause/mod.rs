@@ -217,11 +217,14 @@ impl RootCause {
     /// Finds the cause of each harm. Returns them, and the transaction that explains the worst.
     fn trace_harms(evidence: &Evidence<'_>) -> (Self, Option<AffectedTxn>) {
         let run = &evidence.run_dir.run;
-        let (mut unexplained, mut losses) = (run.failed_checks(), BTreeMap::new());
+        let mut unexplained = run.failed_checks();
+        let mut losses = BTreeMap::new();
         unexplained
             .retain(|check| check.rule != "session-fifo" || evidence.reordered_request().is_none());
+
         let mut result = Self::default();
-        let (mut followed, mut subject) = (Vec::new(), None);
+        let mut followed = Vec::new();
+        let mut subject = None;
         for Harm {
             check,
             txns: affected,
@@ -235,19 +238,16 @@ impl RootCause {
                     .filter(|op| op.outcome == Some(EntryOutcome::Ok));
                 let acked_us = evidence.us_since_lab_start(acked.and_then(|op| op.answered_us));
                 let outcome = rules::follow(evidence, zxid, acked_us);
+
                 let lost = outcome
                     .loss
                     .as_ref()
                     .map(|(_, last, epoch)| (*last, Zxid(epoch << 32)));
                 let missing = lost.or_else(|| evidence.disks.gap_around(zxid));
-                losses.extend(
-                    missing.zip(
-                        outcome
-                            .first
-                            .as_ref()
-                            .map(|it| (zxid, it.signature.clone())),
-                    ),
-                );
+                if let (Some(missing), Some(finding)) = (missing, &outcome.first) {
+                    losses.insert(missing, (zxid, finding.signature.clone()));
+                }
+
                 if let Some((text, last, epoch)) = outcome.loss {
                     result.lost.get_or_insert((last, Zxid(epoch << 32)));
                     if outcome.first.is_none() {
@@ -255,11 +255,13 @@ impl RootCause {
                         result.evidence_end.get_or_insert(format!("{text}, {why}"));
                     }
                 }
+
                 found.extend(outcome.first.map(|finding| (finding, zxid, op)));
                 if is_worst && !followed.contains(&zxid) {
                     followed.push(zxid);
                 }
             }
+
             found.sort_by_key(|(finding, ..)| finding.at_us);
             unexplained.retain(|other| found.is_empty() || Some(*other) != check);
             for (finding, zxid, op) in found {
@@ -267,9 +269,11 @@ impl RootCause {
                 result.add(evidence.identify(finding));
             }
         }
+
         let subject = subject.or(result.trace_consequences(evidence, losses, &mut unexplained));
         result.is_worst_harm_explained = subject.is_some();
         result.add_other_harm(evidence);
+
         if !result.is_worst_harm_explained {
             result
                 .evidence_end
@@ -296,10 +300,11 @@ impl RootCause {
             let at = self
                 .findings
                 .iter()
-                .position(|it| it.signature == signature);
+                .position(|finding| finding.signature == signature);
             let Some(at) = at.filter(|_| !unexplained.is_empty()) else {
                 continue;
             };
+
             let missing = MissingTxns::read(evidence, between);
             for check in unexplained.extract_if(.., |check| missing.explains(check)) {
                 if Some(check) == evidence.run_dir.run.root_failed_check() {
@@ -340,23 +345,26 @@ impl RootCause {
     fn add_other_harm(&mut self, evidence: &Evidence<'_>) {
         let run = &evidence.run_dir.run;
         let reordered = evidence.reordered_request();
-        let mut others = Vec::from_iter(reordered.map(|it| (it, run.rule == "session-fifo")));
+        let mut others =
+            Vec::from_iter(reordered.map(|finding| (finding, run.rule == "session-fifo")));
         for node in &evidence.nodes {
             match exits::own_error(evidence, node) {
                 Ok(exit) => {
                     self.has_explained_exit |= exit.is_some();
-                    others.extend(exit.map(|it| (it, run.outcome == RunOutcome::Died)));
+                    others.extend(exit.map(|finding| (finding, run.outcome == RunOutcome::Died)));
                 }
                 Err(end) => self.evidence_end = self.evidence_end.take().or(Some(end)),
             }
         }
+
         for (new, is_worst) in others {
             let new = evidence.identify(new);
             self.is_worst_harm_explained |= is_worst;
+
             // An error that names a zxid of the server's earlier finding is its consequence.
             let named = zxids(&new.evidence);
             let is_cause = |old: &Finding| {
-                old.node == new.node && zxids(&old.evidence).iter().any(|it| named.contains(it))
+                old.node == new.node && zxids(&old.evidence).iter().any(|zxid| named.contains(zxid))
             };
             match self.findings.iter().position(is_cause) {
                 Some(at) => {
@@ -428,14 +436,21 @@ impl<'a> Evidence<'a> {
     /// Returns the transactions that each harm concerns, worst harm first. The run has saved the
     /// messages about all of them.
     fn harms(&self) -> Vec<Harm<'a>> {
-        let (run, mut groups) = (&self.run_dir.run, Vec::new());
+        let run = &self.run_dir.run;
+        let mut groups = Vec::new();
         if self.run_dir.scope.is_none() {
             return groups;
         }
 
-        let is_traced = |zxid: &Zxid| self.run_dir.flow.iter().any(|it| it.zxid.0 == zxid.0);
+        let is_traced = |zxid: &Zxid| {
+            self.run_dir
+                .flow
+                .iter()
+                .any(|message| message.zxid.0 == zxid.0)
+        };
         let points = self.disks.divergence_points().into_iter().filter(is_traced);
         let points = Vec::from_iter(points.map(|zxid| (zxid, None)));
+
         let mut do_logs_matter = run.outcome == RunOutcome::Died;
         // No lost transaction explains an error.
         for check in run
@@ -462,10 +477,13 @@ impl<'a> Evidence<'a> {
                 txns,
             });
         }
-        groups.extend(do_logs_matter.then_some(Harm {
-            check: None,
-            txns: points,
-        }));
+
+        if do_logs_matter {
+            groups.push(Harm {
+                check: None,
+                txns: points,
+            });
+        }
         groups
     }
 
@@ -477,16 +495,24 @@ impl<'a> Evidence<'a> {
         let [old, new] = witness.as_slice() else {
             return None;
         };
+
         let logged = |op: &HistoryEntry| {
             let (session, xid) = op.request().filter(|_| op.is_write())?;
             self.disks.txns_of_request(session, xid).first().copied()
         };
-        let (late, early) = (logged(old)?, logged(new)?);
+        let late = logged(old)?;
+        let early = logged(new)?;
         let is_reordered = late.session == early.session && late.request.0 < early.request.0;
-        let mut proposals = self.run_dir.flow.iter().filter(|it| it.msg == "PROPOSAL");
-        let proposal = proposals.find(|it| it.zxid.0 == late.zxid.0);
+
+        let mut proposals = self
+            .run_dir
+            .flow
+            .iter()
+            .filter(|message| message.msg == "PROPOSAL");
+        let proposal = proposals.find(|message| message.zxid.0 == late.zxid.0);
         let proposal = proposal.filter(|_| is_reordered && early.zxid < late.zxid)?;
         let leader = self.protocol.leader_of(late.zxid.epoch().0)?;
+
         let text = format!(
             "Session {} sent request {} to {}, and then request {} to {}. The later one became {}, \
              and the earlier one {} ({})",
@@ -535,6 +561,7 @@ impl<'a> Evidence<'a> {
         let entry = op.map(|op| self.witness_entry(op));
         let outcome = op.and_then(|op| op.outcome);
         let acked = entry.clone().filter(|_| outcome == Some(EntryOutcome::Ok));
+
         SuspectWrite {
             zxid,
             analysis_reason: why,
@@ -547,7 +574,7 @@ impl<'a> Evidence<'a> {
                 .or_else(|| {
                     self.witness
                         .iter()
-                        .find(|it| it.zxid == Some(zxid))?
+                        .find(|line| line.zxid == Some(zxid))?
                         .txn
                         .clone()
                 })
@@ -618,6 +645,7 @@ fn find_suspect<'a>(check: &CheckResult, lines: &'a [HistoryEntry]) -> Option<Su
     let unanswered = lines
         .iter()
         .find(|line| line.outcome == Some(EntryOutcome::Unknown));
+
     let (line, why) = match check.rule.as_str() {
         "logs" => {
             let txn = of_kind(EntryKind::Txn)?;
@@ -648,6 +676,7 @@ fn find_suspect<'a>(check: &CheckResult, lines: &'a [HistoryEntry]) -> Option<Su
         _ => (writes.first(), REASON_LOST_WRITE),
     };
     let line = *line?;
+
     // If the first operation got no response, only the last one has a zxid, and that write was not
     // lost.
     let is_last = lines.len() > 1 && lines.last().is_some_and(|last| std::ptr::eq(last, line));

@@ -60,6 +60,7 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Narrativ
     let (Some(first), Some(last)) = (first, last) else {
         return steps;
     };
+
     let begin = first.saturating_sub(LOOKBACK_US);
     let flow = message_steps(evidence);
     let inside = |at_us: u64| begin <= at_us && at_us <= last;
@@ -72,9 +73,12 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Narrativ
     {
         steps.extend(event_step(evidence, event));
     }
-    let broken = |one: &Finding| NarrativeStep::new(one.at_us, &one.node, one.action.clone(), 0);
+    let broken = |finding: &Finding| {
+        NarrativeStep::new(finding.at_us, &finding.node, finding.action.clone(), 0)
+    };
     steps.extend(findings.iter().map(broken));
     steps.extend(connection_steps(evidence).filter(|step| inside(step.at_us)));
+
     steps.sort_by_key(|step| step.at_us);
     drop_details(merge_simultaneous(steps))
 }
@@ -87,6 +91,7 @@ fn witness_steps(evidence: &Evidence<'_>) -> Vec<NarrativeStep> {
         let Some(from_us) = proof.from_us.filter(|_| line.kind == EntryKind::Op) else {
             continue;
         };
+
         let server = if proof.server.starts_with('n') {
             proof.server.clone()
         } else {
@@ -95,6 +100,7 @@ fn witness_steps(evidence: &Evidence<'_>) -> Vec<NarrativeStep> {
         let server = format!("{server} (session {})", proof.session);
         let request = format!("sends to {server}: {} ({})", proof.asked, proof.name);
         let who = &proof.who;
+
         match proof.to_us {
             Some(to_us) => {
                 steps.push(NarrativeStep::new(from_us, who, request, 0));
@@ -213,6 +219,7 @@ pub(super) fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Opti
         ),
         _ => return None,
     };
+
     Some(NarrativeStep::new(
         event.t_us,
         &event.node,
@@ -236,6 +243,7 @@ fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<Nar
     if details.what.ends_processes() && !details.nodes.is_empty() || is_power_cut && is_healed {
         return None;
     }
+
     let weight = match details.what {
         _ if is_power_cut => 1,
         FaultKind::Partition | FaultKind::Drop | FaultKind::Hold | FaultKind::Pause => 1,
@@ -247,6 +255,7 @@ fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<Nar
     } else {
         format!("fault: {text}")
     };
+
     Some(NarrativeStep::new(
         at_us,
         "",

@@ -182,7 +182,8 @@ impl ElectionState {
 
     /// Converts a message. One that was delayed until a later epoch or connection has no effect.
     fn on_message(&mut self, message: &WireMessageDetails) -> Option<Action> {
-        let (zxid, epoch) = (Zxid(message.zxid?.0), message.epoch.unwrap_or_default());
+        let zxid = Zxid(message.zxid?.0);
+        let epoch = message.epoch.unwrap_or_default();
         let mode = match message.msg.as_str() {
             "VOTE" => {
                 let is_own = message.vote == Some(message.from.to_string());
@@ -205,6 +206,7 @@ impl ElectionState {
             "SNAP" => SyncMode::Snap,
             _ => return None,
         };
+
         let leader = self
             .joining
             .take_if(|leader| *leader == message.from)?

@@ -145,11 +145,12 @@ pub(super) fn follow(evidence: &Evidence<'_>, txn: Zxid, acked_us: Option<u64>) 
         .run_dir
         .flow
         .iter()
-        .filter(|one| one.zxid.0 == txn.0);
+        .filter(|message| message.zxid.0 == txn.0);
     let mut inputs: Vec<_> = steps.collect();
-    inputs.extend(messages.map(|one| (one.t_us, 1, Input::Message(one))));
+    inputs.extend(messages.map(|message| (message.t_us, 1, Input::Message(message))));
     inputs.extend(acked_us.map(|at_us| (at_us, 2, Input::ClientAck)));
     inputs.sort_by_key(|&(at_us, order, _)| (at_us, order));
+
     let mut walk = Walk {
         evidence,
         txn,
@@ -175,6 +176,7 @@ pub(super) fn follow(evidence: &Evidence<'_>, txn: Zxid, acked_us: Option<u64>) 
     if is_complete.is_some() {
         walk.on_end();
     }
+
     let is_damaged = |node: &str| {
         let mut steps = evidence.protocol.steps.iter();
         steps.any(|step| step.node == node && step.action == Action::LosesData)
@@ -231,7 +233,8 @@ impl Walk<'_> {
             action,
         }: &Step,
     ) -> Option<()> {
-        let (mut server, at_us) = (self.servers.remove(node).unwrap_or_default(), *at_us);
+        let mut server = self.servers.remove(node).unwrap_or_default();
+        let at_us = *at_us;
         match action {
             Action::Starts => {
                 let power_cut = server.power_cut.take();
@@ -244,8 +247,10 @@ impl Walk<'_> {
             Action::LosesPower(what) => {
                 let has_lost_txns = ["dropped", "log.", "snapshot."]
                     .iter()
-                    .any(|it| what.contains(it));
-                server.power_cut = has_lost_txns.then(|| what.clone()).or(server.power_cut);
+                    .any(|word| what.contains(word));
+                if has_lost_txns {
+                    server.power_cut = Some(what.clone());
+                }
             }
             &Action::FailsFsync(is_failing) => {
                 server.is_fsync_failing = is_failing;
@@ -272,6 +277,7 @@ impl Walk<'_> {
             Action::NewLeader => self.on_newleader(node, &mut server, at_us),
             Action::AcksNewLeader => self.on_ack_of_newleader(node, &mut server, at_us),
         }
+
         self.servers.insert(node.clone(), server);
         Some(())
     }
@@ -285,17 +291,22 @@ impl Walk<'_> {
         (epoch, last): (i64, Zxid),
         how: &str,
     ) -> Option<()> {
-        let (txn, at) = (self.txn, time(at_us));
+        let txn = self.txn;
+        let at = time(at_us);
         (server.epoch, server.last, server.transfer) = (epoch, last, None);
+
         if self.evidence.protocol.includes(last, txn)? {
             (server.loss, server.if_logged) = (None, None);
             self.is_inherited = true;
             server.promise(at_us, CLAIM_NOT_ON_DISK, &format!("then {how}"));
-            if let Some(promise) = server.promise.as_mut().filter(|it| it.restart.is_some()) {
+            if let Some(promise) = &mut server.promise
+                && promise.restart.is_some()
+            {
                 promise.loaded.get_or_insert(last);
             }
             return Some(());
         }
+
         let receipt = server.receipt.take();
         if let Some(promise) = server.promise.take() {
             // A gap in the capture may hide a TRUNC.
@@ -351,19 +362,22 @@ impl Walk<'_> {
         at_us: u64,
         voted_epoch: i64,
     ) -> Option<()> {
-        let (protocol, txn, last) = (&self.evidence.protocol, self.txn, server.last);
+        let protocol = &self.evidence.protocol;
+        let txn = self.txn;
+        let last = server.last;
         if let Some(promise) = &mut server.promise {
             promise.has_used_loaded |= promise.restart.is_some();
         }
+
         if server.epoch == txn.epoch().0 {
             self.leader = Some(node.to_owned());
-            let (step, text) = ("COMMIT", format!("It proposed {txn} as the leader"));
             server.receipt = Some(Receipt {
-                step,
-                text,
+                step: "COMMIT",
+                text: format!("It proposed {txn} as the leader"),
                 has_failed_fsync: false,
             });
         }
+
         if !protocol.includes(last, txn)? && protocol.began_with(voted_epoch, txn)? {
             let text = format!(
                 "It was elected with the current epoch {voted_epoch} and the last zxid {last}, \
@@ -384,7 +398,9 @@ impl Walk<'_> {
         leader: &str,
         (mode, to): (SyncMode, Zxid),
     ) -> Option<()> {
-        let (protocol, txn, epoch) = (&self.evidence.protocol, self.txn, server.epoch);
+        let protocol = &self.evidence.protocol;
+        let txn = self.txn;
+        let epoch = server.epoch;
         let is_earlier = txn.epoch().0 < epoch;
         let is_in_to = protocol.includes(to, txn)?;
         let leader_has = if is_earlier {
@@ -394,6 +410,7 @@ impl Walk<'_> {
         };
         let had = protocol.includes(server.last, txn)?;
         let keeps = had && (mode == SyncMode::Diff || mode == SyncMode::Trunc && txn <= to);
+
         if is_earlier && !leader_has {
             self.on_epoch_without_txn(leader, epoch, at_us, had.then_some(node));
         }
@@ -407,12 +424,14 @@ impl Walk<'_> {
             let finding = Finding::new(at_us, leader, KEPT_BY_LEADER, name(mode), text);
             self.findings.push(finding);
         }
+
         if !keeps && (mode == SyncMode::Trunc || mode == SyncMode::Snap && !leader_has) {
             (server.promise, server.receipt) = (None, None);
         }
         if mode == SyncMode::Snap {
             (server.is_log_superseded, server.if_logged) = (true, None);
         }
+
         server.transfer = Some(Transfer {
             at_us,
             leader: leader.to_owned(),
@@ -502,13 +521,12 @@ impl Walk<'_> {
     }
 
     fn on_message(&mut self, message: &TxnMessage) {
-        let (from, to, at_us) = (
-            message.from.to_string(),
-            message.to.to_string(),
-            message.t_us,
-        );
+        let from = message.from.to_string();
+        let to = message.to.to_string();
+        let at_us = message.t_us;
         let is_delivered = message.fate == DeliveryStatus::Delivered;
         self.first_message_us.get_or_insert(at_us);
+
         match message.msg.as_str() {
             "ACK" => {
                 let server = self.servers.entry(from.clone()).or_default();

@@ -24,6 +24,7 @@ pub(crate) struct WriteHistoryOnServer {
 pub(super) fn history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServer {
     let write_us = evidence.write_time_us().unwrap_or_default();
     let line = |at_us, text: &str| format!("{} {text}", format_time_since_start(at_us));
+
     let lanes = evidence.timeline.lanes.iter();
     let state = lanes
         .filter(|lane| lane.node == node)
@@ -32,6 +33,7 @@ pub(super) fn history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServ
         .timeline
         .active_faults(write_us)
         .filter(|fault| fault.affects(node));
+
     let messages = evidence.messages_about_write().filter_map(|message| {
         let peer = match (message.from.to_string(), message.to.to_string()) {
             (from, to) if from == node => format!("to {to}"),
@@ -43,6 +45,7 @@ pub(super) fn history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServ
             &format!("{} {peer}{}", message.msg, withheld(message)),
         ))
     });
+
     let later = evidence
         .run_dir
         .events
@@ -50,6 +53,7 @@ pub(super) fn history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServ
         .filter(|event| event.t_us >= write_us);
     let later = later.filter_map(|event| narrative::event_step(evidence, event));
     let later = later.filter(|step| step.detail_level <= 1 && step.actors == [node]);
+
     let write = evidence
         .write
         .as_ref()

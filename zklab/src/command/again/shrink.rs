@@ -52,12 +52,14 @@ pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result
             original.verdict
         )));
     }
+
     let mut shrinker = Shrinker::new(context, args, original, &plan)?;
     let start = shrinker.best.0.clone();
     let progress = Progress::start(&context.out, "reproducing the failure");
     if shrinker.fails(&start, args.tries)? != Some(true) && !interrupt::is_requested() {
         return Err(shrinker.not_reproduced());
     }
+
     let mut error = None;
     let found = smaller::shrink(&start, |plan| {
         progress.set_message(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
@@ -66,7 +68,10 @@ pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result
             None
         })
     });
-    error.map_or(Ok(()), Err)?;
+    if let Some(error) = error {
+        return Err(error);
+    }
+
     let mut confirmations = Some(0);
     for _ in 0..CONFIRMATIONS {
         let failed = shrinker.fails(&found.plan, 1)?;
@@ -75,6 +80,7 @@ pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result
             .map(|(count, failed)| count + u32::from(failed));
     }
     drop(progress);
+
     shrinker.print_result(context, &plan, found.tried, confirmations)?;
     Ok(if interrupt::is_requested() {
         Exit::Interrupted
@@ -103,6 +109,7 @@ impl<'a> Shrinker<'a> {
             best: (plan.clone(), original.load.ops),
             original: original.clone(),
         };
+
         let dir = shrinker.report_dir();
         if let Ok((earlier, plan)) = read_run(&dir) {
             let note = format!(
@@ -232,11 +239,10 @@ impl<'a> Shrinker<'a> {
         tried: u32,
         confirmations: Option<u32>,
     ) -> Result<(), LabError> {
-        let (small, ops) = (&self.best.0, [self.original.load.ops, self.best.1]);
-        let (steps, nodes) = (
-            [plan.steps.len(), small.steps.len()],
-            [plan.nodes, small.nodes],
-        );
+        let small = &self.best.0;
+        let ops = [self.original.load.ops, self.best.1];
+        let steps = [plan.steps.len(), small.steps.len()];
+        let nodes = [plan.nodes, small.nodes];
         let refails = match confirmations {
             Some(count) => format!("failed in {count} of {CONFIRMATIONS} reruns"),
             None if interrupt::is_requested() => "interrupted".to_owned(),
@@ -246,10 +252,12 @@ impl<'a> Shrinker<'a> {
             "{} steps → {}, {} ops → {}, {} nodes → {}; {refails}",
             steps[0], steps[1], ops[0], ops[1], nodes[0], nodes[1],
         );
+
         let folder = RunDir::open(&self.args.run)?;
         folder.write("shrunk.toml", &format!("# {line}\n{}", small.to_toml()))?;
         let file = folder.file("shrunk.toml").display().to_string();
         let report = self.report_dir().display().to_string();
+
         context.out.json(&json!({
             "v": 1, "cmd": "shrink", "steps": steps, "nodes": nodes, "ops": ops,
             "refails": confirmations, "tried": tried, "file": file, "bug_report": report,

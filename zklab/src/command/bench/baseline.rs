@@ -27,10 +27,8 @@ const BASELINE_NOTE: &str = "The floor is a baseline: local processes that only 
 
 /// Runs `bench floor`: measures sequential writes and reads in every relay mode.
 pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<BenchReport, LabError> {
-    let (mut candidates, mut floor) = (
-        Vec::<ComparedServer>::new(),
-        ComparedServer::new(BASELINE_ROW_NAME),
-    );
+    let mut candidates = Vec::<ComparedServer>::new();
+    let mut floor = ComparedServer::new(BASELINE_ROW_NAME);
     for _ in 0..args.rounds {
         let mut modes = measure_all_modes(context, args, &sequential_plan(args, Workload::Write))?;
         let reads = measure_all_modes(context, args, &sequential_plan(args, Workload::Read))?;
@@ -38,14 +36,16 @@ pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<BenchReport
             round.put("read_p50", read.figures.get("p50").copied());
             round.put("read_cpu", read.figures.get("cpu").copied());
         }
+
         floor.rounds.push(best(&modes));
         let new = modes.iter().skip(candidates.len());
-        candidates.extend(new.map(|(way, _)| ComparedServer::new(way.name)));
+        candidates.extend(new.map(|(mode, _)| ComparedServer::new(mode.name)));
         for (side, (_, round)) in candidates.iter_mut().zip(modes) {
             side.rounds.push(round);
         }
     }
     candidates.push(floor);
+
     let kinds = [
         ("p50", "WRITE", "median write latency"),
         ("p99", "P99", "p99 write latency"),
@@ -128,9 +128,9 @@ fn measure_all_modes(
     plan: &BenchPlan,
 ) -> Result<Vec<(RelayMode, Round)>, LabError> {
     let dir = dir_on_data_file_system(args)?;
-    let measure = |way: RelayMode| {
-        let _progress = Progress::start(&context.out, &format!("floor: {}", way.name));
-        let relays = Relays::start(way, args.server_count(), &dir, plan)?;
+    let measure = |mode: RelayMode| {
+        let _progress = Progress::start(&context.out, &format!("floor: {}", mode.name));
+        let relays = Relays::start(mode, args.server_count(), &dir, plan)?;
         let plan = BenchPlan {
             servers: relays.servers.clone(),
             keys: 1,
@@ -138,27 +138,33 @@ fn measure_all_modes(
             warm_up: plan.warm_up.min(WARM_UP_MAX),
             ..plan.clone()
         };
+
         let mut used = ResourceUsage::default();
-        let outcome = bench::run(&plan, &mut |edge| match edge {
+        let outcome = bench::run(&plan, &mut |milestone| match milestone {
             Milestone::Ready => {}
             Milestone::Begin | Milestone::End => {
                 used = ResourceUsage::of(&relays.pids()).since(&used)
             }
         })?;
         if outcome.lost > 0 {
-            let cause = format!("a relay process ({}) lost its client connections", way.name);
+            let cause = format!(
+                "a relay process ({}) lost its client connections",
+                mode.name
+            );
             return Err(LabError::environment(cause));
         }
+
         let mut round = Round::default();
         // Without any response the latency would be 0, and would be picked as the best.
         if outcome.ops > 0 {
             load::put_outcome(&mut round, &outcome);
             round.put("cpu", used.cpu_us as f64 / outcome.ops as f64);
         }
-        Ok((way, round))
+        Ok((mode, round))
     };
-    let ways = RelayMode::applicable_modes(plan.work, &dir);
-    ways.into_iter().map(measure).collect()
+
+    let modes = RelayMode::applicable_modes(plan.work, &dir);
+    modes.into_iter().map(measure).collect()
 }
 
 /// Returns a directory on the same file system as the servers' data.

@@ -27,6 +27,7 @@ pub(super) fn measure(
             args.ensemble_size()
         )));
     }
+
     let sides = run_rounds(context, args, targets, |subject, round, measured| {
         if round == 0 {
             measure_tree_creation(args, subject, measured)?;
@@ -36,6 +37,7 @@ pub(super) fn measure(
         measure_lagging_catch_up(args, subject, &victim, &others, measured)?;
         measure_empty_catch_up(subject, &victim, &others, measured)
     })?;
+
     let notes = vec![
         format!(
             "One follower is killed with SIGKILL, misses {} writes, and is restarted. It is then \
@@ -164,12 +166,14 @@ fn measure_rejoin(
         start(target.lab()?, &[victim.id])?;
         Ok(begin.elapsed())
     })?;
+
     // This sends `mntr` to the servers, so it must not be timed.
     target.refresh_pids()?;
     round.put(name, took.as_secs_f64() * 1e6);
     for (key, value) in background.figures {
         round.put(&format!("{name}_{key}"), value);
     }
+
     // Sum the counters of both rejoins for the verdict.
     if let Some(now) = background.bystanders {
         let before = round.bystanders.unwrap_or_default();

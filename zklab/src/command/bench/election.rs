@@ -30,7 +30,9 @@ pub(super) fn measure(
             bench::run_with(&plan, Some(&mut detector), &mut |_| {})?;
             measured.warm_up = detector.result();
         }
+
         record_failovers(measured, "quiet", &kill_leader(subject, args.kills)?);
+
         let load = FailoverLoad::start(&plan)?;
         let killed = kill_leader(subject, args.kills);
         let acked = load.finish()?;
@@ -38,6 +40,7 @@ pub(super) fn measure(
         measured.put("acked", acked as f64);
         Ok(())
     })?;
+
     let notes = vec![format!(
         "The leader is killed with SIGKILL, so the kernel closes its connections. Failover time \
          runs from the signal to the first acknowledged write of the new epoch, as seen by probe \

@@ -54,21 +54,26 @@ pub(super) fn measure(
             _ => None,
         };
         has_exceeded_rate |= at_full_load.is_some();
+
         let mut detector = warm_up::detector(args, &plan, subject, round == 0);
         *measured = one_round(args, &plan, subject, detector.as_mut())?;
         let at_rate = detector.and_then(|detector| detector.result());
         let automatic = at_full_load.into_iter().chain(at_rate).reduce(warm_up::sum);
         measured.warm_up = Some(automatic.unwrap_or_else(|| warm_up::fixed_duration_result(&plan)));
+
         if args.floor && baseline::supports(args.mode) && floors.len() <= round as usize {
             floors.push(baseline::measure_round(context, args, &plan)?);
         }
         Ok(())
     })?;
-    let (mut kinds, mut notes) = (metrics(args.mode), notes(args));
+
+    let mut kinds = metrics(args.mode);
+    let mut notes = notes(args);
     if has_exceeded_rate {
         kinds.retain(|kind| kind.key != "memory");
         notes.push(FULL_LOAD_NOTE.to_owned());
     }
+
     let mut report = BenchReport::new(args.describe(), notes, kinds, sides);
     if !floors.is_empty() {
         baseline::add_to_report(&mut report, floors);
@@ -106,11 +111,13 @@ fn metrics(mode: BenchMode) -> Vec<Metric> {
             Unit::Bytes,
         ),
     ];
+
     if mode == BenchMode::Idle {
         let name = "late heartbeats and lost sessions";
         kinds.push(Metric::new("late", "LATE", name, Unit::Count).exclude_from_comparison());
     }
     kinds.extend(background_metrics());
+
     // Put these columns early, so that they fit in the terminal. They appear only on request.
     let counts = CONTENTION_METRICS.map(|(key, head, name)| {
         Metric::new(key, head, name, Unit::Count).exclude_from_comparison()
@@ -143,6 +150,7 @@ fn notes(args: &BenchArgs) -> Vec<String> {
     ) {
         return notes;
     }
+
     match args.rate {
         Some(rate) => notes.push(format!(
             "Open loop: {rate} operations are sent per second whether or not the servers keep up. \
@@ -207,6 +215,7 @@ fn one_round(
         true => Some(BackgroundClients::start(&target.servers)?),
         false => None,
     };
+
     let mut before = UsageSnapshot::default();
     let mut after = UsageSnapshot::default();
     let count = |own: &[u32]| UsageSnapshot {
@@ -216,10 +225,12 @@ fn one_round(
             .connections_on
             .map_or([0; 2], |_| driver_and_client_cpu_ns(&target.pids)),
     };
+
     // `mntr` slows a loaded Apache ZooKeeper down for about a second. The first one is therefore sent
     // before the warm-up, and its counters cover the warm-up too.
-    let (mut first_mntr, mut last_mntr) = (None, None);
-    let on_milestone = &mut |edge, own: &[u32]| match edge {
+    let mut first_mntr = None;
+    let mut last_mntr = None;
+    let on_milestone = &mut |milestone, own: &[u32]| match milestone {
         Milestone::Ready => first_mntr = PendingMntr::send(&target.servers).wait(),
         Milestone::Begin => {
             if let Some(bystanders) = &background {
@@ -235,9 +246,11 @@ fn one_round(
             last_mntr = PendingMntr::send(&target.servers).wait();
         }
     };
+
     let outcome = run_workload(args, plan, detector, on_milestone);
     let stats = background.map(BackgroundClients::finish);
     let outcome = outcome?;
+
     let late = outcome.failed + outcome.lost;
     let mntr = first_mntr.zip(last_mntr);
     let mut round = build_round(outcome, &before, &after, mntr, !target.pids.is_empty());
@@ -245,8 +258,8 @@ fn one_round(
         "late",
         (args.mode == BenchMode::Idle).then_some(late as f64),
     );
-    if let Some(seen) = stats {
-        put_background_stats(&mut round, seen?);
+    if let Some(stats) = stats {
+        put_background_stats(&mut round, stats?);
     }
     Ok(round)
 }
@@ -261,8 +274,9 @@ fn run_workload(
     if args.mode == BenchMode::Idle {
         return processes::measure_idle_sessions(plan, on_milestone);
     }
+
     let own = [process::id()];
-    let on_milestone = &mut |edge| on_milestone(edge, &own);
+    let on_milestone = &mut |milestone| on_milestone(milestone, &own);
     match (args.mode, detector) {
         (BenchMode::Watch, detector) => {
             bench::measure_watch_delivery_with(plan, detector, on_milestone)
@@ -326,6 +340,7 @@ fn build_round(
         let (before, after) = mntr.as_ref()?;
         Some(after.sum(name)?.saturating_sub(before.sum(name)?))
     };
+
     let ops = outcome.ops;
     let mntr_ops = outcome.warm_up_ops + ops;
     let syncs =
@@ -336,18 +351,21 @@ fn build_round(
         ..UsagePerOp::of(&servers, None, ops)
     });
     let own = after.generator.since(&before.generator);
+
     let mut round = Round {
         used,
         generator_cpu_us: Some(own.cpu_us as f64 / ops.max(1) as f64),
         ..Round::default()
     };
     put_outcome(&mut round, &outcome);
+
     let [core, clients] = [0, 1].map(|n| {
         after.driver_and_client_cpu_ns[n].saturating_sub(before.driver_and_client_cpu_ns[n]) as f64
     });
     if clients > 0.0 {
         put_contention(&mut round, core / (core + clients), mntr_ops, &increase);
     }
+
     if ops > 0 {
         round.put("syncs", syncs);
         round.put("cpu", used.map(|used| used.cpu_us));

@@ -37,6 +37,7 @@ pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, LabEr
             .out
             .stderr_line("warning: --rate has no effect on this benchmark");
     }
+
     let mut report = match args.mode {
         BenchMode::Floor => baseline::measure(context, args),
         BenchMode::Start => start::measure(context, args, &origins),
@@ -48,6 +49,7 @@ pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, LabEr
     if args.floor && args.mode != BenchMode::Floor && !baseline::supports(args.mode) {
         baseline::add_single_request_baseline(context, args, &mut report)?;
     }
+
     if let Some(file) = &args.html {
         write(file, &page(&report))?;
     }
@@ -155,6 +157,7 @@ fn alternate_rounds<S>(
             if side.failed.is_some() {
                 continue;
             }
+
             let mut measured = Round::default();
             if let Err(failure) = measure_round(subject, round, &mut measured) {
                 side.failed = Some(format!("round {}: {failure}", round + 1));
@@ -162,6 +165,7 @@ fn alternate_rounds<S>(
             }
             side.rounds.push(measured);
         }
+
         if candidates.iter().all(|side| side.failed.is_some())
             && let Some(failure) = first_failure
         {

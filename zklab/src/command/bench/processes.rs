@@ -25,20 +25,25 @@ pub(super) fn measure_idle_sessions(
 ) -> Result<Measurement, LabError> {
     let Err(too_many) = raise_fd_limit(plan.clients as u64) else {
         let own = [process::id()];
-        return bench::measure_idle_sessions(plan, &|| true, &mut |edge| on_milestone(edge, &own));
+        return bench::measure_idle_sessions(plan, &|| true, &mut |milestone| {
+            on_milestone(milestone, &own)
+        });
     };
+
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)
         .doing(|| "cannot read the open-file limit".to_owned())?;
     let capacity = usize::try_from(hard.saturating_sub(RESERVED_FDS)).unwrap_or(usize::MAX);
     if capacity == 0 {
         return Err(too_many);
     }
+
     let count = plan.clients.div_ceil(capacity);
     let mut workers = Vec::new();
     for number in 0..count {
         workers.push(WorkerProcess::start(&worker_plan(plan, number, count))?);
     }
-    let pids: Vec<u32> = workers.iter().map(|part| part.child.id()).collect();
+    let pids: Vec<u32> = workers.iter().map(|worker| worker.child.id()).collect();
+
     expect_from_all(&mut workers, "ready")?;
     on_milestone(Milestone::Ready, &pids);
     send_to_all(&mut workers, "go");
@@ -46,6 +51,7 @@ pub(super) fn measure_idle_sessions(
     on_milestone(Milestone::Begin, &pids);
     expect_from_all(&mut workers, "end")?;
     on_milestone(Milestone::End, &pids);
+
     send_to_all(&mut workers, "close");
     let results: Result<Vec<PerProcessResult>, LabError> =
         workers.into_iter().map(WorkerProcess::finish).collect();
@@ -160,25 +166,29 @@ pub(in crate::command) fn run_worker() -> Result<(), LabError> {
         // The parent process has exited, so the result is no longer needed.
         process::exit(1);
     });
+
     let plan: BenchPlan =
         serde_json::from_str(&commands.recv().unwrap_or_default()).doing(cannot)?;
     let print = |text: &str| {
         let mut stdout = stdout().lock();
         let _ = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
     };
+
     let measured = raise_fd_limit(plan.clients as u64).and_then(|()| {
-        bench::measure_idle_sessions_part(&plan, &|| commands.try_recv().is_ok(), &mut |edge| {
-            print(match edge {
+        let has_command = || commands.try_recv().is_ok();
+        bench::measure_idle_sessions_part(&plan, &has_command, &mut |milestone| {
+            print(match milestone {
                 Milestone::Ready => "ready",
                 Milestone::Begin => "begin",
                 Milestone::End => "end",
             });
-            if matches!(edge, Milestone::End) {
+            if matches!(milestone, Milestone::End) {
                 // Closing this many sessions would disturb the workers that are still measuring.
                 let _ = commands.recv();
             }
         })
     });
+
     let line = match &measured {
         Ok(part) => serde_json::to_string(part),
         Err(failure) => serde_json::to_string(failure),

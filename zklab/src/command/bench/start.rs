@@ -28,6 +28,7 @@ pub(super) fn measure(
         .iter()
         .map(|origin| ComparedServer::new(&origin.name()))
         .collect();
+
     for round in 0..args.rounds {
         for (number, (origin, side)) in origins.iter().zip(&mut candidates).enumerate() {
             let doing = format!("{}, round {} of {}", side.name, round + 1, args.rounds);
@@ -38,6 +39,7 @@ pub(super) fn measure(
                 let target = BenchTarget::new(context, args, origin, *nodes, number)?;
                 side.name.clone_from(&target.name);
                 measured.put(&format!("first_write_{nodes}"), target.first_write_ms * 1e3);
+
                 // A server releases its startup memory only after a while, and no event signals
                 // that.
                 thread::sleep(IDLE_BEFORE_MEMORY_READ);
@@ -50,10 +52,12 @@ pub(super) fn measure(
                 }
                 target.stop()?;
             }
+
             measured.others = Some(meter.finish());
             side.rounds.push(measured);
         }
     }
+
     let notes = vec![
         "Startup time runs from launching all servers, with empty data directories, until the \
          leader has acknowledged a write and every server is serving. Memory is the resident \

@@ -46,6 +46,7 @@ impl ServerSource {
             }
             return Ok(Vec::new());
         }
+
         let mut all = vec![match args.servers.is_empty() {
             true => Self::Program(ServerKind::find(args.server.as_deref())?),
             false => Self::External(args.servers.clone()),
@@ -60,8 +61,9 @@ impl ServerSource {
                 Err(_) => Self::Program(ServerKind::find(Some(other))?),
             });
         }
-        let is_given = |origin: &Self| matches!(origin, Self::External(_));
-        if args.mode.needs_labs() && all.iter().any(is_given) {
+
+        let is_external = |origin: &Self| matches!(origin, Self::External(_));
+        if args.mode.needs_labs() && all.iter().any(is_external) {
             return Err(LabError::usage(
                 "this benchmark starts and kills servers, so it cannot use servers that are \
                  already running",
@@ -242,17 +244,20 @@ fn start_lab(
         is_measured: true,
         ..UpRequest::new(lab.clone(), nodes, kind.clone())
     };
+
     let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
     let config = &mut request.settings.config;
     config.extend(args.connections_on.map(threads));
     // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server rewrite
     // its `zoo.cfg` on first start.
     config.push(("reconfigEnabled".to_owned(), "false".to_owned()));
+
     let request = Request::Up(request);
     let mut lease = Connection::launch_for_benchmark(NetKind::Loopback)?;
     let report: UpReport = lease
         .call(&request, |_| true)?
         .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
+
     let info: LabInfo = call_supervisor(&lab, &Request::Info)?;
     let mut target = BenchTarget {
         name: report.server,
@@ -262,6 +267,7 @@ fn start_lab(
         first_write_ms: report.first_write_ms,
         lab_name_and_lease: Some((lab, lease)),
     };
+
     // Only the status has the version of a server without an event feed.
     target.name = target.status()?.server;
     target.refresh_pids()?;

@@ -43,10 +43,12 @@ pub(super) fn measure(
         }
         let plan = mixed_plan(args, subject, u64::from(round));
         measured.warm_up = Some(warm_up::fixed_duration_result(&plan));
+
         set_snap_count(subject, UNREACHABLE_SNAP_COUNT)?;
         measure_restart(args, subject, measured)?;
         let baseline_us = bench::run(&plan, &mut |_| {})?.latency.max_us;
         measured.put("calm", baseline_us);
+
         let writes = plan.rate.unwrap_or(0.0) / 2.0 * args.for_.as_secs_f64();
         set_snap_count(
             subject,
@@ -57,6 +59,7 @@ pub(super) fn measure(
         subject.start(&ids)?;
         measure_snapshots(subject, &plan, baseline_us, measured)
     })?;
+
     Ok(BenchReport::new(
         args.describe(),
         notes(args),
@@ -191,6 +194,7 @@ fn measure_restart(
 ) -> Result<(), LabError> {
     let nodes = target.nodes()?;
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+
     // Creating a million znodes writes about a dozen snapshots. Opening the session for the first
     // read needs an fsync, which should not wait for the writeback of those snapshots.
     nix::unistd::sync();
@@ -198,6 +202,7 @@ fn measure_restart(
     target.kill(&ids)?;
     let dir = version_2_dir(&nodes[0]);
     round.put("log_size", txn_log_disk_bytes(&dir)? as f64);
+
     let plan = tree_plan(args, target);
     let lab = target.lab()?.to_owned();
     let took = thread::scope(|scope| {
@@ -211,6 +216,7 @@ fn measure_restart(
         started.and(took)
     })?;
     round.put("first_read", took.as_secs_f64() * 1e6);
+
     target.refresh_pids()?;
     let memory = ResourceUsage::of(&target.pids).resident;
     round.put("memory_after", memory as f64);
@@ -241,9 +247,11 @@ fn measure_snapshots(
 ) -> Result<(), LabError> {
     let nodes = target.nodes()?;
     let dirs: Vec<PathBuf> = nodes.iter().map(version_2_dir).collect();
-    let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
+
+    let mut before = BTreeSet::new();
+    let mut after = BTreeSet::new();
     let mut peak = 0;
-    let outcome = bench::run(plan, &mut |edge| match edge {
+    let outcome = bench::run(plan, &mut |milestone| match milestone {
         Milestone::Ready => {}
         Milestone::Begin => {
             usage::reset_peaks(&target.pids);
@@ -254,6 +262,7 @@ fn measure_snapshots(
             after = snapshots(&dirs);
         }
     })?;
+
     let taken = after.difference(&before).count();
     if taken == 0 {
         return Err(LabError::new(
@@ -262,6 +271,7 @@ fn measure_snapshots(
         )
         .hint("increase --for"));
     }
+
     let newest = after.iter().max_by_key(|path| modified(path));
     let size = newest.and_then(|path| fs::metadata(path).ok());
     round.put("snapshots", taken as f64);

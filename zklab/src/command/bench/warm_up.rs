@@ -34,13 +34,15 @@ pub(super) fn detector(
         (true, true) => COLD_ZKD_SECONDS_MIN,
         (true, false) => JVM_SECONDS_MIN,
     };
+
     let writes_max = WRITTEN_BYTES_MAX / (plan.size as u64 + TXN_OVERHEAD_BYTES);
     let ops_max = match plan.work {
         Workload::Read | Workload::Children => u64::MAX,
         // An operation of these modes is an event or a session, not a write of `--size` bytes.
         _ if matches!(args.mode, BenchMode::Watch | BenchMode::Churn) => u64::MAX,
         Workload::Mix { reads, writes } => {
-            let (reads, writes) = (u64::from(reads), u64::from(writes));
+            let reads = u64::from(reads);
+            let writes = u64::from(writes);
             (writes_max * (reads + writes))
                 .checked_div(writes)
                 .unwrap_or(u64::MAX)
@@ -48,6 +50,7 @@ pub(super) fn detector(
         Workload::Multi { parts } => writes_max / u64::from(parts),
         Workload::Write | Workload::Create => writes_max,
     };
+
     Some(WarmUpDetector::new(
         seconds_min,
         ops_max,

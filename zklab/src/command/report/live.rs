@@ -24,9 +24,11 @@ pub(super) fn collect(context: &Context) -> Result<RunData, LabError> {
             let hint = failure.hint.clone().unwrap_or_default();
             failure.hint(format!("{hint}; for finished runs, use `zklab report DIR`"))
         })?;
+
     let mut events = events::fetch_all(context)?;
     events.sort_by_key(|event| event.t_us);
     let events = events.iter().flat_map(serde_json::to_value);
+
     let status: Status = context.request_supervisor(&Request::Status)?;
     // These samples extend the timeline to the present.
     let samples = status.nodes.iter().map(|node| RecordedSample {
@@ -34,6 +36,7 @@ pub(super) fn collect(context: &Context) -> Result<RunData, LabError> {
         node: node.id.to_string(),
         ..RecordedSample::default()
     });
+
     Ok(RunData {
         events: events.map(RecordedEvent::from_json).collect(),
         samples: samples.collect(),

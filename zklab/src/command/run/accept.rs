@@ -95,8 +95,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<KnownBug>, String> {
         #[serde(default)]
         bug: Vec<KnownBug>,
     }
+
     let describe = |error: toml::de::Error| error.to_string().trim_end().to_owned();
     let mut bugs = toml::from_str::<Tables>(text).map_err(describe)?.bug;
+
     let lines: BTreeMap<toml::Spanned<String>, toml::Value> =
         toml::from_str(text).map_err(describe)?;
     for (key, note) in lines.into_iter().filter(|(key, _)| key.get_ref() != "bug") {
@@ -113,7 +115,11 @@ pub(super) fn parse(text: &str) -> Result<Vec<KnownBug>, String> {
             releases: None,
         });
     }
-    bugs.iter().try_for_each(KnownBug::validate).map(|()| bugs)
+
+    for bug in &bugs {
+        bug.validate()?;
+    }
+    Ok(bugs)
 }
 
 #[cfg(test)]

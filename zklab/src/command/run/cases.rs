@@ -47,6 +47,7 @@ impl CaseGenerator {
         if args.count == Some(0) {
             return Err(LabError::usage("--count must be at least 1"));
         }
+
         let first_seed = match args.seed {
             FirstSeed::Given(seed) => seed,
             FirstSeed::Random => crate::command::seed::draw()?,
@@ -60,7 +61,7 @@ impl CaseGenerator {
             existing_lab: on.cloned(),
             cluster: cluster.cloned(),
             net: args.net,
-            stall_limit_us: cluster.map_or(stall_us, |one| one.adapt_stall_limit(stall_us)),
+            stall_limit_us: cluster.map_or(stall_us, |target| target.adapt_stall_limit(stall_us)),
             earlier_same_name_count: scenarios[..index]
                 .iter()
                 .filter(|other| other.stem == scenario.stem)
@@ -104,6 +105,7 @@ impl CaseGenerator {
                 unsupported: None,
             });
         }
+
         let support = match &self.cluster {
             Some(cluster) => cluster.check_support(&plan).map(|()| self.net),
             None => supported_network_for_plan(self.net, &plan),
@@ -115,6 +117,7 @@ impl CaseGenerator {
             }
             Err(why) => (NetKind::Loopback, Some(why)),
         };
+
         let case = Case {
             plan,
             servers: servers.clone(),

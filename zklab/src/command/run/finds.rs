@@ -68,25 +68,31 @@ LabError::usage(format!("--accept {}: {why}", file.display())).hint("write a [[b
         if !matches!(record.verdict, Verdict::Bug | Verdict::Died) {
             return None;
         }
+
         let signatures = analysis.signatures();
         let causes = Vec::from_iter(
             analysis
                 .findings
                 .iter()
-                .map(|it| (it.signature.clone(), self.note_for(it))),
+                .map(|finding| (finding.signature.clone(), self.note_for(finding))),
         );
-        let mut missed = record.expects.iter().filter(|it| !it.ok);
-        let missed = missed.find(|it| !(analysis.has_explained_exit && it.is_about_recovery()));
-        let failed = record.programs.iter().find(|it| !it.ok);
-        let other = (failed.map(|it| format!("failed command `{}`", it.command)))
-            .or(missed.map(|it| format!("missed {}", it.what)))
+
+        let mut missed = record.expects.iter().filter(|expectation| !expectation.ok);
+        let missed = missed
+            .find(|expectation| !(analysis.has_explained_exit && expectation.is_about_recovery()));
+        let failed = record.programs.iter().find(|program| !program.ok);
+        let other = (failed.map(|program| format!("failed command `{}`", program.command)))
+            .or(missed.map(|expectation| format!("missed {}", expectation.what)))
             .or(analysis.evidence_end.as_ref().map(|_| UNKNOWN.to_owned()));
         let note = join_notes(&causes).filter(|_| other.is_none());
+
         let mut saved = json!(record);
-        (saved["signatures"], saved["accepted"]) = (json!(signatures), json!(note));
+        saved["signatures"] = json!(signatures);
+        saved["accepted"] = json!(note);
         // A failure to write must not lose the verdict.
         let _ = RunDir::open(Path::new(&record.folder))
             .and_then(|dir| dir.write_json("run.json", &saved));
+
         self.finds.borrow_mut().push(Find {
             label: record.label(),
             folder: record.folder.clone(),
@@ -117,16 +123,20 @@ LabError::usage(format!("--accept {}: {why}", file.display())).hint("write a [[b
                 groups.entry(key).or_default().push(find);
             }
         }
+
         if !groups.is_empty() {
             out.line("Finds by signature:");
         }
         for ((note, signature), finds) in groups {
             let labels = Vec::from_iter(finds.iter().map(|find| find.label.as_str()));
+            let mut signatures = finds[0].causes.iter().map(|(known, _)| known);
+            let known_signature = signatures.find(|known| *known == signature);
             out.json(&json!({
-                "v": 1, "kind": "signature", "signature": finds[0].causes.iter().map(|it| &it.0).find(|it| *it == signature),
+                "v": 1, "kind": "signature", "signature": known_signature,
                 "accepted": note, "cases": labels,
                 "folders": Vec::from_iter(finds.iter().map(|find| &find.folder)),
             }));
+
             let state = note.map_or("not accepted".to_owned(), |note| {
                 format!("accepted: {note}")
             });

@@ -20,12 +20,14 @@ pub(super) fn select(
     let Some(stateful_set) = &args.stateful_set else {
         return Ok(None);
     };
+
     let lab = [("-L", context.is_lab_explicit)];
     let mut options = new_lab_options.iter().chain(&lab);
     if let Some((option, _)) = options.find(|(_, is_given)| *is_given) {
         let cause = format!("{option} applies only to a lab, but --kubernetes selects a cluster");
         return Err(LabError::usage(cause).hint("remove one of the two options"));
     }
+
     let target = ClusterTarget::inspect(&TargetOptions {
         namespace: stateful_set.namespace.clone(),
         stateful_set: stateful_set.name.clone(),
@@ -66,12 +68,14 @@ pub(super) fn confirm(
         context.out.stderr_line(&description);
         return Ok(());
     }
+
     let name = target.name();
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         context.out.stderr_line(&description);
         let cause = format!("a run on {name} needs confirmation, but there is no terminal");
         return Err(LabError::usage(cause).hint("add --yes to run, or --dry-run to see the plans"));
     }
+
     let cannot = || "cannot ask for confirmation".to_owned();
     let question = format!("{description}\nInject these faults into {name}? [y/N] ");
     io::stderr().write_all(question.as_bytes()).doing(cannot)?;

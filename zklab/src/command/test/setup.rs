@@ -40,6 +40,7 @@ pub(super) fn options(
         let error = LabError::usage("--data with a directory cannot be used for several labs");
         return Err(error.hint("use --data disk, or --from DIR to start each lab from a copy"));
     }
+
     let versions = lab.version_of.iter();
     let versions = versions.map(|(node, server)| Ok((*node, ServerKind::find(Some(server))?)));
     Ok(TestOptions {
@@ -79,6 +80,7 @@ fn rotation(
     if args.scenario.is_some() || args.chaos.is_some() || args.calm || args.is_per_request() {
         return Ok(None);
     }
+
     let faults = match args.faults.as_slice() {
         [] => ApplicationFault::DEFAULT.into(),
         names => parse_faults(names)?,
@@ -86,6 +88,7 @@ fn rotation(
     if faults == [ApplicationFault::KillLeader] {
         return Ok(None);
     }
+
     let has_relay = match existing {
         Some(lab) => start_relay(context, lab),
         None => !args.lab.no_relay,
@@ -97,6 +100,7 @@ fn rotation(
             max_time_between_faults: every,
         }));
     }
+
     let hint = match existing {
         Some(_) => "start the lab with `zklab up --relay`",
         None => "remove --no-relay",
@@ -143,20 +147,25 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
     } else {
         Scenario::parse("test", &default_scenario(args, has_rotation))?
     };
+
     if let Some(nodes) = args.nodes {
         scenario.lab.nodes = AmountDistribution::fixed(u64::from(nodes));
     }
     apply_lab_options(&mut scenario, &args.lab)?;
+
     let lab = &mut scenario.lab;
     // In a namespace, the service's ports would not be on the test's 127.0.0.1.
     if args.service.has_checks() && !lab.own.apps.is_empty() && lab.net == "auto" {
         "proxy".clone_into(&mut lab.net);
     }
+
     let mut expect = Some(&mut scenario.expect).filter(|_| !args.service.once);
-    while let Some(one) = expect {
+    while let Some(current) = expect {
         // These expectations count events in one round, and the number of rounds is unknown.
-        (one.epoch_bumps, one.sessions_lost, one.ops_min) = (None, None, None);
-        expect = one.apache.as_deref_mut();
+        current.epoch_bumps = None;
+        current.sessions_lost = None;
+        current.ops_min = None;
+        expect = current.apache.as_deref_mut();
     }
     Ok(scenario)
 }
@@ -174,11 +183,13 @@ fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), 
         LinkProfile::open(profile)?;
         lab.profile = vec![profile.clone()];
     }
+
     let needs_links =
         args.profile.is_some() || args.publish.is_some() && args.no_relay || !args.app.is_empty();
     if needs_links && lab.net == "loopback" {
         "auto".clone_into(&mut lab.net);
     }
+
     let settings = &mut lab.own.settings;
     settings.config.extend_from_slice(&args.set);
     settings.env.extend_from_slice(&args.env);

@@ -68,6 +68,7 @@ pub(super) fn draw_screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
         pen.write_text(0, 1, "q quits", dim());
         return;
     }
+
     header(&mut pen, screen);
     let lanes_max = usize::from(area.height - FIXED_ROWS)
         .saturating_sub(2)
@@ -82,12 +83,14 @@ pub(super) fn draw_screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
         draw_lane(&mut pen, screen, lane, Some(index) == screen.selected, y);
         y += 1;
     }
+
     let hidden = screen.lanes.len() - shown;
     // The faults take precedence over the events.
     let rows = area.height.saturating_sub(y + 2 * PLOT_ROWS + 2);
     let y = active_faults(&mut pen, screen, hidden, y, rows);
     draw_write_rates(&mut pen, screen, y + 1);
     latencies(&mut pen, screen, y + 1 + PLOT_ROWS);
+
     let top = y + 1 + 2 * PLOT_ROWS;
     let bottom = area.height - 2;
     let top = last_election(&mut pen, screen, top, bottom - EVENT_ROWS_MIN);
@@ -106,6 +109,7 @@ fn header(pen: &mut Painter<'_>, screen: &ViewModel) {
         pen.write_text(x + 2, 0, "querying the nodes …", dim());
         return;
     };
+
     let about = format!(
         "{} · net {} · up {}",
         status.server,
@@ -119,6 +123,7 @@ fn header(pen: &mut Painter<'_>, screen: &ViewModel) {
     let text = format!(" {text} ");
     let length = |text: &str| u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
     let right_x = pen.area.width.saturating_sub(length(&text));
+
     // Show the longest variant that fits; truncated text would be useless.
     for about in [about, status.server.clone()] {
         if (x + 2).saturating_add(length(&about)) <= right_x {
@@ -217,6 +222,7 @@ fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selecte
     let label = now.map_or("", NodeDisplayState::as_str);
     pen.write_text(5, y, label, glyph(now).1);
     draw_position(pen, lane, y);
+
     let columns = pen.area.width - LABEL_WIDTH;
     let faults: Vec<&FaultSpan> = screen
         .faults
@@ -263,12 +269,14 @@ fn active_faults(
     if hidden > 0 {
         text += &format!("  ({hidden} more nodes)");
     }
+
     let x = pen.write_text(1, top, "active faults:", dim()) + 1;
     let mut lines = textwrap::wrap(&text, usize::from(pen.area.width - x));
     if lines.len() > usize::from(rows) {
         lines.truncate(usize::from(rows.saturating_sub(1)));
         lines.push(format!("… `zklab status` lists all {}", active.len()).into());
     }
+
     let mut last = top;
     for (y, line) in (top..).zip(lines) {
         pen.write_text(x, y, &line, style);
@@ -299,7 +307,8 @@ fn draw_write_rates(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     let columns = pen.area.width - LABEL_WIDTH;
     // Average over 1 s around the column, because samples are not aligned with columns.
     let rate_at = |from: u64, to: u64| {
-        let (from, to) = (from.saturating_sub(500_000), to + 500_000);
+        let from = from.saturating_sub(500_000);
+        let to = to + 500_000;
         let near = screen.write_rate_samples.iter().rev();
         let near = near
             .skip_while(|rate| rate.0 >= to)
@@ -315,6 +324,7 @@ fn draw_write_rates(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
             column_time_range(screen, column, columns).and_then(|(from, to)| rate_at(from, to))
         })
         .collect();
+
     let most = values.iter().flatten().copied().fold(1.0, f64::max);
     let now = values.iter().rev().flatten().next();
     let now = now.map_or("–".to_owned(), |rate| format!("{rate:.0} now"));
@@ -329,7 +339,7 @@ fn draw_write_rates(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
 /// Plots the latency of the probe's writes. A write that is still pending is a red column.
 fn latencies(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     let columns = pen.area.width - LABEL_WIDTH;
-    let of = |from: u64, to: u64| {
+    let latency_at = |from: u64, to: u64| {
         let begin = screen.probe_samples.partition_point(|(at, _)| *at < from);
         let probes = screen.probe_samples.range(begin..);
         let mut here = probes.take_while(|(at, _)| *at < to).map(|(_, took)| *took);
@@ -341,9 +351,10 @@ fn latencies(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     };
     let values: Vec<Option<Option<u64>>> = (0..columns)
         .map(|column| {
-            column_time_range(screen, column, columns).and_then(|(from, to)| of(from, to))
+            column_time_range(screen, column, columns).and_then(|(from, to)| latency_at(from, to))
         })
         .collect();
+
     let most = values
         .iter()
         .flatten()
@@ -358,6 +369,7 @@ fn latencies(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     };
     let most_text = format!("{} max", crate::report::format_ms(most as f64 / 1e3));
     draw_plot_title(pen, y, "write latency", &now, &most_text);
+
     for (column, value) in (0..columns).zip(&values) {
         match value {
             None => {}
@@ -452,6 +464,7 @@ fn footer(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
             pen.write_text(1, y, &text, dim());
         }
     }
+
     // Quit and help come first, so that even the narrowest terminal shows them.
     let keys = [
         ("q", "quit"),

@@ -72,6 +72,7 @@ pub(super) fn start(
     let root = RuntimeDir::open()?;
     spawn_events(Connection::open(&root, lab)?, updates.clone())?;
     spawn_status(lab.to_owned(), updates.clone())?;
+
     let addresses: Vec<SocketAddr> = info
         .nodes
         .iter()
@@ -153,6 +154,7 @@ async fn run_write_probe(
     if !probing || addresses.is_empty() {
         return std::future::pending().await;
     }
+
     let mut session: Option<Session> = None;
     let mut last_latency = Duration::ZERO;
     loop {
@@ -183,8 +185,10 @@ async fn run_write_probe(
                 }
             }
         }
+
         let now_us = now_us();
-        let (at_us, took_us) = (at_us.min(now_us), Some(now_us - begun_us));
+        let at_us = at_us.min(now_us);
+        let took_us = Some(now_us - begun_us);
         if updates.send(Update::ProbeWrite { at_us, took_us }).is_err() {
             return;
         }
@@ -208,9 +212,11 @@ async fn write_through_any_server(
         *session = Some(open);
         return begun.elapsed();
     }
+
     let mut attempts = JoinSet::new();
     for (index, address) in (0..).zip(addresses) {
-        let (address, path) = (*address, path.to_owned());
+        let address = *address;
+        let path = path.to_owned();
         attempts.spawn(async move {
             // Stagger the attempts, so that a healthy ensemble gets only one.
             tokio::time::sleep(SERVER_ATTEMPT_STAGGER * index).await;
@@ -225,6 +231,7 @@ async fn write_through_any_server(
             }
         });
     }
+
     match attempts.join_next().await {
         Some(Ok((open, took))) => {
             *session = Some(open);

@@ -47,6 +47,7 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabErr
                 .hint("`zklab events --follow` prints one line per event"),
         );
     }
+
     style::force_color_output(context.out.paint.on);
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
     // The terminal library retries forever when it reads from a closed terminal.
@@ -54,6 +55,7 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabErr
     let (sender, updates) = channel();
     feed::start(&context.lab, &info, !args.no_probe, &sender)?;
     let mut screen = ViewModel::new(&info);
+
     let mut terminal = ratatui::try_init().doing(|| "cannot initialize the terminal".to_owned())?;
     let ended = run_ui(&mut terminal, context, &mut screen, &updates, &sender);
     if hangup::is_output_closed() {
@@ -61,6 +63,7 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabErr
         std::process::exit(Exit::Interrupted.code().into());
     }
     ratatui::restore();
+
     let ended = ended?;
     for line in &ended {
         context.out.line(line);
@@ -83,6 +86,7 @@ fn run_ui(
         terminal
             .draw(|frame| draw::draw_screen(screen, frame.area(), frame.buffer_mut()))
             .doing(cannot)?;
+
         let next = Instant::now() + FRAME_INTERVAL;
         while event::poll(next.saturating_duration_since(Instant::now())).doing(cannot)? {
             // A resize only needs a redraw.
@@ -108,8 +112,9 @@ fn run_ui(
             }
             break;
         }
-        while let Ok(one) = updates.try_recv() {
-            match one {
+
+        while let Ok(update) = updates.try_recv() {
+            match update {
                 Update::Ended(failure) => return failure.map_or(Ok(messages), Err),
                 other => screen.apply(now_us(), other),
             }

@@ -212,6 +212,7 @@ impl ViewModel {
         if let LabEventKind::ElectionResult(record) = event.kind {
             return push_bounded(&mut self.elections, (event.t_us, *record));
         }
+
         let Ok(value) = serde_json::to_value(&event) else {
             return;
         };
@@ -221,11 +222,14 @@ impl ViewModel {
             "fault.off" => self.on_fault_healed(&parsed),
             _ => {}
         }
+
         if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == parsed.node) {
             lane.has_feed |= parsed.src == "zkd" && parsed.kind == "node.serving";
             match &event.kind {
                 LabEventKind::ElectionVote { vote, zxid, .. } => {
-                    lane.zxid = (*vote == lane.node).then_some(*zxid).or(lane.zxid);
+                    if *vote == lane.node {
+                        lane.zxid = Some(*zxid);
+                    }
                     lane.vote = Some(vote.clone());
                 }
                 LabEventKind::NodeServing { .. } | LabEventKind::NodeExited { .. } => {
@@ -239,6 +243,7 @@ impl ViewModel {
                 lane.push_state(parsed.t_us, state);
             }
         }
+
         // Skip events decoded from packets if the server reports them itself.
         let has_own_feed = |lane: &NodeLane| lane.has_feed && lane.node == parsed.node;
         let is_duplicate = parsed.src == "wire" && self.lanes.iter().any(has_own_feed);
@@ -280,7 +285,9 @@ impl ViewModel {
         else {
             return;
         };
-        (fault.to_us, fault.stands) = (event.t_us, false);
+        fault.to_us = event.t_us;
+        fault.stands = false;
+
         let fault = fault.clone();
         let mut others = self.faults.iter().filter(|other| other.stands);
         let is_still_paused =
@@ -313,6 +320,7 @@ impl ViewModel {
         let start_us = now_us.saturating_sub(status.up_ms * 1000);
         let start_us = self.start_us.map_or(start_us, |known| known.min(start_us));
         self.start_us = Some(start_us);
+
         let at_us = status.up_ms * 1000;
         for node in &status.nodes {
             let name = node.id.to_string();
@@ -330,6 +338,7 @@ impl ViewModel {
                     self.lanes.last_mut().expect("a lane was just pushed")
                 }
             };
+
             if let Some(state) = state_of(node)
                 && (!lane.has_feed
                     || matches!(state, NodeDisplayState::Down | NodeDisplayState::Paused))
@@ -342,6 +351,7 @@ impl ViewModel {
             lane.zxid = node.zxid.or(lane.zxid);
             lane.status = Some(node.clone());
         }
+
         let zxids = status.nodes.iter().filter_map(|node| node.zxid);
         if let Some(zxid) = zxids.map(|zxid| zxid.0).max() {
             self.record_rate(at_us, zxid);
@@ -384,6 +394,7 @@ impl ViewModel {
             self.help = false;
             return None;
         }
+
         match key.code {
             KeyCode::Char('c') if control => return Some(KeyAction::Quit),
             KeyCode::Char('q') => return Some(KeyAction::Quit),

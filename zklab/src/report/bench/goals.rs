@@ -125,6 +125,7 @@ impl Goal {
             .collect();
         let better = report.first_server_advantage(kind);
         let own = spreads.first().copied().flatten();
+
         let mut conditions = Vec::new();
         let mut met = Some(true);
         let mut require = |is_met: Option<bool>| {
@@ -133,6 +134,7 @@ impl Goal {
                 _ => None,
             };
         };
+
         if let Some(most) = self.at_most {
             conditions.push(format!("≤ {}", kind.unit.format(most)));
             require(own.map(|own| own.median <= most));
@@ -141,6 +143,7 @@ impl Goal {
             conditions.push(format!("≥ {times}×"));
             require(better.map(|better| better.median >= times));
         }
+
         let floor = report
             .floor
             .as_ref()
@@ -154,6 +157,7 @@ impl Goal {
             conditions.push(format!("≤ {times}× floor"));
             require(above_floor.map(|above| above.median <= times));
         }
+
         GoalResult {
             work: self.work.clone(),
             figure: kind.name.clone(),
@@ -186,6 +190,7 @@ pub fn table(lines: &[GoalResult], sides: [&str; 2]) -> String {
         "VS FLOOR",
         "BETTER BY",
     ]);
+
     let mut last = "";
     for line in lines.iter().filter(|line| !line.measured.is_empty()) {
         let measured = |side: usize| line.measured.get(side).map_or("–", String::as_str);

@@ -180,6 +180,7 @@ impl BenchReport {
                 .iter()
                 .any(|side| side.min_median_max(&kind.key).is_some())
         };
+
         Self {
             v: 1,
             cmd: "bench".to_owned(),
@@ -236,6 +237,7 @@ impl BenchReport {
                     side.name
                 ));
             }
+
             for round in &side.rounds {
                 if let Some(outcome) = &round.outcome
                     && (outcome.failed > 0 || outcome.lost > 0)
@@ -249,6 +251,7 @@ impl BenchReport {
                         side.name, outcome.failed, outcome.lost
                     ));
                 }
+
                 if let Some(stats) = &round.bystanders
                     && (stats.late > 0 || stats.lost > 0)
                 {
@@ -267,7 +270,11 @@ impl BenchReport {
     #[must_use]
     pub fn describe_warm_ups(&self) -> Vec<String> {
         let describe = |side: &ComparedServer| {
-            let all: Vec<WarmUp> = side.rounds.iter().filter_map(|r| r.warm_up).collect();
+            let all: Vec<WarmUp> = side
+                .rounds
+                .iter()
+                .filter_map(|round| round.warm_up)
+                .collect();
             let first = all.first()?;
             if first.stable.is_none() {
                 return Some(format!(
@@ -275,6 +282,7 @@ impl BenchReport {
                     side.name, first.seconds
                 ));
             }
+
             let durations = all.iter().map(|warm_up| match warm_up.stable {
                 Some(false) => format!("{} s (not stable)", warm_up.seconds),
                 _ => format!("{} s", warm_up.seconds),
@@ -380,14 +388,12 @@ impl BenchReport {
         let kinds: Vec<&Metric> = self.kinds.iter().take(COLUMNS_MAX).collect();
         let mut table = Builder::new();
         let heads = kinds.iter().map(|kind| kind.head.clone());
-        let ends = ["".to_owned(), "ROUNDS".to_owned()];
         table.push_record(
-            ends[..1]
-                .iter()
-                .cloned()
+            std::iter::once(String::new())
                 .chain(heads)
-                .chain(ends[1..].iter().cloned()),
+                .chain(["ROUNDS".to_owned()]),
         );
+
         for side in self.servers_and_baseline() {
             let cells = kinds
                 .iter()
@@ -399,6 +405,7 @@ impl BenchReport {
             let rounds = std::iter::once(side.rounds.len().to_string());
             table.push_record(name.chain(cells).chain(rounds));
         }
+
         for (side, above) in self.sides.iter().zip(&self.above_floor) {
             let cells = kinds.iter().map(|kind| above.get(&kind.key));
             let cells =

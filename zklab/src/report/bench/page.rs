@@ -16,6 +16,7 @@ pub fn page(report: &BenchReport) -> String {
         plots::style(),
     );
     header(&mut page, report);
+
     let mut pictures = plots::charts(report);
     pictures.sort_by_key(|picture| picture.name != "ratios");
     for picture in pictures.iter().filter(|picture| picture.name == "ratios") {
@@ -30,6 +31,7 @@ pub fn page(report: &BenchReport) -> String {
         };
         section(&mut page, title, picture);
     }
+
     write_rounds_table(&mut page, report);
     page::end(&mut page);
     page.finish()
@@ -51,6 +53,7 @@ fn header(page: &mut Markup, report: &BenchReport) {
             rounds.unwrap_or(0)
         ),
     );
+
     let complaints = report.problems();
     if !complaints.is_empty() {
         page.open("section", &[("class", &"card missed")]);
@@ -64,6 +67,7 @@ fn header(page: &mut Markup, report: &BenchReport) {
         }
         page.close("section");
     }
+
     let warm_ups = report.describe_warm_ups();
     for note in warm_ups
         .iter()
@@ -88,6 +92,7 @@ fn section(page: &mut Markup, title: &str, picture: &plots::Chart) {
 fn results_table(page: &mut Markup, report: &BenchReport) {
     page.open("section", &[("id", &"figures")]);
     page.element("h2", &[], "Results");
+
     let mut columns = vec!["median of the rounds (min – max)".to_owned()];
     columns.extend(report.servers_and_baseline().map(|side| side.name.clone()));
     let above = report.sides.iter().zip(&report.above_floor);
@@ -95,6 +100,7 @@ fn results_table(page: &mut Markup, report: &BenchReport) {
     if let [a, _] = report.sides.as_slice() {
         columns.push(format!("{} is better by", a.name));
     }
+
     // Put each range on its own line. Otherwise two servers and the baseline overflow the page.
     let stacked = |text: String| text.replacen(" (", "\n(", 1);
     let mut table = Table::begin(page, "compare", columns);
@@ -119,6 +125,7 @@ fn results_table(page: &mut Markup, report: &BenchReport) {
         }
     }
     table.end();
+
     page.element(
         "p",
         &[("class", &"note")],

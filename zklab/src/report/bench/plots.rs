@@ -83,6 +83,7 @@ impl Canvas {
             .raw(STANDALONE_COLORS_CSS)
             .raw(STYLE)
             .raw("</style>\n");
+
         let mut canvas = Self { svg };
         canvas.rect("back", (0.0, 0.0), (width, height));
         canvas.text("head", (12.0, 20.0), title);
@@ -237,12 +238,13 @@ fn throughput_chart(report: &BenchReport) -> Option<Chart> {
             .sides
             .iter()
             .flat_map(outcomes)
-            .flat_map(|o| &o.slices)
+            .flat_map(|outcome| &outcome.slices)
     };
     let most = MinMedianMax::of(slices().map(|slice| slice.rate))?
         .max
         .max(1.0);
     let end_ms = slices().map(|slice| slice.at_ms).max().unwrap_or(1).max(1) as f64;
+
     let mut canvas = Canvas::new(
         TOP + HEIGHT + BOTTOM,
         "Operations per second during each round",
@@ -250,9 +252,12 @@ fn throughput_chart(report: &BenchReport) -> Option<Chart> {
     canvas.legend(&report.sides);
     let y = |rate: f64| TOP + HEIGHT * (1.0 - rate / (most * 1.05));
     let x = |ms: f64| LEFT + (WIDTH - LEFT - RIGHT) * ms / end_ms;
+
     let by = tick_interval(most);
     let rows = (0..=(most / by) as u32).map(|n| f64::from(n) * by);
-    let rows: Vec<(f64, String)> = rows.map(|v| (y(v), Unit::PerSecond.format(v))).collect();
+    let rows: Vec<(f64, String)> = rows
+        .map(|rate| (y(rate), Unit::PerSecond.format(rate)))
+        .collect();
     let by_ms = tick_interval(end_ms);
     let columns = (0..=(end_ms / by_ms) as u32).map(|n| f64::from(n) * by_ms);
     let columns: Vec<(f64, String)> = columns
@@ -260,6 +265,7 @@ fn throughput_chart(report: &BenchReport) -> Option<Chart> {
         .collect();
     canvas.draw_vertical_grid(&columns, TOP + HEIGHT);
     canvas.draw_frame_and_grid(&rows);
+
     for (number, side) in report.sides.iter().enumerate() {
         for outcome in outcomes(side) {
             let points = outcome.slices.iter();
@@ -269,6 +275,7 @@ fn throughput_chart(report: &BenchReport) -> Option<Chart> {
             canvas.path(&format!("all s{number}"), &points);
         }
     }
+
     Some(Chart {
         name: "rate",
         caption: "One line per round, with a point every 250 ms. A flat line means steady \
@@ -287,14 +294,21 @@ fn latency(report: &BenchReport) -> Option<Chart> {
         let outcomes = report.sides.iter().flat_map(outcomes);
         outcomes.flat_map(|outcome| &outcome.percentiles)
     };
-    let axis = LogAxis::covering(percentiles().map(|p| p.us), TOP + HEIGHT, TOP)?;
-    let last = percentiles().map(|p| p.share).filter(|share| *share < 1.0);
+    let axis = LogAxis::covering(
+        percentiles().map(|percentile| percentile.us),
+        TOP + HEIGHT,
+        TOP,
+    )?;
+    let last = percentiles()
+        .map(|percentile| percentile.share)
+        .filter(|share| *share < 1.0);
     let last = quantile_axis_position(last.fold(0.9, f64::max));
     let scale = (WIDTH - LEFT - RIGHT - 24.0) / (last + 0.35);
     let x = |share: f64| match share {
         ..1.0 => LEFT + quantile_axis_position(share) * scale,
         _ => LEFT + (last + 0.35) * scale,
     };
+
     let mut canvas = Canvas::new(TOP + HEIGHT + BOTTOM, "Latency by percentile");
     canvas.legend(&report.sides);
     let shares = [0.5, 0.9, 0.99, 0.999, 0.9999, 0.99999];
@@ -311,11 +325,12 @@ fn latency(report: &BenchReport) -> Option<Chart> {
     columns.push((x(1.0), "all".to_owned()));
     canvas.draw_vertical_grid(&columns, TOP + HEIGHT);
     canvas.draw_frame_and_grid(&axis.ticks(Unit::Micros));
+
     for (number, side) in report.sides.iter().enumerate() {
         for outcome in outcomes(side) {
             let points = outcome.percentiles.iter();
             let points: Vec<(f64, f64)> = points
-                .map(|p| (x(p.share), axis.coordinate_of(p.us)))
+                .map(|percentile| (x(percentile.share), axis.coordinate_of(percentile.us)))
                 .collect();
             canvas.path(&format!("round s{number}"), &points);
         }
@@ -325,6 +340,7 @@ fn latency(report: &BenchReport) -> Option<Chart> {
             .collect();
         canvas.path(&format!("all s{number}"), &points);
     }
+
     Some(Chart {
         name: "latency",
         caption: "Lower is better; both axes are logarithmic. Thin lines are single rounds, and \
@@ -365,10 +381,12 @@ fn samples(report: &BenchReport) -> Option<Chart> {
     let labels: Vec<String> = labels.collect();
     let left = names_width(labels.iter().map(String::as_str));
     let axis = LogAxis::covering(values, left, WIDTH - RIGHT - 20.0)?;
+
     let rows = names.len() * report.sides.len();
     let bottom = TOP + ROW_HEIGHT * rows as f64;
     let mut canvas = Canvas::new(bottom + BOTTOM, "Individual measurements");
     canvas.draw_vertical_grid(&axis.ticks(Unit::Micros), bottom);
+
     let mut y = TOP + ROW_HEIGHT / 2.0;
     for name in names {
         for (number, side) in report.sides.iter().enumerate() {
@@ -377,10 +395,8 @@ fn samples(report: &BenchReport) -> Option<Chart> {
             let label = format!("{}, {name}", side.name);
             canvas.text("end", (left - 12.0, y + 4.0), &label);
             for value in &values {
-                let (x, y) = (
-                    format_coordinate(axis.coordinate_of(*value)),
-                    format_coordinate(y),
-                );
+                let x = format_coordinate(axis.coordinate_of(*value));
+                let y = format_coordinate(y);
                 let class = format!("dot f{number}");
                 canvas.svg.self_closing(
                     "circle",
@@ -394,6 +410,7 @@ fn samples(report: &BenchReport) -> Option<Chart> {
             y += ROW_HEIGHT;
         }
     }
+
     Some(Chart {
         name: "samples",
         caption: "Each dot is one measurement, and the vertical line is the median. The axis is \
@@ -430,33 +447,41 @@ fn names_width<'n>(names: impl Iterator<Item = &'n str>) -> f64 {
 /// Renders ratios as bars that start at 1 on a logarithmic axis.
 pub(super) fn ratio_bar_chart(title: &str, bars: &[(String, MinMedianMax)]) -> Option<String> {
     let ends = bars.iter().flat_map(|(_, bar)| [bar.min, bar.max]);
-    let extent = MinMedianMax::of(ends.chain([1.0]).filter(|v| *v > 0.0))?;
+    let extent = MinMedianMax::of(ends.chain([1.0]).filter(|ratio| *ratio > 0.0))?;
     if bars.is_empty() {
         return None;
     }
-    let (low, high) = (extent.min.min(0.8) * 0.9, extent.max.max(2.0) * 1.1);
+
+    let low = extent.min.min(0.8) * 0.9;
+    let high = extent.max.max(2.0) * 1.1;
     let names = names_width(bars.iter().map(|(name, _)| name.as_str()));
     let width = WIDTH.max(names + BAR_AREA_WIDTH_MIN + 130.0 + RIGHT);
     let bars_width = width - RIGHT - 130.0 - names;
     let x = |value: f64| names + (value / low).ln() / (high / low).ln() * bars_width;
     let bottom = TOP + ROW_HEIGHT * bars.len() as f64;
     let mut canvas = Canvas::of_size((width, bottom + BOTTOM), title);
+
     let ticks = [
         0.01, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 1000.0,
     ];
     let mut columns: Vec<(f64, String)> = Vec::new();
-    for value in ticks.into_iter().filter(|v| (low..=high).contains(v)) {
+    for value in ticks
+        .into_iter()
+        .filter(|ratio| (low..=high).contains(ratio))
+    {
         let is_free = |(before, _): &(f64, String)| x(value) - before >= TICK_SPACING_MIN;
         if columns.last().is_none_or(is_free) {
             columns.push((x(value), format!("{value}×")));
         }
     }
     canvas.draw_vertical_grid(&columns, bottom);
+
     for (number, (name, bar)) in bars.iter().enumerate() {
         let y = TOP + ROW_HEIGHT * number as f64;
         let class = if bar.median < 1.0 { "worse" } else { "f0" };
         canvas.text("end", (names - 12.0, y + 17.0), name);
-        let (from, to) = (x(bar.median.min(1.0)), x(bar.median.max(1.0)));
+        let from = x(bar.median.min(1.0));
+        let to = x(bar.median.max(1.0));
         canvas.rect(
             class,
             (from, y + 5.0),

@@ -55,7 +55,8 @@ const ACTION_WORDS: [(&str, &str); 22] = [
 
 /// Renders the report of a failed run of `plan`.
 pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
-    let (run, analysis) = (&data.run, RootCause::of(data, &RunTimeline::of(data)));
+    let run = &data.run;
+    let analysis = RootCause::of(data, &RunTimeline::of(data));
     let mut text = format!(
         "# {}\n\nRelease: {}\n\n{}\n\n",
         cell(&capitalize(&analysis.headline(run))),
@@ -65,9 +66,10 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
     for proof in witness::of_run(run, &data.load) {
         text += &format!("- {}\n", code(&proof.line()));
     }
+
     text += "\n## Cause\n\n";
     for (cause, signature) in analysis.causes() {
-        let signature = signature.map(|it| format!(" Signature: {}", code(it)));
+        let signature = signature.map(|signature| format!(" Signature: {}", code(signature)));
         text += &format!(
             "{}.{}\n\n",
             cell(&capitalize(&cause)),
@@ -77,6 +79,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
     if analysis.causes().is_empty() {
         text += "Unknown.\n\n";
     }
+
     let settings = plan.own.settings.config.iter();
     let settings = String::from_iter(
         settings.map(|(key, value)| format!(", {}", code(&format!("{key}={value}")))),
@@ -102,6 +105,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
             cell(&capitalize(&sentence))
         );
     }
+
     text += &format!(
         "\n## Reproduce\n\nWith zklab, in this directory:\n\n    zklab run scenario.toml --seed {} \
          --server {}\n\nThe failure can depend on timing, so it may need several attempts.\n\n\
@@ -136,6 +140,7 @@ fn describe_trigger(step: &PlannedStep) -> String {
             format!("{}{details} is sent", trigger.message)
         }
     });
+
     match (condition, &step.after) {
         (Some(condition), _) => format!("when {condition}, "),
         (None, Some(StepTrigger::Step(_, later_us @ 1..))) => {
@@ -161,6 +166,7 @@ fn describe_action(data: &RunData, action: &RecordedAction) -> String {
     } else {
         &target
     };
+
     let meanings = words.iter().enumerate().filter_map(|(at, word)| {
         // These words name an action only at the start, and an option elsewhere.
         let is_option = at > 0 && ["drop", "hold", "cut"].contains(word);
@@ -169,14 +175,15 @@ fn describe_action(data: &RunData, action: &RecordedAction) -> String {
             .find(|(known, _)| known == word && !is_option)?;
         Some(meaning.replace("{}", target))
     });
+
     match words[..] {
         ["wait"] => "continue".to_owned(),
         ["heal"] => "end all faults".to_owned(),
         ["heal", what] => {
             let mut faults = data.events.iter().filter(|event| event.kind == "fault.on");
             let fault = faults.find(|event| event.text("id") == what);
-            fault.map_or(format!("end all {what} faults"), |it| {
-                format!("end the fault \"{}\"", it.text("fault"))
+            fault.map_or(format!("end all {what} faults"), |event| {
+                format!("end the fault \"{}\"", event.text("fault"))
             })
         }
         _ => match Vec::from_iter(meanings).join(", and ") {

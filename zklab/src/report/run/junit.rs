@@ -99,6 +99,7 @@ impl CaseEntry {
                 text.to_owned()
             }
         };
+
         match run.outcome {
             _ if !run.accepted.is_empty() => {
                 Some(("skipped", "", format!("accepted: {}", run.accepted)))
@@ -139,7 +140,6 @@ impl CaseEntry {
                     InconclusiveMapping::Skipped | InconclusiveMapping::Passed => {
                         Some(("skipped", "", format!("{kind}: {why}")))
                     }
-
                     InconclusiveMapping::Failed => Some(("failure", kind, why)),
                 }
             }
@@ -192,12 +192,14 @@ impl CaseEntry {
                 proofs.map(|value| witness::WitnessEntry::of(value, run.lab_start_us, &load));
             lines.extend(proofs.map(|proof| format!("  {}", proof.line())));
         }
+
         for missed in run.expects.iter().filter(|expect| !expect.ok) {
             lines.push(format!(
                 "{}: expected {}, got {}",
                 missed.what, missed.wanted, missed.got
             ));
         }
+
         if run.outcome != RunOutcome::Pass {
             for (word, text) in [("reproduce", &run.repro), ("minimize", &run.shrink)] {
                 if !text.is_empty() {
@@ -222,6 +224,7 @@ fn host_stall_text(run: &RunJson) -> String {
 pub fn junit(cases: &[CaseEntry]) -> String {
     let mut all: Vec<&CaseEntry> = cases.iter().collect();
     all.sort_by_key(|&case| (case.suite(), &case.run.seed, &case.run.server_word));
+
     let mut counts: HashMap<String, usize> = HashMap::new();
     let mut xml = Markup::default();
     xml.raw("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
@@ -230,11 +233,13 @@ pub fn junit(cases: &[CaseEntry]) -> String {
         let name = cases[0].suite();
         let started = cases[0].run.started.trim_end_matches('Z');
         begin(&mut xml, "testsuite", name, cases, Some(started));
+
         let mut servers: HashMap<String, HashSet<&str>> = HashMap::new();
         for case in cases {
             let words = servers.entry(case.stable_name()).or_default();
             words.insert(&case.run.server_word);
         }
+
         for case in cases {
             let mut name = case.stable_name();
             if servers[&name].len() > 1 {
@@ -263,8 +268,11 @@ fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&CaseEntry], started:
     };
     let time: f64 = cases.iter().map(|case| case.run.ms / 1000.0).sum();
     let time = format!("{time:.3}");
-    let (tests, failures) = (cases.len(), count("failure"));
-    let (errors, skipped) = (count("error"), count("skipped"));
+    let tests = cases.len();
+    let failures = count("failure");
+    let errors = count("error");
+    let skipped = count("skipped");
+
     let mut attributes: Vec<(&str, &dyn std::fmt::Display)> = vec![
         ("name", &name),
         ("tests", &tests),

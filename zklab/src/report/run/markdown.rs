@@ -37,13 +37,14 @@ pub fn markdown(runs: &[RunData]) -> String {
     {
         return running_lab(lab);
     }
+
     let mut text = format!(
         "{}\n\n| verdict | scenario | seed | server | longest write pause | elections \
          | convergence | reason |\n|---|---|---|---|---|---|---|---|\n",
         totals(runs)
     );
-    for folder in runs {
-        let run = &folder.run;
+    for data in runs {
+        let run = &data.run;
         let load = run.load.as_ref();
         let gap = load.map_or("–".to_owned(), |load| {
             format!("{:.0} ms", load.longest_gap_ms)
@@ -69,10 +70,11 @@ pub fn markdown(runs: &[RunData]) -> String {
             cell(&run.message),
         ));
     }
-    for folder in runs {
-        text.push_str(&applications(folder));
-        if folder.run.outcome != RunOutcome::Pass && !folder.run.is_unsupported {
-            text.push_str(&failure_details(folder));
+
+    for data in runs {
+        text.push_str(&applications(data));
+        if data.run.outcome != RunOutcome::Pass && !data.run.is_unsupported {
+            text.push_str(&failure_details(data));
         }
     }
     text
@@ -99,7 +101,8 @@ fn totals(runs: &[RunData]) -> String {
 
 /// Renders the faults and elections of a running lab in time order.
 fn running_lab(lab: &RunData) -> String {
-    let (run, timeline) = (&lab.run, RunTimeline::of(lab));
+    let run = &lab.run;
+    let timeline = RunTimeline::of(lab);
     let mut rows = Vec::new();
     for fault in &timeline.faults {
         let end = if fault.stands {
@@ -124,6 +127,7 @@ fn running_lab(lab: &RunData) -> String {
         rows.push((record.fault.t_us + record.observed_us, text));
     }
     rows.sort();
+
     let mut text = format!(
         "**{}**, {}, network {}: {}\n\n| time | event |\n|---|---|\n",
         run.name, run.server, run.net, run.message
@@ -175,9 +179,10 @@ fn failure_details(run_dir: &RunData) -> String {
     if let Some(meaning) = rule_text::describe_rule(&run.rule) {
         text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }
+
     let analysis = RootCause::of(run_dir, &RunTimeline::of(run_dir));
     for (cause, signature) in analysis.causes() {
-        let signature = signature.map(|it| format!(" Signature: {}", code(it)));
+        let signature = signature.map(|signature| format!(" Signature: {}", code(signature)));
         text += &format!(
             "Cause: {}.{}\n\n",
             cell(&cause),
@@ -200,6 +205,7 @@ fn failure_details(run_dir: &RunData) -> String {
             cell(&time_text::reformat_durations(&missed.got))
         ));
     }
+
     for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {
         if !command.is_empty() {
             text.push_str(&format!("\n{word}: {}\n", code(command)));

@@ -55,6 +55,7 @@ impl<'a> AvailabilityTable<'a> {
         let Some(widest) = self.rows.values().max_by_key(|runs| runs.len()) else {
             return;
         };
+
         let mut table = Builder::new();
         table.push_record([&["case"][..], &FIGURE_TITLES, &["verdict"]].concat());
         for runs in self.rows.values() {
@@ -68,18 +69,22 @@ impl<'a> AvailabilityTable<'a> {
             } else {
                 widest.iter().map(run_on).collect()
             };
+
             let mut row = vec![runs[0].0.label()];
             for index in 0..FIGURE_TITLES.len() {
                 let measured = columns
                     .iter()
-                    .map(|run| run.and_then(|(_, one)| one.as_ref()));
-                row.push(join(measured.map(|one| Availability::figure(one, index))));
+                    .map(|run| run.and_then(|(_, availability)| availability.as_ref()));
+                row.push(join(
+                    measured.map(|availability| Availability::figure(availability, index)),
+                ));
             }
             let verdicts = columns
                 .iter()
                 .map(|run| run.map_or("–".to_owned(), |(record, _)| record.verdict.to_string()));
             row.push(join(verdicts));
             table.push_record(row);
+
             for (record, measured) in runs {
                 out.json(&json!({
                     "v": 1, "kind": "availability", "file": record.file, "seed": record.seed,
@@ -87,6 +92,7 @@ impl<'a> AvailabilityTable<'a> {
                 }));
             }
         }
+
         let servers = join(widest.iter().map(|(record, _)| record.server.clone()));
         let table = table.build().with(Style::markdown()).to_string();
         out.line(&format!(

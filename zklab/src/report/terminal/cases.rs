@@ -67,6 +67,7 @@ pub(crate) fn analyzed_case(
         "folder": record.folder,
         "repro": record.repro,
     }));
+
     print_verdict(out, record, (analysis, accepted), &proof);
 }
 
@@ -76,6 +77,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
     if record.server_word != "zkd" || !record.version_of.is_empty() {
         label = format!("{label} on {}", record.server);
     }
+
     match record.verdict {
         Verdict::Pass => out.line(&format!(
             "  {} {label}  took {}, {} {}, {} requests, longest write pause {}",
@@ -101,6 +103,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
         )),
         _ => return failed(out, record, &label, find, proof),
     }
+
     print_recovery(out, record);
     for line in met_owner_limits(record) {
         out.line(&format!("       {line}"));
@@ -151,15 +154,17 @@ fn failed(
         out.line(&format!("  {word} {label}  {headline}"));
         out.line(&format!("       {why}"));
     }
+
     for (text, signature) in analysis.causes() {
         out.line(&format!("       cause: {text}"));
         if let Some(signature) = signature {
             out.line(&format!("       signature: {signature}"));
         }
     }
+
     // The verdict's message names only the worst failure.
     if matches!(record.verdict, Verdict::Bug | Verdict::Died) {
-        for missed in record.expects.iter().filter(|it| !it.ok) {
+        for missed in record.expects.iter().filter(|expectation| !expectation.ok) {
             out.line(&format!(
                 "       also: {} {}, expected {}",
                 missed.what, missed.got, missed.wanted
@@ -182,6 +187,7 @@ fn failed(
             out.line(&format!("         {line}"));
         }
     }
+
     let mut faults = record.story.clone();
     let more = faults.len().saturating_sub(FAULTS_SHOWN_MAX);
     faults.truncate(FAULTS_SHOWN_MAX);
@@ -192,6 +198,7 @@ fn failed(
         out.line(&format!("       faults: {}", faults.join(" · ")));
     }
     print_recovery(out, record);
+
     // `replay` runs in a lab, so it does not reproduce a run on a cluster.
     let reproduce = match record.net.as_str() {
         KUBERNETES_NETWORK => record.repro.clone(),
@@ -226,6 +233,7 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         "host_stall_max_ms": stall,
         "ms": summary.ms,
     }));
+
     let count = summary.cases.len();
     let ran = summary.cases.iter().filter(|case| !case.is_unsupported());
     let mut line = match &summary.cases[..] {

@@ -165,6 +165,7 @@ fn describe_convergence(kills: &[Reelection]) -> Option<String> {
             join_names(&Vec::from_iter(behind))
         ));
     }
+
     let absent: BTreeSet<_> = kills.iter().flat_map(|kill| &kill.absent).collect();
     let servers = match absent.is_empty() {
         true => "the surviving servers".to_owned(),
@@ -173,6 +174,7 @@ fn describe_convergence(kills: &[Reelection]) -> Option<String> {
             join_names(&Vec::from_iter(absent))
         ),
     };
+
     // A lab that an earlier release started does not report the time.
     let longest_ms = kills
         .iter()
@@ -258,6 +260,7 @@ pub fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String 
                 .to_owned(),
         );
     }
+
     lines.push(format!(
         "{number:>4}  {:<10}  {:<9}  {} {:>8} {:>7} {:>7} {:>7} {:>7}",
         format!("{} → {}", failover.victim, failover.new_leader),
@@ -272,6 +275,7 @@ pub fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String 
         ms(failover.ms.sync),
         ms(failover.ms.serve),
     ));
+
     let mut remark = |text: &str| lines.push(out.wrap(&format!("      {text}"), 6));
     if !failover.failed_attempts.is_empty() {
         remark(&out.paint.yellow(&failover.failed_attempts.join("; ")));

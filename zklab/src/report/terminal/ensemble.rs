@@ -200,11 +200,12 @@ pub fn format_startup_step(out: &Printer, step: &StateAfterNodeStart) -> String 
         let names: Vec<String> = step
             .running
             .iter()
-            .filter(|n| keep(n))
-            .map(|n| n.id.to_string())
+            .filter(|node| keep(node))
+            .map(|node| node.id.to_string())
             .collect();
         names.join(" ")
     };
+
     let took = format_ms(crate::clock::ms(step.took_us));
     let me = step.running.iter().find(|node| node.id == step.node);
     let text = match (step.leader, me) {
@@ -242,6 +243,7 @@ pub fn format_startup_step(out: &Printer, step: &StateAfterNodeStart) -> String 
             )
         }
     };
+
     format!(
         "{} started, {text}  ({took})",
         paint.bold(&step.node.to_string())
@@ -256,6 +258,7 @@ pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) 
         }
         out.json(&value);
     }
+
     let mut head = vec![
         "NODE", "STATE", "ROLE", "EPOCH", "ZXID", "LAG", "SESS", "UP", "PID",
     ];
@@ -271,6 +274,7 @@ pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) 
         .iter()
         .map(|node| status_row(node, wide, has_sync_times))
         .collect();
+
     // Faults and notes can be long, so they go on a separate line below their node.
     let mut remarks = status.nodes.iter().map(|node| remark(status, node));
     for (number, line) in table(&head, rows, &[]).lines().enumerate() {
@@ -282,11 +286,13 @@ pub fn status(out: &Printer, status: &Status, wide: bool, serves: Option<bool>) 
             out.line(&out.wrap(&text, REMARK_COLUMN));
         }
     }
+
     out.line(&quorum_line(out, status, serves));
     if let Some(digest) = &status.digest {
         out.line(&out.wrap(&digest_line(out, digest), 2));
     }
     apps::status(out, &status.apps);
+
     if !status.faults.is_empty() {
         out.line("active faults (`zklab heal` removes them):");
     }
@@ -333,6 +339,7 @@ fn status_row(node: &NodeStatus, wide: bool, sync_times: bool) -> Vec<String> {
         or_dash(node.up_ms.map(format_uptime)),
         or_dash(node.pid.map(|pid| pid.to_string())),
     ];
+
     if wide && sync_times {
         row.push(or_dash(node.fsync_p99_ms.map(|ms| format!("{ms:.1} ms"))));
     }
@@ -355,10 +362,13 @@ fn quorum_line(out: &Printer, status: &Status, serves: Option<bool>) -> String {
         (Some(leader), Some(epoch)) => format!("leader {leader}, epoch {epoch}"),
         _ => "no leader".to_owned(),
     };
-    let (have, need, voters) = (status.have, status.need, status.voters);
+    let have = status.have;
+    let need = status.need;
+    let voters = status.voters;
     if status.quorum && serves != Some(false) {
         return format!("quorum {have}/{voters} · {leader}");
     }
+
     let is_running =
         |node: &&NodeStatus| node.membership == VotingRole::Voter && node.pid.is_some();
     let running = status.nodes.iter().filter(is_running).count();
@@ -419,6 +429,7 @@ pub fn labs(out: &Printer, labs: &[Status]) {
         out.line("no lab is running; start one with `zklab up`");
         return;
     }
+
     let rows = labs
         .iter()
         .map(|lab| {
@@ -435,6 +446,7 @@ pub fn labs(out: &Printer, labs: &[Status]) {
             ]
         })
         .collect();
+
     let head = [
         "NAME", "NODES", "QUORUM", "LEADER", "SERVER", "NET", "UP", "FAULTS",
     ];
@@ -481,16 +493,17 @@ pub(crate) fn print_actions_and_faults(
             .iter()
             .filter(|fault| fault.what != FaultKind::Restart)
     };
+
     if !has_printed {
-        for one in &report.nodes {
-            let fault = faults().find(|fault| fault.nodes == [one.id]);
+        for node in &report.nodes {
+            let fault = faults().find(|fault| fault.nodes == [node.id]);
             let fault = fault.map_or_else(String::new, |fault| format!("; {}", name(fault)));
 
             // How long an injection took says nothing about the servers.
-            let mut action = one.clone();
+            let mut action = node.clone();
             action.ms = action.ms.filter(|_| fault.is_empty() || out.verbose);
             // A disk or clock fault starts its result with its id, which the line also has at its end.
-            if let Some((first, rest)) = one.text.split_once(' ')
+            if let Some((first, rest)) = node.text.split_once(' ')
                 && faults().any(|fault| fault.id == first)
             {
                 rest.clone_into(&mut action.text);
@@ -498,10 +511,12 @@ pub(crate) fn print_actions_and_faults(
             out.line(&(format_action(out, &action) + &fault));
         }
     }
+
     apps::print_actions(out, &report.apps);
     for fault in faults().filter(|fault| fault.nodes.is_empty()) {
         out.line(&name(fault));
     }
+
     if let Some(paused) = report.writes_paused_ms {
         out.line(&format!("longest write pause {}", format_ms(paused)));
     }

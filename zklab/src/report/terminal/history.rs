@@ -152,6 +152,7 @@ pub fn print_verdict(out: &Printer, name: &str, op_count: usize, ms: f64, verdic
         "violations": violations,
         "notes": verdict.notes,
     }));
+
     let paint = out.paint;
     out.line(&format!(
         "{name}: {} ops checked in {ms:.0} ms",
@@ -168,6 +169,7 @@ pub fn print_verdict(out: &Printer, name: &str, op_count: usize, ms: f64, verdic
             format_count(result.cases)
         ));
     }
+
     for found in &verdict.violations {
         out.line(&format!(
             "{} {}: {}",
@@ -212,6 +214,7 @@ pub fn print_log_comparison(out: &Printer, verdict: &LogsVerdict) {
         "dirs": dirs,
         "violation": violation,
     }));
+
     let paint = out.paint;
     for dir in &verdict.dirs {
         let span = match (dir.first, dir.last) {
@@ -224,6 +227,7 @@ pub fn print_log_comparison(out: &Printer, verdict: &LogsVerdict) {
             dir.name
         ));
     }
+
     match &verdict.violation {
         None => out.line(&format!(
             "logs {}: no differences, {} txns compared",

@@ -66,6 +66,7 @@ pub fn print_drop_or_hold_report(out: &Printer, report: &DropOrHoldReport, hold:
         };
         out.line(&format!("{armed}{wait}"));
     }
+
     for (number, catch) in report.caught.iter().enumerate() {
         let lead = if number == 0 {
             format!("{armed}; ")
@@ -84,6 +85,7 @@ pub fn print_drop_or_hold_report(out: &Printer, report: &DropOrHoldReport, hold:
         };
         out.line(&format!("{lead}{catch}{end}"));
     }
+
     if let Some(healed) = &report.healed {
         heal_line(out, healed);
     }

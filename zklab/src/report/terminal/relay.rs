@@ -113,6 +113,7 @@ fn describe(record: &TraceRecord) -> String {
     words.extend(parts.map(|op| format!("({} {})", op.op, op.path.as_deref().unwrap_or(""))));
     let subject = words.join(" ");
     let timeout = record.timeout_ms.map(|ms| format!("timeout {ms} ms"));
+
     let mut details: Vec<String> = Vec::new();
     match record.kind {
         TraceKind::Open => "connection opened".to_owned(),

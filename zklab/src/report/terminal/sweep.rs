@@ -92,10 +92,12 @@ impl<'p> SweepDisplay<'p> {
 /// Prints the failures, the warnings and the verdict. `index` is the sweep's HTML report.
 pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option<&Path>) {
     out.json(outcome);
-    let (paint, cases) = (out.stderr_colorizer(), &outcome.sweep);
+    let paint = out.stderr_colorizer();
+    let cases = &outcome.sweep;
     for group in cases.misbehavior() {
         print_group(out, &group);
     }
+
     if let all @ [first, ..] = cases.all_that_gave_up().as_slice() {
         let (mark, advice) = if cases.gave_up.is_empty() {
             (paint.red("FAIL"), "--allow-errors counts that as passed")
@@ -113,6 +115,7 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
             out.stderr_line(&format!("     report: {}/report.html", first.folder));
         }
     }
+
     print_guesses(out, &cases.guesses());
     for case in &cases.not_fired {
         let mark = paint.yellow("SKIP");
@@ -131,6 +134,7 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
     if let Some(index) = index {
         out.stderr_line(&format!("report of all cases: {}", index.display()));
     }
+
     let line = experience_line(&outcome.experience);
     out.stderr_line(&match cases.runs {
         1 => line,
@@ -154,12 +158,15 @@ pub(super) fn printable(line: &str) -> String {
 }
 
 fn print_group(out: &Printer, group: &FailureGroup<'_>) {
-    let (paint, first, others) = (out.stderr_colorizer(), group.runs[0], &group.runs[1..]);
+    let paint = out.stderr_colorizer();
+    let first = group.runs[0];
+    let others = &group.runs[1..];
     out.stderr_line(&if group.is_confirmed {
         format!("{} {}", paint.red("FAIL"), first.message)
     } else {
         format!("{} {} (not confirmed)", paint.yellow("FAIL"), first.message)
     });
+
     out.stderr_line(&format!(
         "     {}",
         first.describe_end(&format_ms(first.ms))
@@ -170,6 +177,7 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
     if let Some(hint) = &first.hint {
         out.stderr_line(&format!("     {hint}"));
     }
+
     for other in others.iter().take(SIMILAR_CASES_MAX) {
         out.stderr_line(&format!("     also {}", other.message));
     }
@@ -179,6 +187,7 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
             count_noun(more, "other case")
         ));
     }
+
     out.stderr_line(&format!("     report: {}/report.html", first.folder));
     out.stderr_line(&format!("     reproduce: {}", first.repro));
 }

@@ -105,6 +105,7 @@ impl ApplicationSummary {
                 "unknown whether a fault reached the application: {reason}"
             ));
         };
+
         let missed = self.by_app.iter().find(|(app, own)| {
             let is_workload =
                 *app == OTHER_CLIENTS_APP_NAME && (self.is_service || own.sessions == 0);
@@ -118,6 +119,7 @@ impl ApplicationSummary {
             Some((app, sessions)) => (format!("the application {app}"), sessions),
             None => return None,
         };
+
         let advice = match sessions {
             0 => "it opened no session on the servers in ZK_HOSTS",
             _ if self.is_service => "choose faults that its traffic can trigger",
@@ -184,6 +186,10 @@ pub(crate) fn print_result_with(
     let won = won_elections(&timeline);
     let command = record.programs.iter().find(|ran| ran.step.is_empty());
     let context = FailureContext::of(record, &timeline.faults);
+
+    let elections = won
+        .iter()
+        .map(|won| json!({"leader": won.leader, "epoch": won.epoch, "ms": won.ms}));
     out.json(&json!({
         "v": 1,
         "cmd": "test",
@@ -195,7 +201,7 @@ pub(crate) fn print_result_with(
         "faults": record.faults,
         "active_faults": context.active_faults,
         "app_output": context.app_output,
-        "elections": won.iter().map(|won| json!({"leader": won.leader, "epoch": won.epoch, "ms": won.ms})).collect::<Vec<_>>(),
+        "elections": Vec::from_iter(elections),
         "experience": summary.experience,
         "applications": record.applications,
         "warnings": summary.warnings,
@@ -204,6 +210,7 @@ pub(crate) fn print_result_with(
         "server": record.server,
         "folder": is_dir_kept.then_some(&record.folder),
     }));
+
     let mut line = faults(record, &timeline);
     if !won.is_empty() {
         line += &format!("; {}", count_noun(won.len(), "election"));
@@ -219,6 +226,7 @@ pub(crate) fn print_result_with(
     for notice in &summary.notices {
         out.stderr_line(&format!("note: {notice}"));
     }
+
     if record.verdict == Verdict::Interrupted {
         let after = format_ms(command.map_or(0.0, |ran| ran.ms));
         out.stderr_line(&format!("interrupted after {after}; no checks were run"));
@@ -228,6 +236,7 @@ pub(crate) fn print_result_with(
         context.print(out, record);
     }
     print_warnings(out, summary, command.is_some_and(|ran| ran.ok));
+
     if is_dir_kept {
         out.stderr_line(&format!("report: {}/report.html", record.folder));
     }
@@ -275,6 +284,7 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
             out.stderr_line(&format!("     | {}", super::sweep::printable(line)));
         }
     }
+
     if record.verdict != Verdict::Failed {
         return;
     }
@@ -297,12 +307,13 @@ fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
     let is_only_untested = summary.untested_reason().as_ref() == Some(&record.message);
     let is_about_owners = problems
         .iter()
-        .all(|one| one.starts_with(NO_OWNER_MAX) || one.starts_with(TAKEOVER_MAX));
+        .all(|problem| problem.starts_with(NO_OWNER_MAX) || problem.starts_with(TAKEOVER_MAX));
     let subject = match record.verdict {
         Verdict::Bug | Verdict::Died => "the ensemble",
         _ if is_about_owners && !problems.is_empty() => "the application",
         _ => "the ensemble",
     };
+
     let line = match record.verdict {
         Verdict::Failed if !problems.is_empty() => {
             format!("{} {subject}: {}", mark(out, false), problems.join("; "))

@@ -51,6 +51,7 @@ impl FailureContext {
         let earlier = faults.iter().filter(|fault| fault.from_us <= at_us);
         let (active, mut healed): (Vec<_>, Vec<_>) = earlier
             .partition(|fault| failed_us.is_some() && (fault.stands || at_us <= fault.to_us));
+
         let mut fault_lines = Vec::from_iter(active.iter().map(|fault| {
             let age = format_duration(at_us - fault.from_us);
             format!("active at the failure: {}, for {age}", fault.name())
@@ -58,15 +59,18 @@ impl FailureContext {
         if active.is_empty() && !healed.is_empty() && failed_us.is_some() {
             fault_lines.push("no fault was active at the failure".to_owned());
         }
+
         healed.sort_by_key(|fault| fault.to_us);
         fault_lines.extend(healed.iter().rev().take(HEALED_MAX).map(|fault| {
-            let (name, length) = (fault.name(), fault.to_us.saturating_sub(fault.from_us));
+            let name = fault.name();
+            let length = fault.to_us.saturating_sub(fault.from_us);
             let length = format_duration(length);
             match failed_us.map(|at_us| format_duration(at_us - fault.to_us)) {
                 Some(age) => format!("ended {age} earlier: {name}, after {length}"),
                 None => format!("among the last faults: {name}, for {length}"),
             }
         }));
+
         Self {
             active_faults: active.iter().map(|fault| fault.name()).collect(),
             fault_lines,

@@ -137,7 +137,8 @@ impl Canvas {
     }
 
     fn definitions(&mut self) {
-        let (chart, height) = (&mut self.chart, format_coordinate(self.height));
+        let chart = &mut self.chart;
+        let height = format_coordinate(self.height);
         chart.open("defs", &[]);
         chart.open("clipPath", &[("id", &"plot")]);
         chart.self_closing(
@@ -150,6 +151,7 @@ impl Canvas {
             ],
         );
         chart.close("clipPath");
+
         chart.open(
             "pattern",
             &[
@@ -174,23 +176,27 @@ impl Canvas {
     }
 
     fn axis(&mut self) {
-        let (scale, height) = (&self.scale, format_coordinate(self.height));
+        let scale = &self.scale;
+        let height = format_coordinate(self.height);
         let chart = &mut self.chart;
         chart.open("g", &[("id", &"axis"), ("class", &"axis")]);
+
         let zero_us = scale.from_us + scale.zero_label_offset_us;
         let step = tick(scale.length_us as f64 / 1e6, 10.0);
         let step_us = ((step * 1e6).round() as u64).max(1);
         let decimals = (-step.log10().floor()).max(0.0) as usize;
+
         // The ticks start again after each shortened interval.
         let first_us = scale.from_us + scale.zero_label_offset_us % step_us;
         let starts = [first_us]
             .into_iter()
-            .chain(scale.idle.iter().map(|one| one.1));
+            .chain(scale.idle.iter().map(|interval| interval.1));
         let ends = scale
             .idle
             .iter()
-            .map(|one| one.0)
+            .map(|interval| interval.0)
             .chain([scale.time_at_us(scale.length_us)]);
+
         let mut free_x = 0.0;
         for us in starts
             .zip(ends)
@@ -200,6 +206,7 @@ impl Canvas {
                 continue;
             }
             free_x = scale.x(us) + TICK_SPACING_MIN;
+
             let at = (us as f64 - zero_us as f64) / 1e6;
             let x = format_coordinate(scale.x(us));
             chart.self_closing(
@@ -290,6 +297,7 @@ impl Canvas {
         if !scale.is_visible(span) {
             return;
         }
+
         let wanted = text_width(text);
         let off = if scale.width(span) < wanted {
             " off"
@@ -321,7 +329,8 @@ impl Canvas {
 
     /// Writes both SVG elements to the page.
     pub(super) fn finish(self, page: &mut Markup, label: &str) {
-        let (scale, height) = (&self.scale, format_coordinate(self.height));
+        let scale = &self.scale;
+        let height = format_coordinate(self.height);
         page.open("div", &[("class", &"wide timeline")]);
         page.open("div", &[("class", &"drawing")]);
         page.open(
@@ -333,6 +342,7 @@ impl Canvas {
             ],
         );
         page.raw(&self.labels_svg.finish()).close("svg");
+
         page.open(
             "svg",
             &[
@@ -353,6 +363,7 @@ impl Canvas {
                 ("data-height", &height),
             ],
         );
+
         page.raw(&self.chart.finish());
         page.raw("<line id=\"cursor\" class=\"cursor\" y1=\"20\" y2=\"");
         page.text(&height).raw("\" x1=\"-9\" x2=\"-9\"/>");
@@ -375,6 +386,7 @@ pub(super) fn bar(
     if !scale.is_visible(span) {
         return;
     }
+
     chart.shape_with_tooltip(
         "rect",
         &[

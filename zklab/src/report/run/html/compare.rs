@@ -52,66 +52,67 @@ pub(in crate::report::run) fn rows(
     let mut rows: Vec<ComparisonRow> = Vec::new();
     let mut row = |what: &str, of: &dyn Fn(&RunData, &RunTimeline) -> String| {
         let cells = runs.iter().zip(timelines);
+        // The part before `=` is the key that scripts rely on, and the rest is the title.
         let (key, title) = what.split_once('=').unwrap_or((what, what));
         rows.push(ComparisonRow {
             key: key.to_owned(),
             title: title.to_owned(),
-            cells: cells.map(|(folder, story)| of(folder, story)).collect(),
+            cells: cells.map(|(data, timeline)| of(data, timeline)).collect(),
         });
     };
-    row("scenario", &|folder, _| folder.run.name.clone());
-    row(VERDICT_ROW_KEY, &|folder, _| {
-        let run = &folder.run;
+
+    row("scenario", &|data, _| data.run.name.clone());
+    row(VERDICT_ROW_KEY, &|data, _| {
+        let run = &data.run;
         match run.outcome {
             RunOutcome::Bug => format!("{}: {}", run.title(), run.rule),
             _ => run.title().to_owned(),
         }
     });
-    if runs
-        .iter()
-        .any(|folder| folder.run.outcome != RunOutcome::Pass)
-    {
-        row("what happened=reason", &|folder, _| {
-            rule_text::headline(&folder.run)
+    if runs.iter().any(|data| data.run.outcome != RunOutcome::Pass) {
+        row("what happened=reason", &|data, _| {
+            rule_text::headline(&data.run)
         });
     }
-    row("operations", &|folder, _| {
-        load_cell_text(folder, |load| format_count(load.ops))
+
+    row("operations", &|data, _| {
+        load_cell_text(data, |load| format_count(load.ops))
     });
-    row("never answered=no response", &|folder, _| {
-        load_cell_text(folder, |load| format_count(load.unknown))
+    row("never answered=no response", &|data, _| {
+        load_cell_text(data, |load| format_count(load.unknown))
     });
-    row("median latency", &|folder, _| {
-        load_cell_text(folder, |load| format!("{:.1} ms", load.p50_ms))
+    row("median latency", &|data, _| {
+        load_cell_text(data, |load| format!("{:.1} ms", load.p50_ms))
     });
-    row("99th percentile=p99 latency", &|folder, _| {
-        load_cell_text(folder, |load| format!("{:.1} ms", load.p99_ms))
+    row("99th percentile=p99 latency", &|data, _| {
+        load_cell_text(data, |load| format!("{:.1} ms", load.p99_ms))
     });
-    // The part before `=` is the key that scripts rely on, and the rest is the title.
     row(
         "longest time without a write=longest write pause",
-        &|folder, _| {
-            load_cell_text(folder, |load| {
+        &|data, _| {
+            load_cell_text(data, |load| {
                 format_duration((load.longest_gap_ms * 1e3) as u64)
             })
         },
     );
-    row("elections with a new leader", &|_, story| {
-        election_times(story).len().to_string()
+
+    row("elections with a new leader", &|_, timeline| {
+        election_times(timeline).len().to_string()
     });
     row(
         "time to a leader, median=median time to a new leader",
-        &|_, story| quantile(election_times(story), 50),
+        &|_, timeline| quantile(election_times(timeline), 50),
     );
     row(
         "time to a leader, longest=longest time to a new leader",
-        &|_, story| quantile(election_times(story), 100),
+        &|_, timeline| quantile(election_times(timeline), 100),
     );
-    row("epochs", &|_, story| story.epochs.len().to_string());
+    row("epochs", &|_, timeline| timeline.epochs.len().to_string());
     row(
         "machine stood still, longest=longest host stall",
-        &|folder, _| format!("{:.0} ms", folder.run.host_stall_max_ms),
+        &|data, _| format!("{:.0} ms", data.run.host_stall_max_ms),
     );
+
     add_availability_rows(runs, &mut rows);
     add_check_rows(runs, &mut rows);
     rows
@@ -162,11 +163,12 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
                 .collect(),
         });
     };
-    let expects = runs.iter().flat_map(|folder| &folder.run.expects);
+
+    let expects = runs.iter().flat_map(|data| &data.run.expects);
     for what in unique(expects.map(|expect| &expect.what)) {
         let name = expectation_row_key(what);
-        row(name.clone(), name, &|folder| {
-            let mut expects = folder.run.expects.iter();
+        row(name.clone(), name, &|data| {
+            let mut expects = data.run.expects.iter();
             let expect = expects.find(|expect| expect.what == what)?;
             let mark = if expect.ok { "" } else { " (NOT MET)" };
             let got = time_text::reformat_durations(&expect.got);
@@ -176,11 +178,12 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             ))
         });
     }
-    let checks = runs.iter().flat_map(|folder| &folder.run.checks);
+
+    let checks = runs.iter().flat_map(|data| &data.run.checks);
     for rule in unique(checks.map(|check| &check.rule)) {
         let title = format!("guarantee: {}", rule_text::rule_title(rule));
-        row(check_row_key(rule), title, &|folder| {
-            let check = folder.run.checks.iter().find(|check| check.rule == rule)?;
+        row(check_row_key(rule), title, &|data| {
+            let check = data.run.checks.iter().find(|check| check.rule == rule)?;
             Some(format!(
                 "{} ({} cases)",
                 check.verdict,
@@ -207,8 +210,8 @@ fn is_failure(key: &str, run: &RunJson) -> bool {
         || failed.any(|check| check_row_key(&check.rule) == key)
 }
 
-fn load_cell_text(folder: &RunData, of: impl Fn(&LoadRecord) -> String) -> String {
-    folder.run.load.as_ref().map_or("–".to_owned(), of)
+fn load_cell_text(data: &RunData, of: impl Fn(&LoadRecord) -> String) -> String {
+    data.run.load.as_ref().map_or("–".to_owned(), of)
 }
 
 /// Returns the sorted durations of the elections that produced a leader, except the initial one.
@@ -240,13 +243,14 @@ pub fn compare(runs: &[RunData]) -> String {
     let timelines: Vec<RunTimeline> = runs.iter().map(RunTimeline::of).collect();
     let titles = titles(runs);
     let mut page = Markup::default();
-    let names = unique(runs.iter().map(|folder| &folder.run.name)).join(", ");
+    let names = unique(runs.iter().map(|data| &data.run.name)).join(", ");
     page::begin(&mut page, &format!("{names}: {}", titles.join(" and ")), "");
+
     page.open("header", &[]);
     page.element("h1", &[], format!("{names}, side by side"));
     page.open("ul", &[("class", &"verdicts")]);
-    for (folder, title) in runs.iter().zip(&titles) {
-        let run = &folder.run;
+    for (data, title) in runs.iter().zip(&titles) {
+        let run = &data.run;
         let class = format!("verdict {}", run.outcome.as_str());
         page.open("li", &[]).element("b", &[], title).text(" ");
         page.open("span", &[("class", &class)]);
@@ -256,10 +260,12 @@ pub fn compare(runs: &[RunData]) -> String {
             .close("li");
     }
     page.close("ul").close("header");
+
     page.open("section", &[("id", &"timeline")]);
     page.element("h2", &[], "Timeline");
     timeline::draw_stacked(&mut page, &titles, runs, &timelines);
     page.close("section");
+
     page.open("section", &[("id", &"differences")]);
     page.element("h2", &[], "Differences");
     let heads = std::iter::once("").chain(titles.iter().map(String::as_str));
@@ -269,13 +275,14 @@ pub fn compare(runs: &[RunData]) -> String {
         table
             .row(if differs { "" } else { "same" })
             .row_heading(row.title);
-        for (cell, folder) in row.cells.into_iter().zip(runs) {
-            let is_bad = is_failure(&row.key, &folder.run);
+        for (cell, data) in row.cells.into_iter().zip(runs) {
+            let is_bad = is_failure(&row.key, &data.run);
             table.cell(if is_bad { "fail" } else { "" }, cell);
         }
     }
     table.end();
     page.close("section");
+
     end(&mut page);
     page.finish()
 }

@@ -35,6 +35,7 @@ pub(super) fn elections_section(
     if timeline.elections.is_empty() {
         return;
     }
+
     let nodes: Vec<&str> = timeline
         .lanes
         .iter()
@@ -43,15 +44,18 @@ pub(super) fn elections_section(
     page.open("section", &[("id", &"elections")]);
     page.element("h2", &[], "Elections and their messages");
     page.element("p", &[("class", &"reason")], election_summary::LEGEND);
-    let (records, mut drawn) = (elections::replay(events).0, 0);
+
+    let records = elections::replay(events).0;
+    let mut drawn = 0;
     let selected = focus.select(&timeline.elections, &records);
     let playbacks = playbacks(events, &timeline.elections, &records);
     let all = timeline.elections.iter().zip(&playbacks);
-    let (won, others): (Vec<_>, Vec<_>) = all.partition(|(one, _)| one.is_won());
+    let (won, others): (Vec<_>, Vec<_>) = all.partition(|(election, _)| election.is_won());
     for (index, (election, playback)) in won.iter().chain(&others).enumerate() {
         if index == won.len() {
             page.element("h3", &[], "Rejoins and votes without a result");
         }
+
         let rows = election.rows.len().min(ROWS_MAX);
         let fits = drawn + rows <= ALL_ROWS_MAX;
         let record = election.record_in(&records);
@@ -60,6 +64,7 @@ pub(super) fn elections_section(
             Some(_) if record == selected => &["open"],
             _ => &[],
         };
+
         open_election(page, index + 1, election, record, flags);
         player::write_frames(page, playback);
         match record {
@@ -70,6 +75,7 @@ pub(super) fn elections_section(
         page.close("details");
         drawn += if fits { rows } else { 0 };
     }
+
     page.close("section");
     player::write_script(page);
 }
@@ -78,12 +84,14 @@ pub(super) fn elections_section(
 fn summary(election: &Election, record: Option<&ElectionRecord>) -> String {
     let since = |t_us: u64| format_duration(t_us.saturating_sub(election.origin_us()));
     let who = Vec::from_iter(election.looking.iter().map(String::as_str)).join(" ");
-    let mut parts = Vec::from_iter(record.and_then(|one| one.fault_us.and(one.fault.clone())));
-    let is_start_known = record.is_none_or(|one| one.started_us.is_some());
+    let mut parts =
+        Vec::from_iter(record.and_then(|record| record.fault_us.and(record.fault.clone())));
+    let is_start_known = record.is_none_or(|record| record.started_us.is_some());
     // Durations count from the part before the result.
     if is_start_known && parts.is_empty() {
         parts.push(format!("{who} entered LOOKING"));
     }
+
     parts.push(match &election.end {
         ElectionOutcome::Won { leader, epoch, .. } if parts.is_empty() => {
             format!("{leader} became leader of epoch {epoch}; the start was not observed")
@@ -124,6 +132,7 @@ fn open_election(
         ("data-to", &to),
     ];
     attributes.extend(flags.iter().map(|flag| (*flag, &"" as &dyn Display)));
+
     page.open("details", &attributes);
     page.open("summary", &[]);
     if election.is_won() {
@@ -198,6 +207,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
         .copied()
         .filter(|node| involved.contains(node))
         .collect();
+
     let rows = &election.rows[..election.rows.len().min(ROWS_MAX)];
     let height = 34.0 + rows.len() as f64 * ROW_HEIGHT + 8.0;
     let columns = nodes.len() as f64 * COLUMN_WIDTH;
@@ -205,13 +215,15 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
     let longest = rows.iter().map(|row| row_text(row).chars().count()).max();
     let text_width = longest.unwrap_or(0) as f64 * CHAR_WIDTH + 24.0;
     let width = texts + text_width;
+
     // On a narrow screen, the style sheet swaps the texts and the arrows.
     let style = format!(
         "--arrows: {}px; --texts: {}px",
         format_coordinate(columns),
         format_coordinate(text_width)
     );
-    let (svg_width, svg_height) = (format_coordinate(width), format_coordinate(height));
+    let svg_width = format_coordinate(width);
+    let svg_height = format_coordinate(height);
     page.open("div", &[("class", &"wide")]);
     page.open(
         "svg",
@@ -228,6 +240,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
             ),
         ],
     );
+
     let x = |node: &str| {
         let index = nodes.iter().position(|known| *known == node);
         index.map(|index| LEFT + (index as f64 + 0.5) * COLUMN_WIDTH)
@@ -235,6 +248,7 @@ fn diagram(page: &mut Markup, election: &Election, nodes: &[&str]) {
     for node in &nodes {
         lifeline(page, node, x(node).unwrap_or(LEFT), height);
     }
+
     let mut labeled_us = None;
     for (index, row) in rows.iter().enumerate() {
         let y = 40.0 + index as f64 * ROW_HEIGHT;
@@ -299,6 +313,7 @@ fn draw(
                     ("y2", &format_coordinate(y)),
                 ],
             );
+
             let back = (from - end).signum() * 7.0;
             let tip = format!(
                 "M{} {}l{} -3.5v7Z",
@@ -319,6 +334,7 @@ fn draw(
                 );
             }
         }
+
         page.self_closing(
             "circle",
             &[
@@ -328,6 +344,7 @@ fn draw(
             ],
         );
     }
+
     page.element(
         "text",
         &[

@@ -28,11 +28,13 @@ pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
     page.element("p", &[("class", &"why")], format!("{}.", record.explain()));
     let course = format!("{}.", capitalize(&record.describe_course()));
     page.element("p", &[("class", &"reason")], course);
+
     let counts = record
         .catch_ups
         .iter()
-        .flat_map(|one| [one.received, one.discarded]);
+        .flat_map(|catch_up| [catch_up.received, catch_up.discarded]);
     let largest = counts.flatten().max().unwrap_or(0).max(1);
+
     let titles = [
         "server",
         "in the election",
@@ -54,6 +56,7 @@ pub(super) fn write(page: &mut Markup, record: &ElectionRecord) {
                 "synchronization not observed".to_owned(),
             ),
         };
+
         table.row("").cell("mark", id).cell("values", values);
         for parts in logs {
             table.markup_cell("log", |page| {
@@ -76,6 +79,7 @@ fn log_parts(record: &ElectionRecord, catch_up: &CatchUp, largest: u64) -> [Vec<
         let label = count.map_or_else(|| "?".to_owned(), |count| format!("{sign}{count}"));
         (count != Some(0)).then_some((class, width, label))
     };
+
     let discarded = part("discarded", '−', catch_up.discarded);
     if catch_up.mode == SyncMode::Snap {
         let old = (
@@ -86,6 +90,7 @@ fn log_parts(record: &ElectionRecord, catch_up: &CatchUp, largest: u64) -> [Vec<
         let new = ("received", LEADER_WIDTH, "snapshot".to_owned());
         return [[old].into_iter().chain(discarded).collect(), vec![new]];
     }
+
     let received = part("received", '+', catch_up.received);
     // A learner that joins late also receives transactions from after the election.
     let elected_zxid = record.candidates.first().and_then(|winner| winner.zxid);

@@ -95,12 +95,14 @@ impl RunIndex {
         for cases in &mut groups {
             cases.sort_by_key(|case| (severity_rank(&case.run), case.run.signatures.clone()));
         }
+
         let title = self.title(&groups);
         let mut page = Markup::default();
         page::begin(&mut page, &title, "");
         self.header(&mut page, &title, &groups);
         self.comparisons(&mut page, dir);
         write_coverage(&mut page, &self.coverage());
+
         let heads = [
             "Failed",
             "No verdict",
@@ -142,6 +144,7 @@ impl RunIndex {
         page.open("p", &[("class", &class)]);
         page.element("strong", &[], label).close("p");
         page.element("h1", &[], title);
+
         let distinct = |of: fn(&RunJson) -> &String| {
             let mut values: Vec<&str> = self
                 .cases
@@ -165,6 +168,7 @@ impl RunIndex {
         facts.retain(|fact| !fact.is_empty());
         page.element("p", &[("class", &"facts")], facts.join(" · "));
         page.close("header");
+
         let done = self.cases.len();
         let why = match (self.interrupted, done < self.planned) {
             (true, true) => format!("Interrupted after {done} of {} runs.", self.planned),
@@ -199,6 +203,7 @@ impl RunIndex {
             page.open("details", &[]);
             page.element("summary", &[], "Show all");
         }
+
         let has_servers = self
             .cases
             .iter()
@@ -208,6 +213,7 @@ impl RunIndex {
         columns.extend(has_servers.then_some("server"));
         columns.extend(has_reasons.then_some("reason"));
         columns.extend(["faults", "operations", "longest write pause", "duration"]);
+
         let mut table = Table::begin(page, "cards cases", columns);
         for case in cases {
             let run = &case.run;
@@ -224,6 +230,7 @@ impl RunIndex {
             if has_reasons {
                 table.markup_cell("reason", |page| write_failure_reason(page, case));
             }
+
             let load = run.load.as_ref();
             let ms = |ms: f64| format_duration((ms * 1e3) as u64);
             table.cell("number", format_count(run.faults));
@@ -238,6 +245,7 @@ impl RunIndex {
             table.cell("number", ms(run.ms));
         }
         table.end();
+
         if hidden {
             page.close("details");
         }
@@ -255,6 +263,7 @@ fn write_coverage(page: &mut Markup, coverage: &RecoveryCoverage) {
     {
         return;
     }
+
     page.open("section", &[("id", &"coverage")]);
     page.element("h2", &[], "Interrupted synchronizations");
     page.element(
@@ -262,6 +271,7 @@ fn write_coverage(page: &mut Markup, coverage: &RecoveryCoverage) {
         &[],
         format!("{}.", capitalize(&coverage.describe()[0])),
     );
+
     let mut table = Table::begin(
         page,
         "cards",

@@ -49,24 +49,28 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
     let timeline = RunTimeline::of(run_dir);
     let witness = witness::of_run(&run_dir.run, &run_dir.load);
     let run = &run_dir.run;
+
     let mut page = Markup::default();
     let mut title = format!("{}: {}", run.title(), run.name);
     if !run.seed.is_empty() {
         title += &format!(" ({})", run.seed);
     }
     page::begin(&mut page, &title, player::STYLE);
+
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::header(&mut page, run_dir, &analysis);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
     let owners = OwnerHistory::all_of(run_dir, timeline.end_us);
     owners::section(&mut page, &owners, &timeline);
     applications::section(&mut page, run_dir);
+
     if has_only_command_failed(run) && owners.is_empty() {
         tables::steps(&mut page, run_dir);
         tables::environment(&mut page, run_dir);
         end(&mut page);
         return page.finish();
     }
+
     // A run that was interrupted early may have no data to draw.
     if !timeline.lanes.is_empty() || !run_dir.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
@@ -74,6 +78,7 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
         timeline::draw(&mut page, run_dir, &timeline, &witness, &owners);
         page.close("section");
     }
+
     let focus = match (epoch, witness.last().and_then(|offender| offender.from_us)) {
         (Some(epoch), _) => ElectionFocus::Epoch(epoch),
         (None, Some(t_us)) => ElectionFocus::LastBefore(t_us),
@@ -83,6 +88,7 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
     // A verdict and an application's owners come first.
     let may_jump = epoch.is_some() || run.is_live() && owners.is_empty();
     diagram::elections_section(&mut page, &run_dir.events, &timeline, focus, may_jump);
+
     tables::steps(&mut page, run_dir);
     tables::expectations(&mut page, run_dir);
     tables::checks(&mut page, run_dir);

@@ -38,6 +38,7 @@ pub(super) fn draw_lanes(canvas: &mut Canvas, histories: &[OwnerHistory], end_us
         };
         canvas.heading(&title, y - 5.0);
         canvas.draw_row_label("owner", y + 16.0);
+
         for (span, change) in history.spans(end_us).skip(skipped) {
             let (class, tone, label) = match &change.owner {
                 Some(owner) if owner.has_exited => {
@@ -52,6 +53,7 @@ pub(super) fn draw_lanes(canvas: &mut Canvas, histories: &[OwnerHistory], end_us
                 format_time_since_start(span.start),
                 format_duration(span.end - span.start)
             );
+
             let times = (span.start, span.end);
             canvas.in_zoomable_group(|chart, scale| {
                 bar(chart, scale, class, times, (y, BAR_HEIGHT), title);
@@ -66,6 +68,7 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
     if histories.is_empty() {
         return;
     }
+
     page.open("section", &[("id", &"owners")]);
     page.element("h2", &[], "Owners of ephemeral znodes and locks");
     let meaning = "The lab sees who owns a znode, not who acts as the leader: only your own check \
@@ -73,6 +76,7 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
                    application has exited. A paused or isolated owner stays the owner until its \
                    session ends, so a takeover counts from the fault instead.";
     page.element("p", &[("class", &"meaning")], meaning);
+
     for history in histories.iter().take(TABLES_MAX) {
         if history.is_prominent {
             page.open("details", &[("open", &"")]);
@@ -84,6 +88,7 @@ pub(super) fn section(page: &mut Markup, histories: &[OwnerHistory], timeline: &
         write_changes(page, history, timeline);
         page.close("details");
     }
+
     if let more @ 1.. = histories.len().saturating_sub(TABLES_MAX) {
         let text = format!("events.ndjson has {}.", count_noun(more, "more path"));
         page.element("p", &[("class", &"note")], text);
@@ -131,6 +136,7 @@ fn write_changes(page: &mut Markup, history: &OwnerHistory, timeline: &RunTimeli
         let text = format!("The last {ROWS_MAX} of {} changes:", history.changes.len());
         page.element("p", &[("class", &"note")], text);
     }
+
     let columns = [
         "",
         "time",
@@ -150,11 +156,22 @@ fn write_changes(page: &mut Markup, history: &OwnerHistory, timeline: &RunTimeli
         table.cell("number", format_time_since_start(span.start));
         table.cell("number", &change.at).cell("", change.describe());
         table.cell("number", format_duration(span.end - span.start));
-        let faults = timeline.active_faults(span.start).map(|it| it.short_name());
+
+        let faults = timeline
+            .active_faults(span.start)
+            .map(|fault| fault.short_name());
         table.cell("", Vec::from_iter(faults).join(", "));
-        let epochs = timeline.epochs.iter().filter(|it| span.contains(&it.at_us));
-        let epochs =
-            epochs.map(|it| format!("{} at {}", it.leader, format_time_since_start(it.at_us)));
+        let epochs = timeline
+            .epochs
+            .iter()
+            .filter(|epoch| span.contains(&epoch.at_us));
+        let epochs = epochs.map(|epoch| {
+            format!(
+                "{} at {}",
+                epoch.leader,
+                format_time_since_start(epoch.at_us)
+            )
+        });
         table.cell("", Vec::from_iter(epochs).join(", "));
     }
     table.end();

@@ -129,15 +129,22 @@ impl<'s> Plots<'s> {
             ("refused", "rejected"),
             ("unknown", "no reply"),
         ];
-        draw_plot_frame(canvas, ("ops / s", &keys), (y, OPS_HEIGHT), &lines, |v| {
-            v / most
-        });
+        draw_plot_frame(
+            canvas,
+            ("ops / s", &keys),
+            (y, OPS_HEIGHT),
+            &lines,
+            |value| value / most,
+        );
+
         canvas.in_zoomable_group(|chart, scale| {
             type StackTopFn = fn(&TimeBucket) -> u64;
             let layers: [(&str, StackTopFn); 3] = [
-                ("ops unknown", |c| c.ok + c.refused + c.unknown),
-                ("ops refused", |c| c.ok + c.refused),
-                ("ops ok", |c| c.ok),
+                ("ops unknown", |column| {
+                    column.ok + column.refused + column.unknown
+                }),
+                ("ops refused", |column| column.ok + column.refused),
+                ("ops ok", |column| column.ok),
             ];
             for (class, upper) in layers {
                 let mut path = format!("M{AXIS_START_X} {}", format_coordinate(y + OPS_HEIGHT));
@@ -158,6 +165,7 @@ impl<'s> Plots<'s> {
                 ));
                 chart.self_closing("path", &[("class", &class), ("d", &path)]);
             }
+
             for gap in &self.gaps {
                 let span = (gap.from_us, gap.to_us);
                 let title = format_args!(
@@ -169,6 +177,7 @@ impl<'s> Plots<'s> {
                 bar(chart, scale, "gap", span, (y, OPS_HEIGHT), title);
             }
         });
+
         for gap in &self.gaps {
             let span = (gap.from_us, gap.to_us);
             let text = format_duration(gap.length_us());
@@ -198,8 +207,12 @@ impl<'s> Plots<'s> {
             &lines,
             share,
         );
+
         type LatencyGetter = fn(&TimeBucket) -> Option<u64>;
-        let quantiles: [(&str, LatencyGetter); 2] = [("p99", |c| c.p99_us), ("p50", |c| c.p50_us)];
+        let quantiles: [(&str, LatencyGetter); 2] = [
+            ("p99", |column| column.p99_us),
+            ("p50", |column| column.p50_us),
+        ];
         canvas.in_zoomable_group(|chart, scale| {
             for (class, of) in quantiles {
                 let mut path = String::new();
@@ -211,10 +224,8 @@ impl<'s> Plots<'s> {
                     };
                     let middle =
                         index as u64 * self.column_duration_us + self.column_duration_us / 2;
-                    let (x, y) = (
-                        scale.x(middle),
-                        y + (1.0 - share(us as f64)) * LATENCY_HEIGHT,
-                    );
+                    let x = scale.x(middle);
+                    let y = y + (1.0 - share(us as f64)) * LATENCY_HEIGHT;
                     let step = if drawn { "L" } else { "M" };
                     path.push_str(&format!(
                         "{step}{} {}",
@@ -236,8 +247,11 @@ impl<'s> Plots<'s> {
         let points = self.lags.iter().flat_map(|lag| &lag.points);
         let most = points.map(|(_, lag)| *lag).max().unwrap_or(1).max(1) as f64;
         let lines = [(most, format_count(most as u64))];
-        draw_plot_frame(canvas, ("lag", &[]), (y, LAG_HEIGHT), &lines, |v| v / most);
+        draw_plot_frame(canvas, ("lag", &[]), (y, LAG_HEIGHT), &lines, |value| {
+            value / most
+        });
         canvas.draw_row_label("txns behind", y + 23.0);
+
         canvas.in_zoomable_group(|chart, scale| {
             for lag in self.lags {
                 let steps: Vec<String> = lag
@@ -324,7 +338,9 @@ fn draw_plot_frame(
     for (index, (class, text)) in keys.iter().enumerate() {
         canvas.draw_legend_entry(class, text, y + 25.0 + index as f64 * 13.0);
     }
-    let (top, height_px) = (format_coordinate(y), format_coordinate(height));
+
+    let top = format_coordinate(y);
+    let height_px = format_coordinate(height);
     canvas.chart.self_closing(
         "rect",
         &[
@@ -335,12 +351,11 @@ fn draw_plot_frame(
             ("height", &height_px),
         ],
     );
+
     for (value, text) in lines {
         let y = y + (1.0 - share(*value)) * height;
-        let (x, at) = (
-            format_coordinate(AXIS_START_X + AXIS_WIDTH),
-            format_coordinate(y),
-        );
+        let x = format_coordinate(AXIS_START_X + AXIS_WIDTH);
+        let at = format_coordinate(y);
         canvas.chart.self_closing(
             "line",
             &[

@@ -39,10 +39,12 @@ pub(super) fn table(page: &mut Markup, analysis: &RootCause) {
     let Some(write) = &analysis.write else {
         return;
     };
+
     page.open("h3", &[]).text("History of ");
     page.element("code", &[], write.zxid);
     page.text(" on each server").close("h3");
     page.element("p", &[("class", &"meaning")], describe_write(write));
+
     let was = match &write.ack_time_server_client {
         Some((at_us, ..)) => format!(
             "state when acknowledged ({})",
@@ -62,11 +64,13 @@ pub(super) fn table(page: &mut Markup, analysis: &RootCause) {
     {
         titles.push("in its log at the end");
     }
+
     let mut table = Table::begin(page, "cards fate", titles);
     for server in &analysis.servers {
         row(&mut table, analysis, server);
     }
     table.end();
+
     let note = if analysis.has_message_capture {
         "Messages were captured in transit; the times are arrival times. An ACK means that the \
          write is durable on the sender's disk. The leader sends no ACK for its own copy."

@@ -20,6 +20,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
     for notice in &outcome.notices {
         page.element("p", &[("class", &"note")], notice);
     }
+
     let manual = (std::env::current_exe().ok()).and_then(|program| find_manual_page(&program));
     for group in outcome.sweep.misbehavior() {
         let first = group.runs[0];
@@ -44,6 +45,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
         list_cases(&mut page, &group.runs);
         page.close("section");
     }
+
     let gave_up = outcome.sweep.all_that_gave_up();
     if !gave_up.is_empty() {
         page.open("section", &[("class", &"card inconclusive")]);
@@ -56,6 +58,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
         list_guesses(&mut page, &outcome.sweep.guesses());
         page.close("section");
     }
+
     list_recovered(&mut page, &outcome.sweep.recovered);
     page::end(&mut page);
     page.finish()

@@ -21,16 +21,18 @@ pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
     if run_dir.deeds.is_empty() {
         return;
     }
+
     // The resolved action differs only if a step involved a role or a random choice.
     let has_resolved = run_dir
         .deeds
         .iter()
-        .any(|deed| !deed.resolved.is_empty() && deed.resolved != deed.what);
+        .any(|action| !action.resolved.is_empty() && action.resolved != action.what);
     let mut columns = vec!["", "time", "step", "action"];
     if has_resolved {
         columns.push("resolved to");
     }
     columns.push("result");
+
     section(page, "deeds", "Steps", |page| {
         let mut table = Table::begin(page, "cards", columns);
         for action in &run_dir.deeds {
@@ -76,6 +78,7 @@ pub(super) fn checks(page: &mut Markup, run_dir: &RunData) {
     if run_dir.run.checks.is_empty() {
         return;
     }
+
     section(page, "checks", "Consistency checks", |page| {
         let columns = ["", "guarantee", "cases checked", "description"];
         let mut table = Table::begin(page, "cards", columns);
@@ -109,11 +112,13 @@ pub(super) fn write_workload_stats(page: &mut Markup, run_dir: &RunData) {
     let Some(load) = &run_dir.run.load else {
         return;
     };
+
     let third_party = match load.foreign {
         0 => String::new(),
         foreign => format!(", {foreign} of them using the zookeeper-client crate"),
     };
     let ms = |ms: f64| format_duration((ms * 1e3) as u64);
+
     section(page, "load", "Workload", |page| {
         write_definition_list(
             page,
@@ -197,6 +202,7 @@ pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
         entries.push(("longest host stall", text));
     }
     entries.push(("directory", run_dir.dir.display().to_string()));
+
     section(page, "environment", "Environment", |page| {
         write_definition_list(page, entries);
         if run.outcome != RunOutcome::Environment {

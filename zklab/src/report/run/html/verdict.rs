@@ -28,12 +28,14 @@ pub(super) fn header(page: &mut Markup, run_dir: &RunData, analysis: &RootCause)
         page.text(analysis.headline(run));
     }
     page.close("p");
+
     let name = if run.name.is_empty() {
         "Unnamed run"
     } else {
         &run.name
     };
     page.element("h1", &[], name);
+
     let mut facts = Vec::new();
     if !run.seed.is_empty() {
         facts.push(format!("seed {}", run.seed));
@@ -72,6 +74,7 @@ pub(super) fn verdict_section(
     let run = &run_dir.run;
     let class = format!("card {}", run.outcome.as_str());
     page.open("section", &[("id", &"verdict"), ("class", &class)]);
+
     if run.outcome == RunOutcome::Pass {
         page.element("p", &[], pass_summary(run_dir));
         warn_incomplete(page, run_dir);
@@ -81,6 +84,7 @@ pub(super) fn verdict_section(
         page.element("h2", &[], heading(run.outcome));
         message(page, run_dir);
         warn_incomplete(page, run_dir);
+
         let broken = run
             .root_failed_check()
             .map_or(&run.rule, |check| &check.rule);
@@ -94,6 +98,7 @@ pub(super) fn verdict_section(
         if !run.accepted.is_empty() {
             labeled_paragraph(page, "Accepted", &run.accepted);
         }
+
         let proved = run
             .root_failed_check()
             .is_some_and(|check| !check.witness.is_empty());
@@ -105,6 +110,7 @@ pub(super) fn verdict_section(
             root_cause::narrative(page, &analysis.steps);
         }
     }
+
     if let Some(recovery) = &run.recovery {
         page.element("p", &[], capitalize(&format!("{recovery}.")));
     }
@@ -119,6 +125,7 @@ fn message(page: &mut Markup, run_dir: &RunData) {
     let missed: Vec<String> = missed.map(rule_text::describe_missed).collect();
     // The verdict's message would only repeat the missed expectations.
     let has_all = run.outcome == RunOutcome::Missed && !missed.is_empty();
+
     // The check that is shown first may differ from the one that the verdict names.
     let check = run
         .root_failed_check()
@@ -131,6 +138,7 @@ fn message(page: &mut Markup, run_dir: &RunData) {
     if !summary.is_empty() && !has_all {
         page.element("p", &[("class", &"message")], capitalize(&summary));
     }
+
     if run.outcome == RunOutcome::Inconclusive {
         return;
     }
@@ -173,6 +181,7 @@ fn pass_summary(run_dir: &RunData) -> String {
         1 => format!("1 {one}"),
         _ => format!("{count} {more}"),
     };
+
     let checks = run
         .checks
         .iter()
@@ -196,6 +205,7 @@ fn pass_summary(run_dir: &RunData) -> String {
             format_duration((load.longest_gap_ms * 1e3) as u64)
         ));
     }
+
     parts.retain(|part| !part.is_empty());
     format!("{}.", capitalize(&parts.join("; ")))
 }
@@ -258,6 +268,7 @@ fn write_violation_context(
     let (Some(first), Some(last)) = (times().min(), times().max()) else {
         return;
     };
+
     let roles: Vec<String> = timeline
         .lanes
         .iter()
@@ -287,6 +298,7 @@ fn write_violation_context(
         &format!("At {}", format_time_since_start(last)),
         &then,
     );
+
     if !analysis.steps.is_empty() {
         return;
     }
@@ -299,6 +311,7 @@ fn write_violation_context(
     if before.is_empty() {
         return;
     }
+
     page.element("h3", &[], "Preceding events");
     let merged = merge_simultaneous(&before);
     page.open("ul", &[("class", &"before")]);

@@ -20,6 +20,7 @@ pub(super) fn further_violations(page: &mut Markup, run_dir: &RunData, analysis:
     if run.outcome != RunOutcome::Bug || others.is_empty() {
         return;
     }
+
     let title = match others.len() {
         1 => "One more guarantee was violated".to_owned(),
         count => format!("{count} more guarantees were violated"),
@@ -38,6 +39,7 @@ pub(super) fn further_violations(page: &mut Markup, run_dir: &RunData, analysis:
             page.text(format!(" – {why}")).close("span");
         }
         page.close("summary");
+
         let proofs: Vec<WitnessEntry> = check
             .witness
             .iter()
@@ -61,6 +63,7 @@ fn relation_to_first(
     if zxid.is_some() && zxid == known {
         return Some("same write as above".to_owned());
     }
+
     if let (Some(zxid), Some((after, before))) = (zxid, analysis.lost)
         && after < zxid
         && zxid < before
@@ -69,6 +72,7 @@ fn relation_to_first(
             "in the same gap of the history: {zxid} was also lost"
         ));
     }
+
     match check.rule.as_str() {
         "digest" if first.rule == "logs" => {
             Some("the transaction logs have diverged too".to_owned())

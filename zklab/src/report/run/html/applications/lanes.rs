@@ -53,11 +53,13 @@ pub(super) fn draw(page: &mut Markup, apps: &RecordedApplications<'_>) {
     let from_us = times.clone().min().unwrap_or(0);
     let to_us = times.max().unwrap_or(0).max(from_us + 1000);
     let scale = TimeScale { from_us, to_us };
+
     let groups: Vec<_> = (apps.names.iter())
         .map(|app| (app, shown_sessions(apps, app)))
         .collect();
     let shown: usize = groups.iter().map(|(_, sessions)| sessions.len()).sum();
     let height = AXIS_HEIGHT + (groups.len() + shown) as f64 * LANE_HEIGHT;
+
     page.open("ul", &[("class", &"legend")]);
     for (class, meaning) in LEGEND {
         page.open("li", &[]);
@@ -65,6 +67,7 @@ pub(super) fn draw(page: &mut Markup, apps: &RecordedApplications<'_>) {
         page.text(meaning).close("li");
     }
     page.close("ul").open("div", &[("class", &"wide")]);
+
     let view = format!("0 0 {WIDTH} {height}");
     let label = "Sessions of the applications over time";
     page.open(
@@ -77,6 +80,7 @@ pub(super) fn draw(page: &mut Markup, apps: &RecordedApplications<'_>) {
         ],
     );
     axis(page, scale, height);
+
     let mut y = AXIS_HEIGHT;
     for (app, sessions) in groups {
         app_lane(page, apps, app, scale, y);
@@ -87,6 +91,7 @@ pub(super) fn draw(page: &mut Markup, apps: &RecordedApplications<'_>) {
         }
     }
     page.close("svg").close("div");
+
     if let hidden @ 1.. = apps.sessions.len() - shown {
         let text = format!("{hidden} more sessions are only in traffic.ndjson.");
         page.element("p", &[("class", &"note")], text);
@@ -157,6 +162,7 @@ fn marks<'m>(
         let spot = (class, (scale.x(t_us) / 2.0) as u64);
         spots.entry(spot).or_insert((t_us, text, 0)).2 += 1;
     }
+
     for ((class, _), (t_us, text, count)) in spots {
         let more = (count > 1).then(|| format!(" (and {} more)", count - 1));
         let tooltip = format!(
@@ -164,6 +170,7 @@ fn marks<'m>(
             format_time_since_start(t_us),
             more.unwrap_or_default()
         );
+
         // Reads and writes share a lane, so each has one half of it.
         let top = if class == "read" { 13.0 } else { 5.0 };
         let height = if matches!(class, "read" | "write") {
@@ -217,9 +224,11 @@ fn session_lane(
         &[("x", &16), ("y", &format_coordinate(y + 17.0))],
         name,
     );
+
     let mut connects: BTreeMap<u64, &TraceRecord> = BTreeMap::new();
     let mut connection = |connect: &TraceRecord, end_us: u64| {
-        let (from, to) = (scale.x(connect.t_us), scale.x(end_us));
+        let from = scale.x(connect.t_us);
+        let to = scale.x(end_us);
         let length = format_duration(end_us.saturating_sub(connect.t_us));
         let tooltip = format!("connected to {} for {length}", connect.node);
         rectangle(
@@ -238,15 +247,17 @@ fn session_lane(
             connection(connect, record.t_us);
         }
     }
-    connects
-        .values()
-        .for_each(|open| connection(open, scale.to_us));
+    for open in connects.values() {
+        connection(open, scale.to_us);
+    }
+
     marks(
         page,
         scale,
         y,
         session.records.iter().filter_map(|record| mark(record)),
     );
+
     for incident in &apps.incidents {
         let record = &apps.trace[incident.index];
         if record.session != Some(session.id) {
@@ -267,7 +278,8 @@ fn session_lane(
         if is_expiry(record) {
             // At the right edge, the label goes to the left of the mark.
             let offset = if x > WIDTH - 60.0 { -56.0 } else { 5.0 };
-            let (x, y) = (format_coordinate(x + offset), format_coordinate(y + 17.0));
+            let x = format_coordinate(x + offset);
+            let y = format_coordinate(y + 17.0);
             page.element(
                 "text",
                 &[("class", &"label ongap"), ("x", &x), ("y", &y)],

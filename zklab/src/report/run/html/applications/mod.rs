@@ -73,7 +73,8 @@ fn logged_apps(dir: &Path) -> impl Iterator<Item = String> {
 pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     let recorded = traffic::read_run_dir(&run_dir.dir);
     let trace = recorded.as_deref().unwrap_or_default();
-    let (sessions, command_output) = (histories(trace), output::read(&run_dir.dir));
+    let sessions = histories(trace);
+    let command_output = output::read(&run_dir.dir);
     let connected = sessions.iter().map(|session| session.app.to_owned());
     let command = command_output
         .as_ref()
@@ -91,6 +92,7 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     if apps.names.is_empty() {
         return;
     }
+
     page.open("section", &[("id", &"applications")]);
     page.element("h2", &[], "What the application experienced");
     for note in &run_dir.run.applications.notes {
@@ -103,6 +105,7 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
             page.element("p", &[("class", &"note")], text);
         }
     }
+
     if !apps.sessions.is_empty() {
         lanes::draw(page, &apps);
         requests::write_incident_tables(page, &apps);
@@ -117,6 +120,7 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
 fn summary(page: &mut Markup, traffic: TrafficSummary, run_dir: &RunData) {
     let experience = traffic.total();
     page.element("p", &[("class", &"meaning")], format!("{experience}."));
+
     let signalled = apps_with_process_faults(&run_dir.dir, traffic.by_app.keys());
     let mut alerts = traffic.notices;
     let has_lost_path = run_dir
@@ -124,14 +128,19 @@ fn summary(page: &mut Markup, traffic: TrafficSummary, run_dir: &RunData) {
         .applications
         .takeovers
         .iter()
-        .any(|one| !one.changes.is_empty());
+        .any(|takeover| !takeover.changes.is_empty());
     if !experience.has_fault() && signalled.is_empty() && !has_lost_path {
         alerts.insert(0, "no fault reached the application".to_owned());
     }
     let warnings = traffic.warnings.into_iter();
-    alerts.extend(
-        warnings.map(|one| format!("at {}, {}", format_time_since_start(one.t_us), one.message)),
-    );
+    alerts.extend(warnings.map(|warning| {
+        format!(
+            "at {}, {}",
+            format_time_since_start(warning.t_us),
+            warning.message
+        )
+    }));
+
     for alert in alerts {
         page.element(
             "p",
@@ -154,12 +163,14 @@ fn app_output(page: &mut Markup, run_dir: &RunData, apps: &RecordedApplications<
         page.element("p", &[("class", &"note")], text);
         return;
     };
+
     let lines: Vec<String> = match apps.timed_output(app) {
         [] => (String::from_utf8_lossy(&bytes).lines().map(str::to_owned)).collect(),
         timed => (timed.iter())
             .map(|line| format!("{:>9}  {}", format_time_since_start(line.t_us), line.text))
             .collect(),
     };
+
     let skipped = lines.len().saturating_sub(OUTPUT_LINES_MAX);
     if lines.is_empty() {
         page.element("p", &[("class", &"note")], "No output.");

@@ -32,12 +32,14 @@ pub(super) fn write_incident_tables(page: &mut Markup, apps: &RecordedApplicatio
     if count == 0 {
         return;
     }
+
     let heading = match count {
         1 => "Requests around the fault".to_owned(),
         ..=INCIDENTS_MAX => "Requests around the faults".to_owned(),
         _ => format!("Requests around the last {INCIDENTS_MAX} of {count} faults"),
     };
     page.element("h3", &[], heading);
+
     let numbered = apps.incidents.iter().enumerate();
     for (number, incident) in numbered.skip(count.saturating_sub(INCIDENTS_MAX)) {
         if number + 1 == count {
@@ -53,6 +55,7 @@ pub(super) fn write_incident_tables(page: &mut Markup, apps: &RecordedApplicatio
         );
         page.text(format!(" {}", incident.text.replace('`', "")));
         page.close("summary");
+
         let mut table = Table::begin(
             page,
             "cards requests",
@@ -89,6 +92,7 @@ fn rows(apps: &RecordedApplications<'_>, incident: &Incident) -> Vec<RequestRow>
             result,
         })
     };
+
     let (before, after) = apps.trace.split_at(incident.index);
     let mut rows: Vec<_> = before
         .iter()
@@ -99,6 +103,7 @@ fn rows(apps: &RecordedApplications<'_>, incident: &Incident) -> Vec<RequestRow>
     rows.reverse();
     let earlier = rows.len();
     rows.extend(after.iter().filter_map(row).take(RECORDS_AFTER_FAULT));
+
     let from_us = rows.first().map_or(0, |row| row.t_us);
     let is_cut = rows.len() == earlier + RECORDS_AFTER_FAULT;
     let to_us = rows
@@ -119,6 +124,7 @@ fn rows(apps: &RecordedApplications<'_>, incident: &Incident) -> Vec<RequestRow>
                 result: String::new(),
             }),
     );
+
     rows.sort_by_key(|row| row.t_us);
     rows
 }
@@ -129,6 +135,7 @@ fn describe(record: &TraceRecord) -> Option<(String, String)> {
     record.session?;
     let outcome = record.error.as_ref().or(record.created.as_ref());
     let outcome = outcome.map_or("ok", String::as_str);
+
     let (action, result) = match record.kind {
         TraceKind::Request if record.dropped => (describe_request(record), "request lost"),
         TraceKind::Response if record.dropped => {

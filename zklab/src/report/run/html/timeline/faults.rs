@@ -96,9 +96,11 @@ fn draw_fault(
         listed("; nodes ", &fault.nodes),
         listed("; links ", &fault.links),
     );
+
     let span = (fault.from_us, fault.to_us);
     canvas.in_zoomable_group(|chart, scale| {
         bar(chart, scale, "fault", span, (y, HEIGHT), &title);
+
         // The lane of a killed or paused node already shows the fault.
         if matches!(fault.what.as_str(), "kill" | "pause") {
             return;

@@ -28,6 +28,7 @@ pub(super) fn lane(canvas: &mut Canvas, lane: &TimelineLane, y: f64) {
             bar(chart, scale, &class, times, (y, HEIGHT), title);
         }
     });
+
     for span in &lane.spans {
         let tone = match span.state {
             NodeDisplayState::Leader => "onleader",

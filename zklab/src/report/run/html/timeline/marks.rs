@@ -12,6 +12,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
     if elections.is_empty() {
         return;
     }
+
     canvas.draw_row_label("elections", y + 10.0);
     let scale = &canvas.scale;
     let won = elections.iter().filter_map(|election| match &election.end {
@@ -24,6 +25,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
             "election {number} at {}: {leader} leads epoch {epoch}; click for details",
             format_time_since_start(election.from_us)
         );
+
         let target = format!("#election-{number}");
         let chart = &mut canvas.chart;
         chart.open("a", &[("href", &target), ("class", &"election won")]);
@@ -33,6 +35,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
         );
         let at = scale.format_offset_ms(election.from_us);
         chart.open("g", &[("data-g", &at), ("transform", &transform)]);
+
         chart.self_closing(
             "line",
             &[
@@ -62,6 +65,7 @@ pub(super) fn draw_witness_ops(canvas: &mut Canvas, proofs: &[WitnessEntry], hei
         let Some(from_us) = proof.from_us else {
             continue;
         };
+
         let span = (from_us, proof.to_us.unwrap_or(from_us));
         let last = index + 1 == proofs.len();
         let class = if last { "proof offending" } else { "proof" };
@@ -69,6 +73,7 @@ pub(super) fn draw_witness_ops(canvas: &mut Canvas, proofs: &[WitnessEntry], hei
         canvas.in_zoomable_group(|chart, scale| {
             bar(chart, scale, "", span, (22.0, height - 24.0), proof.line());
         });
+
         // Stagger the labels, so that those of nearby operations do not overlap.
         let y = 31.0 + (index % 3) as f64 * 11.0;
         let scale = &canvas.scale;

@@ -82,6 +82,7 @@ pub(super) fn draw(
         idle::ROW_HEIGHT
     };
     let scale = TimeScale::shortened(timeline.end_us, idle);
+
     let top = if witness.is_empty() {
         TOP
     } else {
@@ -97,8 +98,10 @@ pub(super) fn draw(
     let plots_y = owners_y + owners::lanes_height(histories);
     let plots = Plots::new(run_dir, timeline, scale.length_us, plots_y);
     let height = plots.end() + 6.0;
+
     legend(page, &[timeline], !timeline.elections.is_empty());
     write_zoom_controls(page);
+
     let mut canvas = Canvas::new(scale.clone(), height);
     draw_run(&mut canvas, timeline, &layout, height);
     owners::draw_lanes(&mut canvas, histories, timeline.end_us, owners_y);
@@ -138,10 +141,11 @@ pub(super) fn draw_stacked(
         Some(faults) => faults.iter().map(|fault| fault - before_us).collect(),
         None => vec![0; timelines.len()],
     };
+
     let ends = runs
         .iter()
         .zip(timelines)
-        .map(|(folder, story)| compared_end_us(folder, story));
+        .map(|(data, timeline)| compared_end_us(data, timeline));
     let lengths = ends
         .zip(&begins)
         .map(|(end, begin)| end.saturating_sub(*begin));
@@ -152,17 +156,19 @@ pub(super) fn draw_stacked(
         zero_label_offset_us: before_us,
         idle: Vec::new(),
     };
+
     let mut y = TOP;
     let mut all = Vec::new();
-    for ((folder, story), from_us) in runs.iter().zip(timelines).zip(&begins) {
-        let places = Layout::of(story, &scale(*from_us), y + TITLE_HEIGHT);
-        let plots = Plots::throughput_only(folder, length_us, places.end + 4.0);
+    for ((data, timeline), from_us) in runs.iter().zip(timelines).zip(&begins) {
+        let layout = Layout::of(timeline, &scale(*from_us), y + TITLE_HEIGHT);
+        let plots = Plots::throughput_only(data, length_us, layout.end + 4.0);
         let title_y = y + 12.0;
         y = plots.end() + 14.0;
-        all.push((title_y, places, plots, *from_us));
+        all.push((title_y, layout, plots, *from_us));
     }
-    let stories_seen: Vec<&RunTimeline> = timelines.iter().collect();
-    legend(page, &stories_seen, false);
+
+    let shown: Vec<&RunTimeline> = timelines.iter().collect();
+    legend(page, &shown, false);
     write_zoom_controls(page);
     if faults.is_some() {
         page.element(
@@ -171,13 +177,14 @@ pub(super) fn draw_stacked(
             "The runs are aligned so that each one's first fault is at 0 s.",
         );
     }
+
     let mut canvas = Canvas::new(scale(0), y);
-    for ((title, story), (title_y, places, plots, from_us)) in
+    for ((title, timeline), (title_y, layout, plots, from_us)) in
         titles.iter().zip(timelines).zip(&all)
     {
         canvas.scale = scale(*from_us);
         canvas.heading(title, *title_y);
-        draw_run(&mut canvas, story, places, plots.end());
+        draw_run(&mut canvas, timeline, layout, plots.end());
         plots.draw(&mut canvas);
     }
     canvas.finish(page, "Node states over time, for each run");
@@ -185,7 +192,7 @@ pub(super) fn draw_stacked(
 
 fn legend(page: &mut Markup, timelines: &[&RunTimeline], has_marks: bool) {
     let seen = |state: NodeDisplayState| {
-        let lanes = timelines.iter().flat_map(|story| &story.lanes);
+        let lanes = timelines.iter().flat_map(|timeline| &timeline.lanes);
         let mut spans = lanes.flat_map(|lane| &lane.spans);
         spans.any(|span| span.state == state)
     };
@@ -195,15 +202,16 @@ fn legend(page: &mut Markup, timelines: &[&RunTimeline], has_marks: bool) {
     let mut entries: Vec<_> = states
         .map(|state| (state.as_str(), state.as_str(), state.description()))
         .collect();
-    if timelines.iter().any(|story| !story.faults.is_empty()) {
+    if timelines.iter().any(|timeline| !timeline.faults.is_empty()) {
         entries.push(("struck", "fault", "injected; affected nodes are hatched"));
     }
-    if timelines.iter().any(|story| !story.stalls.is_empty()) {
+    if timelines.iter().any(|timeline| !timeline.stalls.is_empty()) {
         entries.push(("stalled", "stall", "the host stalled"));
     }
     if has_marks {
         entries.push(("election", "election", "click a number for details"));
     }
+
     page.open("ul", &[("class", &"legend")]);
     for (class, word, meaning) in entries {
         let class = format!("swatch {class}");
@@ -243,6 +251,7 @@ fn embed_cursor_data(
             json!({"n": lane.node, "s": spans.collect::<Vec<_>>()})
         })
         .collect();
+
     let times = || witness.iter().filter_map(|proof| proof.from_us);
     let ends = witness.iter().filter_map(|proof| proof.to_us);
     let failure = times().min().map(|from| {
@@ -253,10 +262,12 @@ fn embed_cursor_data(
             (to + around).min(timeline.end_us) as f64 / 1e3
         ])
     });
+
     let in_ms = |&(from, to): &(u64, u64)| [from, to, IDLE_DRAWN_US].map(|us| us as f64 / 1e3);
     let idle = Vec::from_iter(scale.idle.iter().map(in_ms));
     let value =
         json!({"lanes": lanes, "load": plots.cursor_data(), "failure": failure, "idle": idle});
+
     // Escape `<`, so that the data cannot close the script element.
     let text = value.to_string().replace('<', "\\u003c");
     page.raw("<script type=\"application/json\" id=\"data\">");
