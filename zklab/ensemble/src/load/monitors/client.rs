@@ -37,7 +37,8 @@ pub(super) struct MonitorClient {
     pub(super) granted: Duration,
     /// The session whose lock the client watches on its current connection.
     pub(super) watched: Option<HexSessionId>,
-    requested: Duration,
+    /// The timeout that the client asks for.
+    pub(super) requested: Duration,
     session: SessionState,
     connection: Option<Connection>,
     last_xid: i32,

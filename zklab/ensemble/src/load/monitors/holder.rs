@@ -140,7 +140,7 @@ async fn keep_session(client: &mut MonitorClient) {
         let sent_us = now_us();
         let interval = if client.role == ClientRole::ReadingHolder {
             let _ = list_locks(client).await;
-            client.granted / READS_PER_TIMEOUT
+            client.granted.min(client.requested) / READS_PER_TIMEOUT
         } else {
             let _ = client.call(None, None).await;
             client.granted / PINGS_PER_TIMEOUT

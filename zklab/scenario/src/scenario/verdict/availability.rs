@@ -196,7 +196,7 @@ fn check_interruptions(
         .filter(|line| !line.do_.starts_with(action::WAIT));
     let steps_us = Vec::from_iter(steps.map(|line| line.t_us));
     interruptions.retain(|(at_us, _)| {
-        clients.during.contains(at_us) && !rules.is_near_fault(*at_us, &steps_us)
+        *at_us < clients.during.end && !rules.is_near_fault(*at_us, &steps_us)
     });
     let (stalled, unexplained): (Vec<_>, Vec<_>) = interruptions
         .iter()

@@ -136,7 +136,6 @@ fn waiting_client_is_notified_of_a_release() {
     run.assert_misses("", "", false);
 
     let log = &mut run.facts.sessions;
-    log.missed_events
-        .push((log.sessions[0].id, crate::id::NodeId(2)));
+    log.missed_events.push((log.sessions[0].id, NodeId(2)));
     run.assert_misses("", "n2 did not notify the client that waited", true);
 }
