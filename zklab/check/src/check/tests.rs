@@ -582,7 +582,7 @@ fn corrupt_history(history: &mut History, prng: &mut Prng, variant: u64) -> Opti
             })?;
             let (owner, zxid) = (history.ops[read].owner, history.ops[read].zxid);
             let close = pick(history, prng, |op| {
-                op.kind == OpKind::Close && Some(op.session) == owner
+                op.kind == OpKind::Close && Some(op.session) == owner && is_ok(op)
             })?;
             history.ops[close].zxid = zxid;
             Some(vec![Rule::Ephemerals])
