@@ -133,6 +133,9 @@ impl Executor {
             return;
         }
 
+        // The restart starts every session's timeout again.
+        self.decide_releases().await;
+
         result.reload_us = Some(self.lab.timeline_now_us());
         let restart = Fault::Restart {
             nodes: vec!["all".to_owned()],
