@@ -237,8 +237,11 @@ impl<'a> RestoreJob<'a> {
         let dirs = self.dirs(disk.clone(), disk.parents());
         let name = self.args.new_ensemble.as_deref();
         // The version is read again, because another ensemble's list may have been moved aside.
-        let version =
-            (self.target.config.as_ref()).and_then(|it| DataDirs::from_config(it).config_version);
+        let version = self
+            .target
+            .config
+            .as_ref()
+            .and_then(|config| DataDirs::from_config(config).config_version);
         let snapshot = restore::finish(&dirs, tree, name, version)?;
         let summary = RESTART_CLIENTS.to_owned() + &describe_snapshot(disk, &snapshot, tree);
         let Some(id) = name.map(|name| restored_ensemble_id(tree, name)) else {

@@ -144,7 +144,7 @@ impl CheckStatus {
 }
 
 impl CheckResult {
-    /// Returns the result of a check that was not carried out.
+    /// Returns the result of a check that did not run.
     pub(crate) fn skipped(rule: &str, why: &str) -> Self {
         Self {
             rule: rule.to_owned(),

@@ -124,7 +124,8 @@ fn reported_damage(log: &str) -> Option<&str> {
         .filter_map(|line| Some(&line[line.find("data state: ")?..]));
     let mut findings = reports.filter_map(|report| report.split(". ").next());
     // A server that waits for a member list has lost nothing.
-    findings.find(|it| !it.starts_with("data state: ok") && !it.contains("(other-member-list)"))
+    findings
+        .find(|line| !line.starts_with("data state: ok") && !line.contains("(other-member-list)"))
 }
 
 #[cfg(test)]

@@ -310,7 +310,7 @@ mod tests {
         };
         let waits = [120..180, 120..181, 119..200, 250..315, 250..316];
         assert_eq!(
-            waits.map(|it| run.is_client_stuck(&wait(1, it))),
+            waits.map(|during| run.is_client_stuck(&wait(1, during))),
             [false, true, false, false, true]
         );
         assert!(!run.is_client_stuck(&wait(2, 120..200)));

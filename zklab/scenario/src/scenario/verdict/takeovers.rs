@@ -35,7 +35,8 @@ fn is_abandoned(record: &Takeover) -> bool {
 }
 
 fn describe_missing_takeover(record: &Takeover) -> String {
-    let (victim, time) = (record.victim.name(), render_measured(record.observed_us));
+    let victim = record.victim.name();
+    let time = render_measured(record.observed_us);
     match record.outcome {
         TakeoverOutcome::Kept => {
             format!("no takeover ({victim} stayed the owner during a fault of {time})")
