@@ -119,7 +119,8 @@ class ProxiedConnection:
             target.shutdown(socket.SHUT_RDWR)
 
     def after_close(self, source: socket.socket) -> None:
-        while DEFECT == "no-expiry-after-restart" and LOGS and source is self.client:
+        keeps_session = ("no-expiry-after-restart" if LOGS else "no-expiry-before-restart") == DEFECT
+        while keeps_session and source is self.client:
             self.server.sendall(struct.pack(">iii", 8, -2, PING))
             time.sleep(0.1)
         if DEFECT == "answers-expired" and source is self.server:
@@ -205,6 +206,8 @@ class ProxiedConnection:
     def change_response(self, frame: bytes) -> bytes:
         request = self.requests.pop(frame[:4], None)
         if request is None:
+            if DEFECT == "drops-lock-events" and b"/zklab-locks" in frame:
+                return b""
             return b"" if DEFECT == "drops-events" else frame
         op = request[7]
         if (DEFECT, op) in (("fails-multis", MULTI), ("fails-writes", SET)):
