@@ -45,7 +45,7 @@ fn server_exits_on_full_disk_and_recovers_after_heal() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 3 --net loopback --disk-writes");
     let output = lab.expect(0, "disk any-follower --full");
-    assert!(output.contains("full; fault d1"), "{output}");
+    assert!(output.contains("full; fault id d1"), "{output}");
     let dead = output.split_whitespace().next().unwrap();
     // The transaction log has 256 KiB allocated in advance, which a full disk still accepts.
     let value = "x".repeat(100_000);

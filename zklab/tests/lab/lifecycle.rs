@@ -462,7 +462,7 @@ fn the_demo_shows_an_election_and_leaves_nothing() {
         "without writes",
         "\nhello\n",
         "on n1 n2 n3 n4 n5",
-        "nothing left",
+        "data deleted",
     ] {
         assert!(output.contains(expected), "{expected}: {output}");
     }

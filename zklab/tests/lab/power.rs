@@ -66,7 +66,7 @@ fn failed_fsync_stops_the_server() {
     lab.expect(0, "up --nodes 3 --net loopback --disk-faults");
     let output = lab.expect(0, "disk n2 --fail-fsync eio");
     assert!(
-        output.contains("n2 every fsync fails; fault d1"),
+        output.contains("n2 every fsync fails; fault id d1"),
         "{output}"
     );
     let deadline = Instant::now() + Duration::from_secs(30);

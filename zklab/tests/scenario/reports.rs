@@ -37,7 +37,7 @@ fn every_report_has_every_case_with_its_elections_and_network() {
     let summary = lab.run_line("report runs --md").1;
     let (junit, html) = (lab.read("j.xml"), lab.read("html/kill-000001.html"));
     for report in [&text, &summary, &junit, &html] {
-        let converged = "ms after the last heal, 3 data trees equal";
+        let converged = "ms after the last heal, same data on 3 servers";
         assert_has_all(report, &["(won by n", " → ", converged, "loopback"]);
     }
     let totals = "1 passed, 0 failed, 1 skipped, 1 inconclusive";
@@ -150,7 +150,10 @@ fn running_lab_has_a_report() {
     assert!(code == 2 && text.contains("zklab report DIR"), "{text}");
     lab.fixture.expect(0, "up -n 3 --net loopback");
     let text = lab.fixture.expect(0, "kill-leader --times 2");
-    assert_has_all(&text, &["2 leaders killed ", "servers converged within "]);
+    assert_has_all(
+        &text,
+        &["2 leaders killed ", "in sync with the new leader within "],
+    );
     assert!(text.ends_with("slow motion: zklab report\n"), "{text}");
     let (code, text) = lab.run_line("kill-leader --html missing/e.html");
     assert!(code == 2 && !text.contains("killed"), "{text}");

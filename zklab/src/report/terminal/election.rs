@@ -15,6 +15,8 @@ use crate::supervisor::protocol::{FailureMode, KillReport};
 const BAR_WIDTH: f64 = 14.0;
 /// Column at which a phase's note starts, after its name, bar and duration.
 const NOTE_COLUMN: usize = 36;
+const VOTE_LEGEND: &str =
+    "  (epoch: a leader's term; zxid: the id of a server's latest transaction)";
 
 /// Formats one failover as a multi-line waterfall chart of its phases.
 #[must_use]
@@ -132,6 +134,7 @@ fn explanation(out: &Printer, record: &ElectionRecord, victim: NodeId) -> Vec<St
             .iter()
             .map(|line| format!("  {line}")),
     );
+    lines.push(out.paint.dim(VOTE_LEGEND));
     lines
 }
 
@@ -168,7 +171,7 @@ fn describe_convergence(kills: &[Reelection]) -> Option<String> {
 
     let absent: BTreeSet<_> = kills.iter().flat_map(|kill| &kill.absent).collect();
     let servers = match absent.is_empty() {
-        true => "the surviving servers".to_owned(),
+        true => "all survivors".to_owned(),
         false => format!(
             "{} did not serve before the kill; the others",
             join_names(&Vec::from_iter(absent))
@@ -180,8 +183,9 @@ fn describe_convergence(kills: &[Reelection]) -> Option<String> {
         .iter()
         .filter_map(|kill| kill.converged_ms)
         .reduce(f64::max)?;
+    let which = if kills.len() == 1 { "the" } else { "each" };
     Some(format!(
-        "{servers} converged within {} of the kill",
+        "{servers} were in sync with the new leader within {} of {which} kill",
         format_ms(longest_ms)
     ))
 }
@@ -299,12 +303,14 @@ pub fn print_result(out: &Printer, report: &KillReport) {
         out.line(&out.wrap(&line, 2));
     }
 
-    let mut parts = Vec::from_iter(describe_convergence(&report.kills));
-    if let Some(trees) = report.trees.as_ref().filter(|trees| trees.equal) {
-        parts.push(format!("{} data trees equal", trees.nodes.len()));
+    if let Some(line) = describe_convergence(&report.kills) {
+        out.line(&out.wrap(&line, 2));
     }
-    if !parts.is_empty() {
-        out.line(&out.wrap(&parts.join("; "), 2));
+    if let Some(trees) = report.trees.as_ref().filter(|trees| trees.equal) {
+        let count = trees.nodes.len();
+        out.line(&format!(
+            "converged: {count} servers have the same data at the end"
+        ));
     }
 
     if report.findings.is_empty() && !report.read_on.is_empty() {

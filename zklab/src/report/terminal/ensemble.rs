@@ -46,12 +46,12 @@ pub fn up(out: &Printer, report: &UpReport) {
     let paint = out.paint;
     let count = report.nodes.len();
     let network = if report.net.has_namespaces() {
-        "each in its own network namespace".to_owned()
+        "one network namespace each".to_owned()
     } else {
         format!("net {}", report.net)
     };
     let data = match report.data.as_str() {
-        "tmpfs" => "in memory".to_owned(),
+        "tmpfs" => "on a RAM disk".to_owned(),
         "disk" => "on disk".to_owned(),
         dir => format!("in {dir}"),
     };
@@ -102,7 +102,7 @@ pub fn up(out: &Printer, report: &UpReport) {
     print_ambiguous_name(out, &report.lab, count);
 }
 
-/// Describes the roles in a new lab, such as `leader n3 (epoch 1), followers n1 n2`.
+/// Describes the roles in a new lab, such as `leader n3 (its term is epoch 1), followers n1 n2`.
 fn describe_roles(out: &Printer, report: &UpReport) -> String {
     let mut parts = Vec::new();
     for role in [
@@ -118,7 +118,11 @@ fn describe_roles(out: &Printer, report: &UpReport) -> String {
         parts.push(match (role, names.len()) {
             (_, 0) => continue,
             (Role::Leader, _) => {
-                format!("leader {} (epoch {})", out.paint.green(&list), report.epoch)
+                format!(
+                    "leader {} (its term is epoch {})",
+                    out.paint.green(&list),
+                    report.epoch
+                )
             }
             (Role::Follower | Role::Observer, 2..) => format!("{role}s {list}"),
             _ => format!("{role} {list}"),
@@ -486,7 +490,7 @@ pub(crate) fn print_actions_and_faults(
     out.json(report);
     // The details after the colon are already a part of the node's result.
     let name =
-        |fault: &FaultDetails| format!("fault {}: {}", fault.id, without_details(&fault.fault));
+        |fault: &FaultDetails| format!("fault id {}: {}", fault.id, without_details(&fault.fault));
     // A restart has already ended.
     let faults = || {
         injected
@@ -594,7 +598,7 @@ pub fn down(out: &Printer, report: &DownReport, is_named: bool) {
     out.json(report);
     let left = match &report.kept {
         Some(dir) => format!("data kept in {}", dir.display()),
-        None => "nothing left".to_owned(),
+        None => "data deleted".to_owned(),
     };
     let s = if report.nodes == 1 { "" } else { "s" };
     let name = if is_named {
@@ -603,7 +607,7 @@ pub fn down(out: &Printer, report: &DownReport, is_named: bool) {
         String::new()
     };
     out.line(&format!(
-        "{name}down: {} node{s}, {}, {left}",
+        "{name}down: {} node{s} stopped in {}, {left}",
         report.nodes,
         format_ms(report.ms)
     ));

@@ -27,7 +27,7 @@ pub fn fault(out: &Printer, report: &FaultReport) {
     let id = report
         .id
         .as_deref()
-        .map_or(String::new(), |id| format!("fault {id}: "));
+        .map_or(String::new(), |id| format!("fault id {id}: "));
     let done = match report.done.as_str() {
         _ if report.cmd == "link reset" => "reset",
         "set" => "affected",

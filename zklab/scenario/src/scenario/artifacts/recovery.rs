@@ -107,7 +107,7 @@ impl Recovery {
             (Some(true), Some(ms)) => format!("converged {ms:.0} ms after the last heal"),
         };
         match self.equal_trees {
-            Some(count @ 2..) => format!("{text}, {count} data trees equal"),
+            Some(count @ 2..) => format!("{text}, same data on {count} servers"),
             _ => text,
         }
     }
@@ -197,8 +197,8 @@ mod tests {
         };
         assert_eq!(
             describe(&[], true, Some(3)),
-            "1 election (won by n2), epoch 1 → 2; converged 12 ms after the last heal, 3 data \
-             trees equal"
+            "1 election (won by n2), epoch 1 → 2; converged 12 ms after the last heal, same data \
+             on 3 servers"
         );
         assert!(describe(&[], false, None).ends_with("; did not converge"));
         let samples = [(40, "0x9"), (70, "0x8"), (90, "0x9"), (99, "0xa")].map(|(ms, zxid)| {
