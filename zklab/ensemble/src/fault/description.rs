@@ -11,7 +11,7 @@ use super::amount::Unit;
 use super::client::ClientRequest;
 use super::clock::ClockRequest;
 use super::disk::DiskRequest;
-use super::links::change::{format_rate, parse_probability};
+use super::links::change::{LINK_SETTINGS, SettingKind, format_rate, parse_probability};
 use super::message::DropOrHoldRequest;
 use super::network::NetworkRequest;
 use super::partition::PartitionRequest;
@@ -198,17 +198,16 @@ fn network_action(request: &NetworkRequest) -> Option<ActionText> {
     })
 }
 
-fn with_link_settings(text: ActionText, change: &LinkChange) -> ActionText {
-    let time = |us| Unit::Time.render(us);
-    text.option("delay", change.delay_us.map(time))
-        .option("jitter", change.jitter_us.map(time))
-        .option("loss", change.loss.map(exact_percent))
-        .option("burst", change.burst)
-        .option("dup", change.duplicate.map(exact_percent))
-        .option("reorder", change.reorder.map(exact_percent))
-        .option("corrupt", change.corrupt.map(exact_percent))
-        .option("rate", change.rate_bps.map(format_rate))
-        .option("queue", change.queue_bytes)
+fn with_link_settings(mut text: ActionText, change: &LinkChange) -> ActionText {
+    for setting in LINK_SETTINGS {
+        let value = match &setting.kind {
+            SettingKind::Time(field) => field.get(change).map(|us| Unit::Time.render(us)),
+            SettingKind::Probability(field) => field.get(change).map(exact_percent),
+            other => other.format(change),
+        };
+        text = text.option(setting.name, value);
+    }
+    text
 }
 
 /// Returns the shortest percentage that parses to the probability, or else the plain number.

@@ -12,6 +12,7 @@ use super::description::describe;
 use super::heal::{self, HealReport, HealScope};
 use super::links::active::{FaultLayer, HealOutcome, LinkEffect};
 use super::links::applications::check_coverage;
+use super::links::change::{LINK_SETTING_NAMES, LINK_SETTINGS, SettingKind};
 use super::links::partition::{self, LATER_NODE, LinkEnds};
 use super::links::selector::{SelectorResolver, link_names};
 use super::links::{
@@ -52,11 +53,25 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     },
 };
 
-/// Names of the link settings that a step accepts.
-const LINK_KEYS: [&str; 11] = [
-    "delay", "jitter", "loss", "burst", "dup", "reorder", "corrupt", "rate", "queue", "profile",
-    "trace",
-];
+/// Returns the names of the link settings that a step accepts.
+fn link_keys() -> Vec<&'static str> {
+    let mut keys = LINK_SETTING_NAMES.to_vec();
+    keys.extend(["profile", "trace"]);
+    keys
+}
+
+/// Returns the name and unit of each link setting that a random fault can draw.
+#[must_use]
+pub fn random_link_settings() -> Vec<(&'static str, Unit)> {
+    LINK_SETTINGS
+        .iter()
+        .filter_map(|setting| match setting.kind {
+            SettingKind::Time(_) => Some((setting.name, Unit::Time)),
+            SettingKind::Probability(_) => Some((setting.name, Unit::Chance)),
+            SettingKind::BurstLength(_) | SettingKind::Rate(_) | SettingKind::Size(_) => None,
+        })
+        .collect()
+}
 
 /// Request to change or show the state of the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -595,9 +610,10 @@ fn parse_step(
         });
     }
 
+    let keys = link_keys();
     let first = words
         .iter()
-        .position(|word| LINK_KEYS.contains(word) && !(*word == "trace" && options.has_app(word)));
+        .position(|word| keys.contains(word) && !(*word == "trace" && options.has_app(word)));
     let (links, settings) = words.split_at(first.unwrap_or(words.len()));
     let links = validate_links(links, options, node_count)?;
     if links.is_empty() {
@@ -648,42 +664,17 @@ fn parse_link_change(words: &[&str]) -> Result<LinkChange, StepParseError> {
         let [key, value] = pair else {
             return Err(StepParseError::new(format!("{:?} has no value", pair[0])));
         };
-        let time = || {
-            Unit::Time
-                .parse(value)
-                .map(Some)
-                .map_err(StepParseError::new)
+        let Some(setting) = LINK_SETTINGS.iter().find(|setting| setting.name == *key) else {
+            return Err(StepParseError::unknown_token(
+                "link setting",
+                key,
+                &link_keys(),
+            ));
         };
-        let probability = || {
-            change::parse_probability(value)
-                .map(Some)
-                .map_err(StepParseError::new)
-        };
-
-        match *key {
-            "delay" => change.delay_us = time()?,
-            "jitter" => change.jitter_us = time()?,
-            "loss" => change.loss = probability()?,
-            "dup" => change.duplicate = probability()?,
-            "reorder" => change.reorder = probability()?,
-            "corrupt" => change.corrupt = probability()?,
-            "burst" => {
-                change.burst = Some(change::parse_burst(value).map_err(StepParseError::new)?)
-            }
-            "rate" => {
-                change.rate_bps = Some(change::parse_rate(value).map_err(StepParseError::new)?)
-            }
-            "queue" => {
-                change.queue_bytes = Some(change::parse_size(value).map_err(StepParseError::new)?)
-            }
-            other => {
-                return Err(StepParseError::unknown_token(
-                    "link setting",
-                    other,
-                    &LINK_KEYS,
-                ));
-            }
-        }
+        setting
+            .kind
+            .parse_into(&mut change, value, |text| Unit::Time.parse(text))
+            .map_err(StepParseError::new)?;
     }
 
     let mut link = LinkFaults::default();

@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::amount::Unit;
 use super::client::ClientRequest;
+use super::links::change::LINK_SETTINGS;
 use super::network::NetworkRequest;
 use super::owner::OWNER;
 use super::registry::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
@@ -19,7 +20,8 @@ use crate::error::{LabError, closest_match};
 /// `zklab leader` must not cut a link.
 pub const PARTITION_VERBS: [&str; 5] = ["isolate", "cut", "one-way", "flap", "firewall"];
 
-/// Verbs and their options, in the order that the step parsers expect. `=` marks a value.
+/// Verbs and their options, in the order that the step parsers expect. `=` marks a value, and
+/// `LINK_SETTINGS` expands to the names in that table.
 const OPTIONS: [(&str, &str); 18] = [
     (
         "kill",
@@ -34,11 +36,7 @@ const OPTIONS: [(&str, &str); 18] = [
     ("restart", "owner= rolling hard server="),
     ("partition", "owner= period= clients= style= for= wait"),
     ("throttle", "owner= for= wait"),
-    (
-        "link",
-        "owner= profile= trace= delay= jitter= loss= burst= dup= reorder= corrupt= rate= queue= \
-         for= wait",
-    ),
+    ("link", "owner= profile= trace= LINK_SETTINGS for= wait"),
     ("heal", "core= wait"),
     (
         "drop hold",
@@ -77,8 +75,16 @@ pub fn options_of(verb: &str) -> Option<Vec<(&'static str, bool)>> {
         .filter(|(verbs, _)| verbs.split(' ').any(|known| known == verb));
     let rows = Vec::from_iter(rows);
     let names = rows.iter().flat_map(|(_, names)| names.split_whitespace());
-    let options = names.map(|name| (name.trim_end_matches('='), name.ends_with('=')));
-    (!rows.is_empty()).then(|| options.collect())
+
+    let mut options = Vec::new();
+    for name in names {
+        if name == "LINK_SETTINGS" {
+            options.extend(LINK_SETTINGS.iter().map(|setting| (setting.name, true)));
+        } else {
+            options.push((name.trim_end_matches('='), name.ends_with('=')));
+        }
+    }
+    (!rows.is_empty()).then_some(options)
 }
 
 /// Part of an action after its verb.

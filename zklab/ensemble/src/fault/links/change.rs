@@ -1,4 +1,8 @@
 //! Partial update of a link's settings, as given to `link set`, and parsers for its values.
+//!
+//! Steps, descriptions, profiles and random faults take their settings from `LINK_SETTINGS`.
+
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +35,186 @@ pub struct LinkChange {
     pub queue_bytes: Option<u64>,
 }
 
+/// Table with one row for each field of [`LinkChange`], in the order of messages and descriptions.
+/// Random faults draw their values in this order, so reordering changes the plan of a seed.
+pub(crate) const LINK_SETTINGS: &[LinkSetting] = &[
+    LinkSetting {
+        name: "delay",
+        kind: SettingKind::Time(SettingField {
+            in_change: |change| &mut change.delay_us,
+            in_link: |link| &mut link.delay_us,
+        }),
+    },
+    LinkSetting {
+        name: "jitter",
+        kind: SettingKind::Time(SettingField {
+            in_change: |change| &mut change.jitter_us,
+            in_link: |link| &mut link.jitter_us,
+        }),
+    },
+    LinkSetting {
+        name: "loss",
+        kind: SettingKind::Probability(SettingField {
+            in_change: |change| &mut change.loss,
+            in_link: |link| &mut link.loss,
+        }),
+    },
+    LinkSetting {
+        name: "burst",
+        kind: SettingKind::BurstLength(SettingField {
+            in_change: |change| &mut change.burst,
+            in_link: |link| &mut link.burst,
+        }),
+    },
+    LinkSetting {
+        name: "dup",
+        kind: SettingKind::Probability(SettingField {
+            in_change: |change| &mut change.duplicate,
+            in_link: |link| &mut link.duplicate,
+        }),
+    },
+    LinkSetting {
+        name: "reorder",
+        kind: SettingKind::Probability(SettingField {
+            in_change: |change| &mut change.reorder,
+            in_link: |link| &mut link.reorder,
+        }),
+    },
+    LinkSetting {
+        name: "corrupt",
+        kind: SettingKind::Probability(SettingField {
+            in_change: |change| &mut change.corrupt,
+            in_link: |link| &mut link.corrupt,
+        }),
+    },
+    LinkSetting {
+        name: "rate",
+        kind: SettingKind::Rate(SettingField {
+            in_change: |change| &mut change.rate_bps,
+            in_link: |link| &mut link.rate_bps,
+        }),
+    },
+    LinkSetting {
+        name: "queue",
+        kind: SettingKind::Size(SettingField {
+            in_change: |change| &mut change.queue_bytes,
+            in_link: |link| &mut link.queue_bytes,
+        }),
+    },
+];
+
+/// Names of all link settings, in the order of [`LINK_SETTINGS`].
+pub(crate) static LINK_SETTING_NAMES: LazyLock<Vec<&str>> =
+    LazyLock::new(|| LINK_SETTINGS.iter().map(|setting| setting.name).collect());
+
+/// Row of [`LINK_SETTINGS`].
+pub(crate) struct LinkSetting {
+    /// Name in commands, steps, profiles and scenario files.
+    pub(crate) name: &'static str,
+    pub(crate) kind: SettingKind,
+}
+
+/// Kind of a link setting's value, which determines its syntax, with the field that stores it.
+pub(crate) enum SettingKind {
+    /// Duration in microseconds.
+    Time(SettingField<u64>),
+    /// Probability from 0 to 1.
+    Probability(SettingField<f64>),
+    /// Mean number of packets.
+    BurstLength(SettingField<f64>),
+    /// Bits per second.
+    Rate(SettingField<u64>),
+    /// Number of bytes.
+    Size(SettingField<u64>),
+}
+
+/// Accessors for the field of one setting in [`LinkChange`] and in [`LinkFaults`].
+pub(crate) struct SettingField<T> {
+    in_change: fn(&mut LinkChange) -> &mut Option<T>,
+    in_link: fn(&mut LinkFaults) -> &mut T,
+}
+
+impl<T: Copy> SettingField<T> {
+    /// Returns the setting's value, if the change sets it.
+    pub(crate) fn get(&self, change: &LinkChange) -> Option<T> {
+        // The accessor needs a mutable reference.
+        let mut copy = *change;
+        *(self.in_change)(&mut copy)
+    }
+
+    fn set(&self, change: &mut LinkChange, value: T) {
+        *(self.in_change)(change) = Some(value);
+    }
+
+    fn copy_if_set(&self, from: &LinkChange, to: &mut LinkChange) {
+        if let Some(value) = self.get(from) {
+            self.set(to, value);
+        }
+    }
+
+    fn apply(&self, change: &LinkChange, link: &mut LinkFaults) {
+        if let Some(value) = self.get(change) {
+            *(self.in_link)(link) = value;
+        }
+    }
+}
+
+impl SettingKind {
+    /// Parses a setting's value and stores it in `change`. Steps and profiles each have their own
+    /// `parse_time`, which returns microseconds.
+    pub(crate) fn parse_into(
+        &self,
+        change: &mut LinkChange,
+        text: &str,
+        parse_time: fn(&str) -> Result<u64, String>,
+    ) -> Result<(), String> {
+        match self {
+            Self::Time(field) => field.set(change, parse_time(text)?),
+            Self::Probability(field) => field.set(change, parse_probability(text)?),
+            Self::BurstLength(field) => field.set(change, parse_burst(text)?),
+            Self::Rate(field) => field.set(change, parse_rate(text)?),
+            Self::Size(field) => field.set(change, parse_size(text)?),
+        }
+        Ok(())
+    }
+
+    /// Formats a setting's value, if the change sets it. Probabilities are rounded.
+    pub(crate) fn format(&self, change: &LinkChange) -> Option<String> {
+        match self {
+            Self::Time(field) => field.get(change).map(format_duration),
+            Self::Probability(field) => field.get(change).map(percent),
+            Self::BurstLength(field) => field.get(change).map(|length| length.to_string()),
+            Self::Rate(field) => field.get(change).map(format_rate),
+            Self::Size(field) => field.get(change).map(|bytes| bytes.to_string()),
+        }
+    }
+
+    fn is_set(&self, change: &LinkChange) -> bool {
+        match self {
+            Self::Time(field) | Self::Rate(field) | Self::Size(field) => {
+                field.get(change).is_some()
+            }
+            Self::Probability(field) | Self::BurstLength(field) => field.get(change).is_some(),
+        }
+    }
+
+    fn copy_if_set(&self, from: &LinkChange, to: &mut LinkChange) {
+        match self {
+            Self::Time(field) | Self::Rate(field) | Self::Size(field) => {
+                field.copy_if_set(from, to)
+            }
+            Self::Probability(field) | Self::BurstLength(field) => field.copy_if_set(from, to),
+        }
+    }
+
+    fn apply(&self, change: &LinkChange, link: &mut LinkFaults) {
+        match self {
+            Self::Time(field) | Self::Rate(field) | Self::Size(field) => field.apply(change, link),
+            Self::Probability(field) | Self::BurstLength(field) => field.apply(change, link),
+        }
+    }
+}
+
 impl LinkChange {
     /// Returns true if no field is set.
     #[must_use]
@@ -41,75 +225,39 @@ impl LinkChange {
     /// Returns true if this change sets every field that `other` sets.
     #[must_use]
     pub fn sets_all_fields_of(&self, other: &Self) -> bool {
-        fn overrides<T>(new: Option<T>, old: Option<T>) -> bool {
-            new.is_some() || old.is_none()
-        }
-        overrides(self.delay_us, other.delay_us)
-            && overrides(self.jitter_us, other.jitter_us)
-            && overrides(self.loss, other.loss)
-            && overrides(self.burst, other.burst)
-            && overrides(self.duplicate, other.duplicate)
-            && overrides(self.reorder, other.reorder)
-            && overrides(self.corrupt, other.corrupt)
-            && overrides(self.rate_bps, other.rate_bps)
-            && overrides(self.queue_bytes, other.queue_bytes)
+        LINK_SETTINGS
+            .iter()
+            .filter(|setting| setting.kind.is_set(other))
+            .all(|setting| setting.kind.is_set(self))
     }
 
     /// Returns this change with its unset fields taken from `other`.
     #[must_use]
     pub fn with_defaults(&self, other: &Self) -> Self {
-        Self {
-            delay_us: self.delay_us.or(other.delay_us),
-            jitter_us: self.jitter_us.or(other.jitter_us),
-            loss: self.loss.or(other.loss),
-            burst: self.burst.or(other.burst),
-            duplicate: self.duplicate.or(other.duplicate),
-            reorder: self.reorder.or(other.reorder),
-            corrupt: self.corrupt.or(other.corrupt),
-            rate_bps: self.rate_bps.or(other.rate_bps),
-            queue_bytes: self.queue_bytes.or(other.queue_bytes),
+        let mut merged = *other;
+        for setting in LINK_SETTINGS {
+            setting.kind.copy_if_set(self, &mut merged);
         }
+        merged
     }
 
     /// Returns a short description, such as `delay 20ms, loss 1%`.
     #[must_use]
     pub fn brief(&self) -> String {
         let mut parts = Vec::new();
-        parts.extend(
-            self.delay_us
-                .map(|us| format!("delay {}", format_duration(us))),
-        );
-        parts.extend(
-            self.jitter_us
-                .map(|us| format!("jitter {}", format_duration(us))),
-        );
-        parts.extend(self.loss.map(|one| format!("loss {}", percent(one))));
-        parts.extend(self.burst.map(|length| format!("burst {length}")));
-        parts.extend(self.duplicate.map(|one| format!("dup {}", percent(one))));
-        parts.extend(self.reorder.map(|one| format!("reorder {}", percent(one))));
-        parts.extend(self.corrupt.map(|one| format!("corrupt {}", percent(one))));
-        parts.extend(
-            self.rate_bps
-                .map(|bps| format!("rate {}", format_rate(bps))),
-        );
-        parts.extend(self.queue_bytes.map(|bytes| format!("queue {bytes}")));
+        for setting in LINK_SETTINGS {
+            if let Some(value) = setting.kind.format(self) {
+                parts.push(format!("{} {value}", setting.name));
+            }
+        }
         parts.join(", ")
     }
 
     /// Applies the change to a link's settings.
     pub fn apply(&self, to: &mut LinkFaults) {
-        fn set_if_some<T: Copy>(field: &mut T, value: Option<T>) {
-            *field = value.unwrap_or(*field);
+        for setting in LINK_SETTINGS {
+            setting.kind.apply(self, to);
         }
-        set_if_some(&mut to.delay_us, self.delay_us);
-        set_if_some(&mut to.jitter_us, self.jitter_us);
-        set_if_some(&mut to.loss, self.loss);
-        set_if_some(&mut to.burst, self.burst);
-        set_if_some(&mut to.duplicate, self.duplicate);
-        set_if_some(&mut to.reorder, self.reorder);
-        set_if_some(&mut to.corrupt, self.corrupt);
-        set_if_some(&mut to.rate_bps, self.rate_bps);
-        set_if_some(&mut to.queue_bytes, self.queue_bytes);
     }
 }
 
@@ -209,6 +357,28 @@ fn parse_scaled(text: &str, units: &[(&str, f64)]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn table_has_one_row_for_each_field() {
+        let unset = serde_json::to_value(LinkChange::default()).unwrap();
+        let fields = unset.as_object().unwrap();
+        assert_eq!(LINK_SETTINGS.len(), fields.len());
+
+        for field in fields.keys() {
+            let mut json = unset.clone();
+            json[field] = serde_json::json!(7);
+            let change: LinkChange = serde_json::from_value(json).unwrap();
+            let rows = LINK_SETTINGS
+                .iter()
+                .filter(|setting| setting.kind.is_set(&change));
+            assert_eq!(rows.count(), 1, "{field}");
+
+            let mut link = LinkFaults::default();
+            change.apply(&mut link);
+            let applied = serde_json::to_value(link).unwrap();
+            assert_eq!(applied[field].as_f64(), Some(7.0), "{field}");
+        }
+    }
 
     #[test]
     fn change_keeps_unset_fields() {

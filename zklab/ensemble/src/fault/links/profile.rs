@@ -11,12 +11,14 @@
 //! pair = [{ sites = [1, 2], link = { rate = "10mbit", queue = "64k" } }]
 //! ```
 
-use std::fmt::Display;
+use std::collections::BTreeMap;
+use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{self, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use toml::Spanned;
 
-use super::change::{self, LinkChange};
+use super::change::{LINK_SETTING_NAMES, LINK_SETTINGS, LinkChange};
 use crate::clock::duration;
 use crate::error::{LabError, closest_match};
 use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
@@ -31,11 +33,8 @@ const BUILT_IN: [(&str, &str); 3] = [
     ("lossy", include_str!("profiles/lossy.toml")),
 ];
 
-/// All keys of a profile, at any level, for typo suggestions.
-const KEYS: [&str; 14] = [
-    "sites", "within", "between", "pair", "link", "delay", "jitter", "loss", "burst", "dup",
-    "reorder", "corrupt", "rate", "queue",
-];
+/// Keys of a profile other than the link settings, at any level, for typo suggestions.
+const KEYS: [&str; 5] = ["sites", "within", "between", "pair", "link"];
 
 /// Base settings for all links of a lab, organized by site.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,56 +67,82 @@ struct RawSitePair {
     link: RawLink,
 }
 
-type RawValue = Option<Spanned<String>>;
+/// Unparsed settings of a link by name, with their source positions.
+#[derive(Default)]
+struct RawLink(BTreeMap<&'static str, Spanned<String>>);
 
-/// Unparsed settings of a link, with their source positions.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct RawLink {
-    delay: RawValue,
-    jitter: RawValue,
-    loss: RawValue,
-    burst: RawValue,
-    dup: RawValue,
-    reorder: RawValue,
-    corrupt: RawValue,
-    rate: RawValue,
-    queue: RawValue,
+/// Name of a link setting. It is validated during deserialization, so an error has the key's line.
+struct SettingName(&'static str);
+
+impl<'de> Deserialize<'de> for SettingName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let key = String::deserialize(deserializer)?;
+        match LINK_SETTINGS.iter().find(|setting| setting.name == key) {
+            Some(setting) => Ok(Self(setting.name)),
+            None => Err(de::Error::unknown_field(
+                &key,
+                LINK_SETTING_NAMES.as_slice(),
+            )),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for RawLink {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_struct("RawLink", LINK_SETTING_NAMES.as_slice(), RawLinkVisitor)
+    }
+}
+
+/// Visitor that reads a [`RawLink`] as serde reads a struct with one optional field per setting:
+/// from a table, or from an array of the values in order.
+struct RawLinkVisitor;
+
+impl<'de> Visitor<'de> for RawLinkVisitor {
+    type Value = RawLink;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("struct RawLink")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut table: A) -> Result<RawLink, A::Error> {
+        let mut values = BTreeMap::new();
+        while let Some(SettingName(name)) = table.next_key::<SettingName>()? {
+            values.insert(name, table.next_value::<Spanned<String>>()?);
+        }
+        Ok(RawLink(values))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<RawLink, A::Error> {
+        let mut values = BTreeMap::new();
+        for setting in LINK_SETTINGS {
+            if let Some(value) = array.next_element::<Spanned<String>>()? {
+                values.insert(setting.name, value);
+            }
+        }
+        Ok(RawLink(values))
+    }
 }
 
 /// Parse error: byte offset and message.
 type ParseError = (usize, String);
 
-fn parse_value<T, E: Display>(
-    raw: &RawValue,
-    parser: impl Fn(&str) -> Result<T, E>,
-) -> Result<Option<T>, ParseError> {
-    let Some(word) = raw else {
-        return Ok(None);
-    };
-    match parser(word.get_ref()) {
-        Ok(value) => Ok(Some(value)),
-        Err(error) => Err((word.span().start, error.to_string())),
+impl RawLink {
+    fn parse(&self) -> Result<LinkChange, ParseError> {
+        let mut change = LinkChange::default();
+        for setting in LINK_SETTINGS {
+            if let Some(value) = self.0.get(setting.name) {
+                setting
+                    .kind
+                    .parse_into(&mut change, value.get_ref(), parse_time_us)
+                    .map_err(|cause| (value.span().start, cause))?;
+            }
+        }
+        Ok(change)
     }
 }
 
-impl RawLink {
-    fn parse(&self) -> Result<LinkChange, ParseError> {
-        let us = |text: &str| {
-            duration(text).map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
-        };
-        Ok(LinkChange {
-            delay_us: parse_value(&self.delay, us)?,
-            jitter_us: parse_value(&self.jitter, us)?,
-            loss: parse_value(&self.loss, change::parse_probability)?,
-            burst: parse_value(&self.burst, change::parse_burst)?,
-            duplicate: parse_value(&self.dup, change::parse_probability)?,
-            reorder: parse_value(&self.reorder, change::parse_probability)?,
-            corrupt: parse_value(&self.corrupt, change::parse_probability)?,
-            rate_bps: parse_value(&self.rate, change::parse_rate)?,
-            queue_bytes: parse_value(&self.queue, change::parse_size)?,
-        })
-    }
+fn parse_time_us(text: &str) -> Result<u64, String> {
+    duration(text).map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
 impl LinkProfile {
@@ -219,7 +244,8 @@ fn with_suggestion(message: &str) -> String {
     let unknown = message
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split('`').next());
-    match unknown.and_then(|word| closest_match(word, KEYS)) {
+    let keys = KEYS.iter().chain(LINK_SETTING_NAMES.iter()).copied();
+    match unknown.and_then(|word| closest_match(word, keys)) {
         Some(near) => format!("{message}; did you mean {near}?"),
         None => message.to_owned(),
     }
@@ -254,6 +280,14 @@ mod tests {
         assert_eq!(wan.link(0, 3).delay_us, 250, "n4 is in the region of n1");
         assert_eq!(wan.link(2, 1).delay_us, 40_000);
         assert_eq!(wan.link(1, 2).rate_bps, 200_000_000);
+    }
+
+    #[test]
+    fn unknown_setting_is_reported_on_its_line() {
+        let error = parse_error("[within]\n\njiter = \"1ms\"");
+        let start = "p.toml:3: unknown field `jiter`, expected one of `delay`, `jitter`";
+        assert!(error.starts_with(start), "{error}");
+        assert!(error.ends_with("did you mean jitter?"), "{error}");
     }
 
     #[test]

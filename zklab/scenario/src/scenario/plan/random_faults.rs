@@ -4,6 +4,7 @@ use zkd_proto::prng::Prng;
 
 use super::{Plan, PlannedStep};
 use crate::ensemble::select::expand_numbers;
+use crate::fault::amount::Unit;
 use crate::fault::registry::{self, StepOptions};
 use crate::scenario::spec::action::action_with_target;
 use crate::scenario::spec::{RandomFaultSpec, Scenario};
@@ -128,8 +129,8 @@ fn two_nodes(count: u8, prng: &mut Prng) -> (u64, u64) {
 fn draw_link_action(model: &RandomFaultSpec, target: &str, prng: &mut Prng) -> String {
     let mut text = format!("link {target}");
     for (key, unit, choice) in &model.settings {
-        let amount = match key.as_str() {
-            "delay" | "jitter" => choice.draw_time(prng),
+        let amount = match unit {
+            Unit::Time => choice.draw_time(prng),
             // Round probabilities down to 0.01 %.
             _ => choice.draw(prng) / 100 * 100,
         };

@@ -4,15 +4,12 @@ use super::reader::{Section, Value};
 use super::{RandomFaultSpec, action, bounded_choice, error_at};
 use crate::error::LabError;
 use crate::fault::amount::{AmountDistribution, Unit};
+use crate::fault::network::random_link_settings;
 use crate::fault::registry as words;
 use crate::fault::registry::{StepOptions, random_kinds};
 
 /// Maximum expected number of random faults in one plan, which is held in memory.
 const EXPECTED_RANDOM_FAULTS_MAX: u64 = 1_000_000;
-const FAULT_KEYS: [&str; 14] = [
-    "kind", "do", "style", "on", "weight", "hold", "max_down", "delay", "jitter", "loss", "dup",
-    "reorder", "corrupt", "as",
-];
 
 /// Parses all `[[fault]]` tables.
 pub(super) fn parse_faults(
@@ -35,7 +32,13 @@ pub(super) fn parse_faults(
 }
 
 fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabError> {
-    let section = item.section("a fault", &FAULT_KEYS)?;
+    let link_settings = random_link_settings();
+    let link_keys = Vec::from_iter(link_settings.iter().map(|(key, _)| *key));
+    let mut keys = vec!["kind", "do", "style", "on", "weight", "hold", "max_down"];
+    keys.extend_from_slice(&link_keys);
+    keys.push("as");
+
+    let section = item.section("a fault", &keys)?;
     let kind = section.require("kind")?.one_of(&random_kinds())?;
 
     let check_key = |key: &'static str, is_allowed: bool| match section.get(key) {
@@ -48,26 +51,21 @@ fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabE
     check_key("style", kind == "partition")?;
     check_key("max_down", kind == "process")?;
     check_key("as", kind == "process")?;
-    for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
+    for &key in &link_keys {
         check_key(key, kind == "link")?;
     }
 
     let mut settings = Vec::new();
-    for key in ["delay", "jitter", "loss", "dup", "reorder", "corrupt"] {
-        let unit = if matches!(key, "delay" | "jitter") {
-            Unit::Time
-        } else {
-            Unit::Chance
-        };
+    for (key, unit) in link_settings {
         if let Some(value) = section.get(key) {
             settings.push((key.to_owned(), unit, value.choice(unit)?));
         }
     }
     if kind == "link" && settings.is_empty() {
-        return Err(section.error(
-            "a link fault needs at least one of delay, jitter, loss, dup, reorder and \
-                corrupt",
-        ));
+        let (last, others) = link_keys.split_last().expect("link settings exist");
+        let others = others.join(", ");
+        let cause = format!("a link fault needs at least one of {others} and {last}");
+        return Err(section.error(cause));
     }
 
     let model = RandomFaultSpec {

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 use super::condition::AWAITABLE_EVENTS;
 use super::expect::check_keys;
 use super::{KEYS, LOAD_KEYS, STEP_KEYS};
+use crate::fault::amount::Unit;
+use crate::fault::network::random_link_settings;
 use crate::fault::registry::random_kinds;
 use crate::load::ClientKind;
 
@@ -46,8 +48,14 @@ pub fn schema() -> Value {
     let mut fault = table(json!({
         "kind": { "enum": random_kinds() }, "do": words, "style": words, "as": words, "on": words,
         "weight": { "type": "integer" }, "hold": time, "max_down": { "enum": ["minority", "all"] },
-        "delay": time, "jitter": time, "loss": chance, "dup": chance, "reorder": chance, "corrupt": chance,
     }));
+    for (key, unit) in random_link_settings() {
+        fault["properties"][key] = match unit {
+            Unit::Count => count.clone(),
+            Unit::Time => time.clone(),
+            Unit::Chance => chance.clone(),
+        };
+    }
     fault["required"] = json!(["kind"]);
 
     let expect = json!({
