@@ -50,8 +50,13 @@ impl ChangeKind {
 
 impl<'a> Change<'a> {
     pub(super) fn delete(path: &'a str) -> Self {
+        Self::new(ChangeKind::Delete, path)
+    }
+
+    /// Returns a change without data, ACL or versions.
+    fn new(kind: ChangeKind, path: &'a str) -> Self {
         Self {
-            kind: ChangeKind::Delete,
+            kind,
             path,
             data: None,
             acl: &[],
@@ -63,41 +68,48 @@ impl<'a> Change<'a> {
 
     /// Returns the change of a transaction that is neither a multi nor a closeSession.
     fn of_single(txn: &'a Txn) -> Option<Self> {
-        use ChangeKind::{Create, SetAcl, SetData};
-        use EphemeralKind::{Container, Ephemeral, Persistent, Ttl};
-        let (kind, path, data, acl, version, znode_kind) = match txn {
-            Txn::Create(t) if t.ephemeral => {
-                let ephemeral = Ephemeral(SessionId::NONE);
-                (Create, &t.path, &t.data, &t.acl, None, ephemeral)
-            }
-            Txn::Create(t) => (Create, &t.path, &t.data, &t.acl, None, Persistent),
-            Txn::CreateTtl(t) => (Create, &t.path, &t.data, &t.acl, None, Ttl(t.ttl)),
-            Txn::CreateContainer(t) => (Create, &t.path, &t.data, &t.acl, None, Container),
-            Txn::SetData(t) => {
-                let version = Some(t.version);
-                (SetData, &t.path, &t.data, &None, version, Persistent)
-            }
-            Txn::SetAcl(t) => (SetAcl, &t.path, &None, &t.acl, Some(t.version), Persistent),
-            Txn::Delete(t) => return Some(Self::delete(&t.path)),
+        let mut change = match txn {
+            Txn::Create(create) => Self {
+                data: create.data.as_deref(),
+                acl: create.acl.as_deref().unwrap_or_default(),
+                parent_cversion: Some(create.parent_cversion),
+                znode_kind: if create.ephemeral {
+                    EphemeralKind::Ephemeral(SessionId::NONE)
+                } else {
+                    EphemeralKind::Persistent
+                },
+                ..Self::new(ChangeKind::Create, &create.path)
+            },
+            Txn::CreateTtl(create) => Self {
+                data: create.data.as_deref(),
+                acl: create.acl.as_deref().unwrap_or_default(),
+                parent_cversion: Some(create.parent_cversion),
+                znode_kind: EphemeralKind::Ttl(create.ttl),
+                ..Self::new(ChangeKind::Create, &create.path)
+            },
+            Txn::CreateContainer(create) => Self {
+                data: create.data.as_deref(),
+                acl: create.acl.as_deref().unwrap_or_default(),
+                parent_cversion: Some(create.parent_cversion),
+                znode_kind: EphemeralKind::Container,
+                ..Self::new(ChangeKind::Create, &create.path)
+            },
+            Txn::SetData(set) => Self {
+                data: set.data.as_deref(),
+                version: Some(set.version),
+                ..Self::new(ChangeKind::SetData, &set.path)
+            },
+            Txn::SetAcl(set) => Self {
+                acl: set.acl.as_deref().unwrap_or_default(),
+                version: Some(set.version),
+                ..Self::new(ChangeKind::SetAcl, &set.path)
+            },
+            Txn::Delete(delete) => Self::delete(&delete.path),
             _ => return None,
         };
 
-        let parent_cversion = match txn {
-            Txn::Create(t) => Some(t.parent_cversion),
-            Txn::CreateTtl(t) => Some(t.parent_cversion),
-            Txn::CreateContainer(t) => Some(t.parent_cversion),
-            _ => None,
-        };
-
-        Some(Self {
-            kind,
-            path,
-            data: data.as_deref(),
-            acl: acl.as_deref().unwrap_or_default(),
-            version,
-            parent_cversion: parent_cversion.filter(|cversion| *cversion != -1),
-            znode_kind,
-        })
+        change.parent_cversion = change.parent_cversion.filter(|cversion| *cversion != -1);
+        Some(change)
     }
 }
 

@@ -99,7 +99,8 @@ impl DataOwner {
             );
             if let Some(dir) = closed_dir {
                 error.problems += &format!(
-                    "\nthat user cannot enter {}; change to the data directory, and use relative paths",
+                    "\nthat user cannot enter {}; change to the data directory, and use relative \
+                     paths",
                     dir.display()
                 );
             }

@@ -49,7 +49,13 @@ pub(super) fn acl_text(acl: &[Acl]) -> String {
 /// Converts an ACL to a JSON array with one object per entry.
 pub(super) fn acl_json(acl: &[Acl]) -> Value {
     acl.iter()
-        .map(|entry| json!({"scheme": entry.id.scheme, "id": entry.id.id, "perms": perm_letters(entry.perms)}))
+        .map(|entry| {
+            json!({
+                "scheme": entry.id.scheme,
+                "id": entry.id.id,
+                "perms": perm_letters(entry.perms),
+            })
+        })
         .collect()
 }
 

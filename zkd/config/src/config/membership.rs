@@ -92,9 +92,9 @@ impl ServerSpec {
         };
         let (client, secure_client) = (client()?, client()?);
         if parts.any(|text| !text.trim().is_empty()) {
-            return Err(
-                "more than two ';': expected at most two client parts, [host:]port, the second for TLS".into(),
-            );
+            let what = "more than two ';': expected at most two client parts, [host:]port, the \
+                        second for TLS";
+            return Err(what.into());
         }
 
         let mut addresses = Vec::new();

@@ -171,13 +171,20 @@ impl PurgeHandle {
     }
 }
 
+/// Handles that a [`BackgroundWork`] needs to run without the storage thread.
+#[derive(Clone)]
+struct BackgroundContext {
+    disk: RealDisk,
+    driver: DriverSender,
+    old_files: Arc<Mutex<()>>,
+}
+
 /// Handle of the storage thread.
 pub(super) struct StorageThread {
     pub(super) queue: JobQueue,
     thread: std::thread::JoinHandle<()>,
     catch_up: Arc<Mutex<CatchUpReader>>,
-    /// What a [`BackgroundWork`] needs to run without the storage thread.
-    background: (RealDisk, DriverSender, Arc<Mutex<()>>),
+    background: BackgroundContext,
     durable_zxid: Arc<AtomicI64>,
 }
 
@@ -199,7 +206,11 @@ impl StorageThread {
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
         let host = &worker.host;
         let disk = worker.batch_executor.storage().disk().clone();
-        let background = (disk, host.driver.clone(), Arc::clone(&host.old_files_lock));
+        let background = BackgroundContext {
+            disk,
+            driver: host.driver.clone(),
+            old_files: Arc::clone(&host.old_files_lock),
+        };
         let durable_zxid = Arc::clone(&host.durable_zxid);
 
         let (queue, thread) = JobQueue::spawn(worker)?;
@@ -226,14 +237,21 @@ impl StorageThread {
                 .lock()
                 .read(disk, (after, end.unwrap_or(until)), bytes_max);
             let txns = txns.unwrap_or_else(|error| {
-                log::warn!(%error, "failed to read a DIFF from the transaction log; sending a SNAP instead");
+                log::warn!(
+                    %error,
+                    "failed to read a DIFF from the transaction log; sending a SNAP instead"
+                );
                 None
             });
             driver.send_input(Input::TxnsRead(link, txns));
         };
 
         if end.is_some() {
-            let (disk, driver, old_files) = self.background.clone();
+            let BackgroundContext {
+                disk,
+                driver,
+                old_files,
+            } = self.background.clone();
             let read = read.clone();
             let thread = std::thread::Builder::new().name("history".to_owned());
             let spawned = thread.spawn(move || read(&disk, &driver, &old_files));

@@ -212,8 +212,8 @@ fn serving_response(
     match command {
         Command::Configuration => configuration(config),
         Command::Connections => json!({
-            "connections": connections(status, false, false),
-            "secure_connections": connections(status, true, false),
+            "connections": connections(status, ClientPort::Plaintext, Detail::Full),
+            "secure_connections": connections(status, ClientPort::Tls, Detail::Full),
         }),
         Command::Dirs => json!({
             "datadir_size": status.data_dir_bytes,
@@ -223,7 +223,11 @@ fn serving_response(
         Command::Hash => {
             let digests = status.digests.iter();
             let digests = digests.map(|(zxid, digest)| {
-                json!({"zxid": zxid.0, "digest": digest, "digest_version": crate::tree::digest::VERSION})
+                json!({
+                    "zxid": zxid.0,
+                    "digest": digest,
+                    "digest_version": crate::tree::digest::VERSION,
+                })
             });
             json!({"digests": digests.collect::<Vec<_>>()})
         }
@@ -240,8 +244,8 @@ fn serving_response(
         Command::ServerStats => stats(serving, status, metrics),
         Command::Stats => {
             let mut body = stats(serving, status, metrics);
-            body["connections"] = connections(status, false, true);
-            body["secure_connections"] = connections(status, true, true);
+            body["connections"] = connections(status, ClientPort::Plaintext, Detail::Brief);
+            body["secure_connections"] = connections(status, ClientPort::Tls, Detail::Brief);
             body
         }
         Command::VotingView => voting_view(config),
@@ -295,9 +299,21 @@ fn format_client_address(connection: &ConnectionStatus) -> String {
         .to_owned()
 }
 
-/// Lists the connections of the TLS client port if `is_secure`, and otherwise those of the
-/// plaintext port.
-fn connections(status: &Status, is_secure: bool, is_brief: bool) -> Value {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClientPort {
+    Plaintext,
+    Tls,
+}
+
+/// Level of detail of a listed connection. Only `Full` includes the session's fields.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Brief,
+    Full,
+}
+
+/// Lists the connections of one client port.
+fn connections(status: &Status, port: ClientPort, detail: Detail) -> Value {
     let connection = |connection: &ConnectionStatus| {
         let mut entry = json!({
             "remote_socket_address": format_client_address(connection),
@@ -306,11 +322,15 @@ fn connections(status: &Status, is_secure: bool, is_brief: bool) -> Value {
             "packets_received": connection.received,
             "packets_sent": connection.sent,
         });
-        if !is_brief && let Value::Object(fields) = &mut entry {
+        if detail == Detail::Full
+            && let Value::Object(fields) = &mut entry
+        {
             fields.extend(session_fields(connection.session.as_ref()));
         }
         entry
     };
+
+    let is_secure = port == ClientPort::Tls;
     let matching = status.connections.iter();
     let matching = matching.filter(|other| status.secure.contains(&other.peer) == is_secure);
     matching.map(connection).collect()

@@ -4,6 +4,28 @@ use super::profile::RunProfile;
 use crate::ids::ServerId;
 use crate::prng::Prng;
 
+/// Directions of the traffic between a group of servers and the others, as seen from the group.
+#[derive(Clone, Copy)]
+pub(super) struct Directions {
+    pub(super) outwards: bool,
+    pub(super) inwards: bool,
+}
+
+impl Directions {
+    pub(super) const BOTH: Self = Self {
+        outwards: true,
+        inwards: true,
+    };
+    pub(super) const OUTWARDS: Self = Self {
+        outwards: true,
+        inwards: false,
+    };
+    const INWARDS: Self = Self {
+        outwards: false,
+        inwards: true,
+    };
+}
+
 /// Fault that the simulator can inject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -109,7 +131,7 @@ pub(super) fn draw(
         Some(leader) if prng.one_in(2) => leader,
         _ => any,
     };
-    let partition = |group, outwards, inwards| Fault::Partition {
+    let partition = |group, Directions { outwards, inwards }| Fault::Partition {
         group,
         outwards,
         inwards,
@@ -146,11 +168,11 @@ pub(super) fn draw(
         7 => Fault::PowerCut(servers.to_vec()),
         8 => Fault::Blackouts(prng.between(2, 4)),
         9 | 10 => Fault::Pause(target),
-        11 | 12 => partition(vec![target], true, true),
-        13 => partition(vec![target], true, false),
-        14 => partition(vec![target], false, true),
-        15 => partition(random_subset(prng, servers), true, true),
-        16 if !observers.is_empty() => partition(observers.to_vec(), true, true),
+        11 | 12 => partition(vec![target], Directions::BOTH),
+        13 => partition(vec![target], Directions::OUTWARDS),
+        14 => partition(vec![target], Directions::INWARDS),
+        15 => partition(random_subset(prng, servers), Directions::BOTH),
+        16 if !observers.is_empty() => partition(observers.to_vec(), Directions::BOTH),
         16 => Fault::Split(random_groups(prng, servers)),
         17 => Fault::FailSync(target),
         18 => Fault::FillDisk(target),

@@ -215,12 +215,15 @@ impl World {
         let runs = |id: ServerId| {
             let server = self.servers.iter().find(|server| server.id == id);
             server.is_some_and(|server| {
+                // A server that has not seen the latest reconfiguration commit needs quorums of
+                // both member lists.
+                let config_version = server.views.as_ref().map_or(0, |kept| kept.view.version());
+                let has_newest_config = config_version == self.liveness.newest_config_version;
+
                 server.process.is_some()
                     && !server.paused
                     && !server.lost_its_data
-                    // A server that has not seen the latest reconfiguration commit needs quorums of
-                    // both member lists.
-                    && server.views.as_ref().map_or(0, |kept| kept.view.version()) == self.liveness.newest_config_version
+                    && has_newest_config
                     && server.slow_until_us <= self.now_us
                     && self.degradation_of(id).is_none()
             })

@@ -1,5 +1,6 @@
 //! Draws random reconfigurations, and injects faults while they are in progress.
 
+use super::faults::Directions;
 use super::profile::server_line;
 use super::world::{Event, World};
 use crate::ids::ServerId;
@@ -66,7 +67,7 @@ impl World {
             let mut side: Vec<_> = staying.collect();
             side.extend(Some(id).filter(|_| self.prng.one_in(2)));
             self.trace(format_args!("{side:?} are cut off"));
-            self.partition(&side, true, true);
+            self.partition(&side, Directions::BOTH);
         }
     }
 }

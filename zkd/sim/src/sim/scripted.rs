@@ -2,6 +2,7 @@
 //! the servers' events form a readable transcript.
 
 use super::driver_bugs::Mutation;
+use super::faults::Directions;
 use super::network::Network;
 use super::profile::RunProfile;
 use super::world::{Plan, START_US, World};
@@ -54,7 +55,7 @@ impl ScriptedEnsemble {
     pub fn block_outgoing_traffic(&mut self, id: i64) {
         self.world
             .trace(format_args!("all packets from n{id} are dropped"));
-        self.world.partition(&[ServerId(id)], true, false);
+        self.world.partition(&[ServerId(id)], Directions::OUTWARDS);
     }
 
     /// Heals all partitions.

@@ -12,7 +12,7 @@ use super::client_port::ClientInput;
 use super::coverage::Coverage;
 use super::driver_bugs::Mutation;
 use super::election_port::{ConnectAttempt, ElectionPorts};
-use super::faults::{self, Degradation, Fault};
+use super::faults::{self, Degradation, Directions, Fault};
 use super::liveness::Liveness;
 use super::network::{LinkEnd, Network};
 use super::operator::{Operator, Settings};
@@ -448,7 +448,8 @@ impl World {
             self.checks.on_client_violation(super::Violation {
                 rule: "Convergence",
                 evidence: format!(
-                    "the servers have not converged {CONVERGENCE_TIMEOUT_MS} ms after healing: {states:?}"
+                    "the servers have not converged {CONVERGENCE_TIMEOUT_MS} ms after healing: \
+                     {states:?}"
                 ),
             });
             return;
@@ -593,14 +594,14 @@ impl World {
             Fault::SleepCutOff(id) => {
                 let pause_us = self.prng.between(100_000, 6_000_000);
                 self.pause(id, pause_us);
-                self.partition(&[id], true, true);
+                self.partition(&[id], Directions::BOTH);
             }
             Fault::Usurp(id) => {
                 if self.prng.one_in(3) {
                     let pause_us = self.prng.between(100_000, 3_000_000);
                     self.pause(id, pause_us);
                 }
-                self.partition(&[id], true, true);
+                self.partition(&[id], Directions::BOTH);
                 self.disconnect_silently(id);
             }
             Fault::SetClock(id, ahead_ms) => self.server(id).clock_ahead_ms = ahead_ms,
@@ -612,10 +613,10 @@ impl World {
                 group,
                 outwards,
                 inwards,
-            } => self.partition(&group, outwards, inwards),
+            } => self.partition(&group, Directions { outwards, inwards }),
             Fault::Split(parts) => parts
                 .iter()
-                .for_each(|part| self.partition(part, true, true)),
+                .for_each(|part| self.partition(part, Directions::BOTH)),
             Fault::Blackouts(times) => self.cut_all_power_repeatedly(times),
             Fault::FailSync(id) => {
                 let n = self.prng.below(20);
@@ -692,7 +693,7 @@ impl World {
         }
     }
 
-    pub(super) fn partition(&mut self, group: &[ServerId], outwards: bool, inwards: bool) {
+    pub(super) fn partition(&mut self, group: &[ServerId], blocked: Directions) {
         let others: Vec<_> = self
             .servers
             .iter()
@@ -701,10 +702,10 @@ impl World {
             .collect();
         for &inside in group {
             for &outside in &others {
-                if outwards {
+                if blocked.outwards {
                     self.network.block(inside, outside);
                 }
-                if inwards {
+                if blocked.inwards {
                     self.network.block(outside, inside);
                 }
             }

@@ -154,7 +154,7 @@ fn list_changes(args: &HistoryArgs) -> Result<ExitStatus, CommandError> {
     let mut listing = Listing {
         args,
         timeline: &timeline,
-        printer: Printer::new(znode_text::buffered_stdout(), args.json, args.data),
+        printer: Printer::new(znode_text::buffered_stdout(), args),
         involved: HashMap::new(),
         deletes: DeleteTracker::new(args.root()),
         previous: None,

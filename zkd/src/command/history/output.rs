@@ -15,6 +15,7 @@ use super::super::changes::{Change, ChangeKind};
 use super::super::format;
 use super::super::timeline::{Stamp, UtcTime};
 use super::super::znode_text::{self, DataPreview, JsonAcl, JsonData};
+use super::HistoryArgs;
 
 /// What precedes a range of logged transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,11 +149,11 @@ pub(super) struct Printer<W> {
 }
 
 impl<W: Write> Printer<W> {
-    pub(super) fn new(out: W, as_json: bool, shows_all_data: bool) -> Self {
+    pub(super) fn new(out: W, args: &HistoryArgs) -> Self {
         Self {
             out,
-            as_json,
-            shows_all_data,
+            as_json: args.json,
+            shows_all_data: args.data,
             has_heading: false,
             open_acl: Acl::open(),
         }

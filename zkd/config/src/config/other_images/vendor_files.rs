@@ -50,7 +50,10 @@ pub(super) fn read_settings(
         script_settings(text)
     } else {
         template_settings(text, variables).ok_or_else(|| {
-            let what = format!("failed to determine whether a protection is requested here; {NOT_APPLIED_MESSAGE}, and remove it");
+            let what = format!(
+                "failed to determine whether a protection is requested here; \
+                 {NOT_APPLIED_MESSAGE}, and remove it"
+            );
             ConfigError::without_line_number(path, what)
         })?
     };

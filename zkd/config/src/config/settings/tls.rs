@@ -527,6 +527,14 @@ pub(in crate::config) struct TlsFinding {
     pub(in crate::config) message: String,
 }
 
+/// The settings under `ssl.` or `ssl.quorum.`, and the stores that the enabled ports require.
+struct StoreRequirements<'a> {
+    settings: &'a TlsSettings,
+    keys: &'a TlsConfigKeyNames,
+    needs_key_store: bool,
+    needs_trust_store: bool,
+}
+
 /// Validates the combination of TLS settings.
 pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
     let tls = &config.tls;
@@ -551,21 +559,23 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
         .filter(|_| config.admin.enabled);
     let admin_needs_trust = admin.as_ref().is_some_and(TlsSettings::needs_trust);
     let has_separate_trust = tls.clients.server_trust_store.location.is_some();
-    for (side, has_keys, has_trust, keys) in [
-        (
-            &tls.clients,
-            for_clients,
-            for_clients && tls.clients.needs_trust() && !has_separate_trust,
-            &CLIENT_KEY_NAMES,
-        ),
-        (
-            &tls.servers,
-            for_servers || admin.is_some(),
-            for_servers || admin_needs_trust,
-            &SERVER_KEY_NAMES,
-        ),
-    ] {
-        if has_keys && side.key_store.location.is_none() {
+    let clients = StoreRequirements {
+        settings: &tls.clients,
+        keys: &CLIENT_KEY_NAMES,
+        needs_key_store: for_clients,
+        needs_trust_store: for_clients && tls.clients.needs_trust() && !has_separate_trust,
+    };
+    let servers = StoreRequirements {
+        settings: &tls.servers,
+        keys: &SERVER_KEY_NAMES,
+        needs_key_store: for_servers || admin.is_some(),
+        needs_trust_store: for_servers || admin_needs_trust,
+    };
+
+    for requirements in [clients, servers] {
+        let side = requirements.settings;
+        let keys = requirements.keys;
+        if requirements.needs_key_store && side.key_store.location.is_none() {
             let what = "missing: expected the file with this server's certificate and key";
             let what = if for_servers || side.is_for_clients() {
                 what.to_owned()
@@ -578,7 +588,7 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
             report(true, keys.key_store, what);
         }
 
-        if has_trust && side.trust_store.location.is_none() {
+        if requirements.needs_trust_store && side.trust_store.location.is_none() {
             let what = "missing: expected the file with the trusted CA certificates";
             let alternative = if side.is_for_clients() {
                 ", or ssl.clientAuth=none"
@@ -592,7 +602,7 @@ pub(in crate::config) fn validate(config: &Config) -> Vec<TlsFinding> {
             report(true, keys.trust_store, format!("{what}{alternative}"));
         }
 
-        if has_keys && side.context_supplier.is_some() {
+        if requirements.needs_key_store && side.context_supplier.is_some() {
             let what = "zkd cannot load Java classes; remove this key and configure a key store \
                         and a trust store";
             report(true, keys.context_supplier, what.to_owned());

@@ -102,21 +102,31 @@ impl StoppedData {
         };
 
         let (newest, count) = salvage::find_txns_after(&self.source, last)?;
-        let lost = match self.reason {
-            _ if !is_kept && self.config.is_distributed() => "all data of this server. It will vote as an empty server, so first make sure that the \
-                 servers with the wanted data are running".to_owned(),
-            _ if !is_kept => "all data of this server".to_owned(),
-            _ if self.data.may_lack_earlier_txns && !self.data.findings.is_empty() => format!(
-                "possibly writes of any age, because this tree may differ from the one that was served \
-                 at {last}. If another server's data is ok, run `zkd data discard` here instead"
+        let lost: &str = match self.reason {
+            _ if !is_kept && self.config.is_distributed() => {
+                "all data of this server. It will vote as an empty server, so first make sure \
+                 that the servers with the wanted data are running"
+            }
+            _ if !is_kept => "all data of this server",
+            _ if self.data.may_lack_earlier_txns && !self.data.findings.is_empty() => &format!(
+                "possibly writes of any age, because this tree may differ from the one that was \
+                 served at {last}. If another server's data is ok, run `zkd data discard` here \
+                 instead"
             ),
-            _ if newest > last => format!("the transactions after {last}, up to at least {newest}; {count} of them are still in the logs"),
-            DataReason::MixedIds => "no data. Without --new-ensemble, this server takes the id of the ensemble \
-                 that wrote the snapshots, and can no longer be told apart from its servers".to_owned(),
-            DataReason::Intact | DataReason::OtherEnsemble => "nothing".to_owned(),
-            DataReason::OtherHistory => "the different writes of the other servers, if this server is elected; run `zkd data \
-                 discard` on them".to_owned(),
-            _ => "any write that these files lack, unless a server that has it is elected".to_owned(),
+            _ if newest > last => &format!(
+                "the transactions after {last}, up to at least {newest}; {count} of them are \
+                 still in the logs"
+            ),
+            DataReason::MixedIds => {
+                "no data. Without --new-ensemble, this server takes the id of the ensemble \
+                 that wrote the snapshots, and can no longer be told apart from its servers"
+            }
+            DataReason::Intact | DataReason::OtherEnsemble => "nothing",
+            DataReason::OtherHistory => {
+                "the different writes of the other servers, if this server is elected; run \
+                 `zkd data discard` on them"
+            }
+            _ => "any write that these files lack, unless a server that has it is elected",
         };
 
         Ok(format!(

@@ -87,13 +87,13 @@ impl TlsClient {
         if self.verifies_hostname {
             let leaf = session.peer_certificates().and_then(<[_]>::first);
             let leaf = leaf.map_or(&[][..], |leaf| leaf);
-            HostnameRules::Jdk.verify_server(leaf, host, address).map_err(|reason| {
+            if let Err(reason) = HostnameRules::Jdk.verify_server(leaf, host, address) {
                 let message = format!(
                     "{reason}; connect by a name that it has, or set {}hostnameVerification=false",
                     self.prefix
                 );
-                io::Error::new(ErrorKind::PermissionDenied, message)
-            })?;
+                return Err(io::Error::new(ErrorKind::PermissionDenied, message));
+            }
         }
 
         Ok(SecureStream {

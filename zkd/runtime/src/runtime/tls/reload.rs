@@ -83,7 +83,7 @@ pub(in crate::runtime) struct Reloadable<T> {
 struct LoadedState<T> {
     current: Arc<T>,
     /// The metadata of the files at the last check.
-    stamps: Vec<FileStamp>,
+    stamps: Vec<Option<FileStamp>>,
     /// The error of the last reload, until one succeeds.
     failure: Option<String>,
     /// The warnings that were logged last, and when.
@@ -93,12 +93,23 @@ struct LoadedState<T> {
 /// Inode, size and status change time of a file. They change when the file is written, replaced or
 /// given other permissions, or when a symlink to it is redirected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct FileStamp(Option<(u64, u64, i64, i64)>);
+struct FileStamp {
+    inode: u64,
+    size_bytes: u64,
+    ctime_s: i64,
+    ctime_ns: i64,
+}
 
 impl FileStamp {
-    fn of(path: &Path) -> Self {
-        let found = std::fs::metadata(path).ok();
-        Self(found.map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec())))
+    /// Returns the file's stamp, or `None` if its metadata cannot be read.
+    fn of(path: &Path) -> Option<Self> {
+        let file = std::fs::metadata(path).ok()?;
+        Some(Self {
+            inode: file.ino(),
+            size_bytes: file.len(),
+            ctime_s: file.ctime(),
+            ctime_ns: file.ctime_nsec(),
+        })
     }
 }
 
@@ -184,7 +195,7 @@ impl<T: FromFiles> Reloadable<T> {
     /// Reloads the files on SIGHUP, after a failed reload, or if they have changed and automatic
     /// reloading is on.
     pub(super) fn reload_if_needed(&self, trigger: ReloadTrigger) {
-        let stamps: Vec<FileStamp> = self.files.iter().map(|file| FileStamp::of(file)).collect();
+        let stamps: Vec<_> = self.files.iter().map(|file| FileStamp::of(file)).collect();
         let has_changed =
             std::mem::replace(&mut self.state.lock().stamps, stamps.clone()) != stamps;
         let previous_failure = self.state.lock().failure.clone();

@@ -56,10 +56,12 @@ pub(super) fn check_start(
         .or_else(expected)
         .or_else(|| epoch_start().map(|start| start.digest));
 
-    known.filter(|known| *known != digest).map(|known| Violation {
+    let known = known.filter(|known| *known != digest)?;
+    Some(Violation {
         rule: "PrimaryIntegrity",
         evidence: format!(
-            "server {server} leads epoch {epoch} with digest {digest:x} at {end}, where the history has {known:x}"
+            "server {server} leads epoch {epoch} with digest {digest:x} at {end}, where the \
+             history has {known:x}"
         ),
     })
 }
@@ -79,7 +81,8 @@ fn missing_txn(epoch: Epoch, start: &EpochStart, zxid: Zxid) -> Violation {
     Violation {
         rule: "PrimaryIntegrity",
         evidence: format!(
-            "server {} leads epoch {epoch} with a history that ends at {}, and {zxid} was committed before",
+            "server {} leads epoch {epoch} with a history that ends at {}, and {zxid} was \
+             committed before",
             start.server, start.last_zxid
         ),
     }

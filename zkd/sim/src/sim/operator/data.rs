@@ -8,6 +8,7 @@ use crate::peer::RestoreState;
 use crate::sim::Violation;
 use crate::sim::check::HistoryPoint;
 use crate::sim::data_faults::is_data_file;
+use crate::sim::faults::Directions;
 use crate::sim::profile::RunProfile;
 use crate::sim::server::SimServer;
 use crate::sim::storage::{DroppedFiles, Job};
@@ -188,7 +189,7 @@ impl World {
         match self.serving_leader() {
             Some((leader, epoch)) if leader != id && self.voters_serve_in(epoch, None) => {
                 self.trace(format_args!("operator: n{id} starts to lag"));
-                self.partition(&[id], true, true);
+                self.partition(&[id], Directions::BOTH);
                 let lag_us = self.operator.prng.between(100_000, 1_500_000);
                 StepOutcome::Next(Task::Wipe { laggard: Some(id) }, lag_us)
             }

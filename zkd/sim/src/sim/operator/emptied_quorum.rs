@@ -14,6 +14,7 @@ use crate::client::SessionState;
 use crate::data_state::has_no_client_changes;
 use crate::ids::{Epoch, ServerId};
 use crate::sim::Violation;
+use crate::sim::faults::Directions;
 use crate::sim::server::{ConnWaker, SimServer};
 use crate::sim::world::World;
 
@@ -88,7 +89,7 @@ impl World {
         self.end_degradation();
         self.checks.on_voter_disk_wiped(safe);
         self.restart_clients();
-        self.partition(&[survivor], true, true);
+        self.partition(&[survivor], Directions::BOTH);
         if self.operator.prng.one_in(2) {
             self.restart(survivor, DOWNTIME_US);
             self.server(survivor).kept_down_until_us = u64::MAX;
