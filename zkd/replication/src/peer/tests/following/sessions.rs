@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::jute::Writer;
+use crate::peer::Role;
+use crate::peer::failover::SESSION_MOVES_PROBE_ID;
+use crate::peer::lease::SESSIONS_PER_PACKET;
 use crate::record::keeper::KeeperOp;
 use crate::session::TouchCell;
 
@@ -79,5 +82,61 @@ fn keeper_writes_are_forwarded_only_once_the_leader_confirms_its_support() {
         follower.join(responses);
         assert_eq!(follower.submit(OpCode::Multi, multi.clone()), is_forwarded);
         assert!(follower.submit(OpCode::CloseSession, Vec::new()));
+    }
+}
+
+/// Sessions in each packet, for totals on both sides of [`SESSIONS_PER_PACKET`].
+const PACKET_SPLITS: [&[usize]; 4] = [
+    &[SESSIONS_PER_PACKET - 1],
+    &[SESSIONS_PER_PACKET],
+    &[SESSIONS_PER_PACKET, 1],
+    &[SESSIONS_PER_PACKET, SESSIONS_PER_PACKET, 1],
+];
+
+#[test]
+fn a_renewal_is_split_only_above_the_packet_limit() {
+    for sizes in PACKET_SPLITS {
+        let (mut follower, _) = Follower::start(HistoryDefect::None);
+        follower.join(ZKD);
+        let ids: Vec<i64> = (1..).take(sizes.iter().sum()).collect();
+        for &id in &ids {
+            let cell = Arc::new(TouchCell::default());
+            cell.bind_session(SessionId(id), 4000);
+            follower.server.touches().touch(&cell, Instant(0));
+        }
+
+        let packets = follower.peer.core.begin_renewal();
+        let actual_sizes: Vec<usize> = packets.iter().map(Vec::len).collect();
+        assert_eq!(actual_sizes, sizes);
+
+        let entries = packets.iter().flatten();
+        let mut renewed: Vec<i64> = entries.map(|(session, _)| session.0).collect();
+        renewed.sort_unstable();
+        assert_eq!(renewed, ids);
+    }
+}
+
+#[test]
+fn detached_sessions_are_split_only_above_the_packet_limit() {
+    for sizes in PACKET_SPLITS {
+        let (mut follower, _) = Follower::start(HistoryDefect::None);
+        follower.join(ZKD);
+        follower.receive(wire::readable(SESSION_MOVES_PROBE_ID, Zxid::ZERO));
+        let sessions: Vec<SessionId> = (1..).map(SessionId).take(sizes.iter().sum()).collect();
+
+        let Role::Learner(role) = &mut follower.peer.role else {
+            panic!("the server is not following");
+        };
+        role.report_detached(&sessions);
+        let mut sent = follower.receive(bare(packet::PING)).sent;
+        sent.retain(wire::is_session_notice);
+
+        assert_eq!(sent.len(), sizes.len());
+        let mut remaining = sessions.as_slice();
+        for (notice, &size) in sent.iter().zip(sizes) {
+            let (part, rest) = remaining.split_at(size);
+            assert_eq!(notice.data, wire::detached(part).data);
+            remaining = rest;
+        }
     }
 }
