@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use zkd::config::Config;
 use zkd::config_files::{self, LoadMode};
 use zkd::storage::backup::{self, SnapshotOnlyDirKind};
-use zkd::storage::{IDENTITY_FILE, RealDisk, log_names};
+use zkd::storage::{IDENTITY_FILE, RealDisk, log_names, snapshot_names};
 
 use super::CommandError;
 use super::data_dirs::{DataDirs, VERSION_DIR};
@@ -102,8 +102,16 @@ fn check_is_data_dir(dir: &Path, source: Option<&Path>) -> Result<(), CommandErr
         return Ok(());
     }
 
+    // A server would replay the logs of a nested `dataLogDir` onto a restored backup. Without a
+    // backup to write, only a second `dataDir` makes a `dataDir` ambiguous.
+    let is_conflict: fn(&Path) -> bool = if source.is_none() && is_data_dir(dir) {
+        is_data_dir
+    } else {
+        is_server_dir
+    };
+
     let source = source.and_then(|path| DataDirs::from_dir(path).data.canonicalize().ok());
-    let mut evidence = find_nested_server_dir(dir, source.as_deref(), SEARCH_DEPTH);
+    let mut evidence = find_nested_dir(dir, source.as_deref(), SEARCH_DEPTH, is_conflict);
     if let Some(source) = &source
         && evidence.is_none()
         && !is_server_dir(dir)
@@ -123,16 +131,22 @@ fn check_is_data_dir(dir: &Path, source: Option<&Path>) -> Result<(), CommandErr
     }
 }
 
-fn find_nested_server_dir(dir: &Path, source: Option<&Path>, depth: usize) -> Option<PathBuf> {
+/// Returns a matching directory at most `depth` levels below `dir`, and outside `source`.
+fn find_nested_dir(
+    dir: &Path,
+    source: Option<&Path>,
+    depth: usize,
+    is_match: fn(&Path) -> bool,
+) -> Option<PathBuf> {
     let remaining_depth = depth.checked_sub(1)?;
     for child in entries(dir).filter(|entry| entry.is_dir()) {
         if child.canonicalize().ok().as_deref() == source {
             continue;
         }
-        if is_server_dir(&child) {
+        if is_match(&child) {
             return Some(child);
         }
-        if let Some(found) = find_nested_server_dir(&child, source, remaining_depth) {
+        if let Some(found) = find_nested_dir(&child, source, remaining_depth, is_match) {
             return Some(found);
         }
     }
@@ -162,7 +176,16 @@ fn is_server_dir(dir: &Path) -> bool {
     !is_backup || has_logs(dir) || dir.join(IDENTITY_FILE).exists()
 }
 
-fn has_logs(dir: &Path) -> bool {
+/// Returns true if `dir` is a `dataDir`, and not merely a `dataLogDir` or a backup.
+fn is_data_dir(dir: &Path) -> bool {
+    is_server_dir(dir) && (dir.join("myid").exists() || has_snapshots(dir))
+}
+
+fn has_snapshots(dir: &Path) -> bool {
+    snapshot_names(&DataDirs::from_dir(dir).open_read_only()).is_ok_and(|names| !names.is_empty())
+}
+
+pub(super) fn has_logs(dir: &Path) -> bool {
     log_names(&DataDirs::from_dir(dir).open_read_only()).is_ok_and(|names| !names.is_empty())
 }
 
@@ -173,4 +196,22 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {
     visible
         .map(|entry| entry.path())
         .filter(|path| !path.ends_with("lost+found"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_nested_server_is_found_down_to_the_search_depth() {
+        for depth in 1..=SEARCH_DEPTH + 1 {
+            let volume = tempfile::tempdir().unwrap();
+            let nested = volume.path().join("level/".repeat(depth));
+            fs::create_dir_all(&nested).unwrap();
+            fs::write(nested.join("myid"), "1").unwrap();
+
+            let is_rejected = check_is_data_dir(volume.path(), None).is_err();
+            assert_eq!(is_rejected, depth <= SEARCH_DEPTH, "{depth}");
+        }
+    }
 }

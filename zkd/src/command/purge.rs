@@ -10,8 +10,8 @@ use clap::Args;
 use zkd::error::ExitStatus;
 use zkd::storage::{self, Dir, Disk, ReadOnlyDisk, StorageError};
 
-use super::data_target::DataTarget;
-use super::{CommandError, print};
+use super::data_target::{DataTarget, has_logs};
+use super::{CommandError, print, print_stderr};
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
@@ -44,6 +44,14 @@ pub(crate) fn run(args: &PurgeArgs) -> ExitStatus {
 fn purge(args: &PurgeArgs) -> Result<ExitStatus, CommandError> {
     let target = DataTarget::find(args.data.as_deref(), None)?;
     let dirs = &target.dirs;
+    if target.config.is_none() && !has_logs(&dirs.logs) {
+        print_stderr(&format!(
+            "warning: {}: found no transaction logs, so only snapshots are purged; if the server \
+             has a dataLogDir, pass its zoo.cfg instead",
+            dirs.data.display()
+        ));
+    }
+
     let keep = usize::try_from(args.keep).unwrap_or(usize::MAX);
     if args.dry_run {
         let list = list_purgeable(&dirs.open_read_only(), keep, "Would remove")?;

@@ -319,3 +319,27 @@ fn a_volume_below_a_private_directory_can_be_purged_and_restored() {
     let restore = shell(&dir, "cd host/new; zkd restore ../../copy .");
     assert!(restore.status.success(), "{}", text(&restore.stderr));
 }
+
+#[test]
+fn a_nested_log_directory_prevents_a_restore_but_not_a_purge() {
+    for logs in ["data/logs", "data/disk/logs"] {
+        for command in ["purge data", "purge --online data"] {
+            let dir = backed_up_server();
+            let setup = format!("d={logs}/version-2; mkdir -p $d; mv data/version-2/log.* $d");
+            assert!(shell(&dir, &setup).status.success());
+            let old_logs = contents(&dir.path().join(logs));
+            assert_refused(&dir, "zkd restore --replace copy data", logs);
+
+            let (code, _, stderr) = run(&dir, command);
+            assert_eq!(code, 0, "{stderr}");
+            assert!(stderr.contains("only snapshots are purged"), "{stderr}");
+            assert!(!dir.path().join("data/version-2/snapshot.0").exists());
+            assert!(contents(&dir.path().join(logs)) == old_logs);
+
+            // With snapshots, the nested directory may be the server's `dataDir`.
+            let setup = format!("cp data/version-2/snapshot.* {logs}/version-2");
+            assert!(shell(&dir, &setup).status.success());
+            assert_refused(&dir, &format!("zkd {command}"), logs);
+        }
+    }
+}
