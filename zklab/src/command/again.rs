@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) use self::shrink::shrink;
 use super::Context;
-use super::run::{FindLog, RunOptions, assign_run_dirs, exit_status, network_for_plan, run_cases};
+use super::run::{FindLog, RunOptions, assign_run_dir, exit_status, network_for_plan, run_cases};
 use crate::cli::ReplayArgs;
 use crate::cli::run::KeepPolicy;
 use crate::error::{ErrorContext as _, Exit, LabError};
@@ -92,10 +92,7 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
         cases.push(attempt.clone());
     }
     for (number, case) in cases.iter_mut().enumerate() {
-        let mut single = [case.clone()];
-        assign_run_dirs(&mut single, &args.runs, true, false)?;
-        let [placed] = single;
-        *case = placed;
+        assign_run_dir(case, &args.runs)?;
         if number > 0 {
             case.folder = case.folder.with_extension(format!("{}", number + 1));
         }

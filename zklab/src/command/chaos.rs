@@ -9,7 +9,7 @@ use serde_json::json;
 use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
 use super::run::{
-    ChaosRound, FindLog, RunOptions, assign_run_dirs, exit_status, report_entry, run_queue,
+    ChaosRound, FindLog, RunOptions, assign_run_dir, exit_status, report_entry, run_queue,
     save_summary,
 };
 use super::{Context, target_lab};
@@ -216,7 +216,7 @@ impl ChaosSearch<'_> {
     fn run_round(&mut self, number: u32, options: &RunOptions) -> Result<Summary, LabError> {
         let seed = HexSeed(self.first_seed.0.wrapping_add(u64::from(number - 1)));
         let mut cases = [self.source.next_case(seed, self.args.net)?];
-        assign_run_dirs(&mut cases, &self.args.runs, true, false)?;
+        assign_run_dir(&mut cases[0], &self.args.runs)?;
 
         let mut ineffective = Vec::new();
         let round = run_queue(

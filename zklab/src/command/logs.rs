@@ -129,10 +129,17 @@ impl LogReader {
     }
 }
 
+/// Line of a log, with its timestamp and the log's name.
+struct TimedLine {
+    time: String,
+    name: String,
+    line: String,
+}
+
 /// Merges logs by the timestamp at the start of each line. A line without one stays with the
 /// previous line.
 fn merge_by_timestamp(logs: Vec<(String, Vec<String>)>) -> Vec<(String, String)> {
-    let mut timed: Vec<(String, String, String)> = Vec::new();
+    let mut timed: Vec<TimedLine> = Vec::new();
     for (name, lines) in logs {
         let mut time = String::new();
         for line in lines {
@@ -140,12 +147,16 @@ fn merge_by_timestamp(logs: Vec<(String, Vec<String>)>) -> Vec<(String, String)>
             if first.starts_with(|c: char| c.is_ascii_digit()) {
                 first.clone_into(&mut time);
             }
-            timed.push((time.clone(), name.clone(), line));
+            timed.push(TimedLine {
+                time: time.clone(),
+                name: name.clone(),
+                line,
+            });
         }
     }
-    timed.sort_by(|a, b| a.0.cmp(&b.0));
+    timed.sort_by(|a, b| a.time.cmp(&b.time));
     let timed = timed.into_iter();
-    timed.map(|(_, name, line)| (name, line)).collect()
+    timed.map(|entry| (entry.name, entry.line)).collect()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use self::cases::{CaseGenerator, portable_name};
+use self::cases::CaseGenerator;
 pub(super) use self::finds::FindLog;
 use self::workers::{SharedQueue, lock};
 use super::queue::{CaseQueue, QueuedCase};
@@ -413,27 +413,10 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
     Err(LabError::usage(cause).hint("omit --net loopback to use the best available network type"))
 }
 
-/// Assigns a run directory to every case. Creates and returns their parent, or the directory of a
-/// single case.
-pub(super) fn assign_run_dirs(
-    cases: &mut [Case],
-    runs: &Path,
-    is_single: bool,
-    with_server: bool,
-) -> Result<PathBuf, LabError> {
-    let seed = cases
-        .first()
-        .filter(|_| is_single)
-        .map(|case| case.plan.seed);
-    let home = create_invocation_dir(runs, seed)?;
-    for case in cases {
-        let (plan, server) = (&case.plan, portable_name(&case.servers.word));
-        case.folder = match (is_single, with_server) {
-            (true, _) => home.clone(),
-            (false, true) => home.join(format!("{}-{}-{server}", plan.stem, plan.seed)),
-            (false, false) => home.join(format!("{}-{}", plan.stem, plan.seed)),
-        };
-    }
+/// Creates a run directory under `runs`, assigns it to the case and returns it.
+pub(super) fn assign_run_dir(case: &mut Case, runs: &Path) -> Result<PathBuf, LabError> {
+    let home = create_invocation_dir(runs, Some(case.plan.seed))?;
+    case.folder.clone_from(&home);
     Ok(home)
 }
 

@@ -6,7 +6,7 @@ mod setup;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::run::{assign_run_dirs, network_for_plan, update_last_symlink};
+use super::run::{assign_run_dir, network_for_plan, update_last_symlink};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
@@ -24,12 +24,10 @@ use crate::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 const STALL_LIMIT_US: u64 = 100_000;
 
 pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
-    let (case, options) = prepare(context, &args)?;
+    let (mut case, options) = prepare(context, &args)?;
     target_lab::prepare_disks(context, &case.plan)?;
     let had_runs = args.runs.exists();
-    let mut cases = [case];
-    let home = assign_run_dirs(&mut cases, &args.runs, true, false)?;
-    let [case] = cases;
+    let home = assign_run_dir(&mut case, &args.runs)?;
 
     let verdict = if args.is_per_request() {
         run_sweep(context, &args, case, options)

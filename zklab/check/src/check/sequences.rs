@@ -10,10 +10,19 @@ use super::timeline::Timeline;
 use super::{Findings, Rule, op_index};
 use crate::history::{OpIndex, OpKind};
 
+/// Create of a sequential znode. Sorts by parent, then by zxid.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SequentialCreate {
+    parent_id: u32,
+    zxid: Zxid,
+    number: i64,
+    index: OpIndex,
+}
+
 pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
     let history = timeline.history;
     let mut parents: HashMap<&str, u32> = HashMap::new();
-    let mut created: Vec<(u32, Zxid, i64, OpIndex)> = Vec::new();
+    let mut created: Vec<SequentialCreate> = Vec::new();
     for (index, op) in history.ops.iter().enumerate() {
         if op.kind != OpKind::Create || !op.sequential {
             continue;
@@ -46,16 +55,30 @@ pub(super) fn check(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         let next_id = u32::try_from(parents.len()).expect("fewer parents than operations");
         let parent_id = *parents.entry(parent).or_insert(next_id);
-        created.push((parent_id, zxid, number, index));
+        created.push(SequentialCreate {
+            parent_id,
+            zxid,
+            number,
+            index,
+        });
     }
 
     created.sort_unstable();
-    for pair in created.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
-        let (_, z0, n0, first) = pair[0];
-        let (_, z1, n1, second) = pair[1];
-        if n1 <= n0 {
-            let what = || format!("number {n1} at {z1} comes after number {n0} at {z0}");
-            findings.report(Rule::Sequences, what, &[first, second]);
+    for pair in created.windows(2) {
+        let first = pair[0];
+        let second = pair[1];
+        if first.parent_id != second.parent_id {
+            continue;
+        }
+
+        if second.number <= first.number {
+            let what = || {
+                format!(
+                    "number {} at {} comes after number {} at {}",
+                    second.number, second.zxid, first.number, first.zxid
+                )
+            };
+            findings.report(Rule::Sequences, what, &[first.index, second.index]);
         }
     }
 }

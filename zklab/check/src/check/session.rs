@@ -143,6 +143,15 @@ impl SeenVersions {
     }
 }
 
+/// Write whose zxid is known. Sorts by session, then by xid.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SessionWrite {
+    session: SessionIndex,
+    xid: i32,
+    zxid: Zxid,
+    index: OpIndex,
+}
+
 /// Checks that a session's writes take effect in send order, including writes without a response.
 /// After a session has moved to another server, its requests that remain on the old server must be
 /// rejected.
@@ -157,23 +166,28 @@ pub(super) fn check_moved_sessions(timeline: &Timeline<'_>, findings: &mut Findi
         return;
     }
 
-    let mut writes: Vec<(SessionIndex, i32, Zxid, OpIndex)> = Vec::new();
+    let mut writes: Vec<SessionWrite> = Vec::new();
     for (index, op) in history.ops.iter().enumerate() {
         let index = op_index(index);
         if op.kind.is_write()
             && needs_check[op.session.0 as usize]
             && let Some(zxid) = timeline.zxid_of(index)
         {
-            writes.push((op.session, op.xid, zxid, index));
+            writes.push(SessionWrite {
+                session: op.session,
+                xid: op.xid,
+                zxid,
+                index,
+            });
         }
     }
     // Within a session, the xids give the send order.
     writes.sort_unstable();
 
     let is_unanswered = |index: OpIndex| !history.ops[index.get()].has_response();
-    for session_writes in writes.chunk_by(|a, b| a.0 == b.0) {
+    for session_writes in writes.chunk_by(|a, b| a.session == b.session) {
         let mut newest: Option<(Zxid, OpIndex)> = None;
-        for (_, _, zxid, index) in session_writes.iter().copied() {
+        for SessionWrite { zxid, index, .. } in session_writes.iter().copied() {
             if is_unanswered(index) {
                 findings.count_case(Rule::SessionFifo);
             }

@@ -12,6 +12,14 @@ use super::timeline::Timeline;
 use super::{Findings, Rule, SessionOps};
 use crate::history::{OpIndex, OpKind, Outcome};
 
+/// Zxid that the next read must reflect, with the write and the `sync` request that require it.
+#[derive(Clone, Copy)]
+struct RequiredZxid {
+    zxid: Zxid,
+    write: OpIndex,
+    sync: OpIndex,
+}
+
 pub(super) fn check(
     sessions: &SessionOps,
     timeline: &Timeline<'_>,
@@ -21,21 +29,23 @@ pub(super) fn check(
     let history = findings.history;
     let mut stale = 0_u64;
     for (_, ops) in sessions.iter() {
-        // The zxid that the next read must reflect, with the write and the `sync` request that
-        // require it.
-        let mut required: Option<(Zxid, OpIndex, OpIndex)> = None;
+        let mut required: Option<RequiredZxid> = None;
         for index in ops.iter().copied() {
             let op = &history.ops[index.get()];
             if op.kind == OpKind::Sync && op.outcome == Outcome::Ok {
                 if let Some((zxid, write)) = responses.max_write_before(op.t0)
-                    && required.is_none_or(|(known, ..)| known < zxid)
+                    && required.is_none_or(|known| known.zxid < zxid)
                 {
-                    required = Some((zxid, write, index));
+                    required = Some(RequiredZxid {
+                        zxid,
+                        write,
+                        sync: index,
+                    });
                 }
                 continue;
             }
 
-            let Some((zxid, write, sync)) = required else {
+            let Some(RequiredZxid { zxid, write, sync }) = required else {
                 continue;
             };
             if !op.kind.is_read() || op.zxid < Zxid::ZERO {

@@ -93,13 +93,25 @@ struct DeleteSpans {
     /// Ranges sorted by lower bound, each with the greatest upper bound so far.
     by_from: Vec<(Zxid, Zxid)>,
     /// Ranges sorted by upper bound, each with the greatest lower bound so far and its operation.
-    by_to: Vec<(Zxid, Zxid, OpIndex)>,
+    by_to: Vec<DeleteBounds>,
+}
+
+/// Entry of `DeleteSpans::by_to`. Sorts by upper bound.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct DeleteBounds {
+    to: Zxid,
+    from: Zxid,
+    op: OpIndex,
 }
 
 impl DeleteSpans {
     fn add(&mut self, op: OpIndex, span: ZxidSpan) {
         self.by_from.push((span.from, span.to));
-        self.by_to.push((span.to, span.from, op));
+        self.by_to.push(DeleteBounds {
+            to: span.to,
+            from: span.from,
+            op,
+        });
     }
 
     fn sort(&mut self) {
@@ -111,7 +123,7 @@ impl DeleteSpans {
         }
         self.by_to.sort_unstable();
         let mut greatest = (Zxid::ZERO, OpIndex(0));
-        for (_, from, op) in &mut self.by_to {
+        for DeleteBounds { from, op, .. } in &mut self.by_to {
             greatest = greatest.max((*from, *op));
             (*from, *op) = greatest;
         }
@@ -127,11 +139,9 @@ impl DeleteSpans {
 
     /// Returns a delete whose zxid is certainly greater than `created` and at most `seen`.
     fn certainly_between(&self, created: Zxid, seen: Zxid) -> Option<OpIndex> {
-        let count = self.by_to.partition_point(|(to, ..)| *to <= seen);
-        let (_, _, op) = self.by_to[..count]
-            .last()
-            .filter(|(_, from, _)| *from >= created)?;
-        Some(*op)
+        let count = self.by_to.partition_point(|bounds| bounds.to <= seen);
+        let bounds = self.by_to[..count].last()?;
+        (bounds.from >= created).then_some(bounds.op)
     }
 }
 

@@ -38,13 +38,23 @@ struct OneShotWatch {
     active_after: Zxid,
 }
 
+/// Event that a one-shot watch must deliver. Sorts by zxid.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ExpectedEvent {
+    /// Zxid of the first change that triggers the watch.
+    zxid: Zxid,
+    kind: WatchKind,
+    path: PathId,
+    /// The operation that set the watch.
+    set_by: OpIndex,
+}
+
 /// The watches of one connection.
 #[derive(Default)]
 pub(super) struct ConnWatches<'h> {
     one_shot: HashMap<(WatchKind, PathId), OneShotWatch>,
-    /// Min-heap of the events that must arrive: the zxid of the first change, the watch's kind and
-    /// path, and the operation that set it.
-    expected_events: BinaryHeap<Reverse<(Zxid, WatchKind, PathId, OpIndex)>>,
+    /// Min-heap of the events that must arrive.
+    expected_events: BinaryHeap<Reverse<ExpectedEvent>>,
     persistent: PersistentWatches,
     /// The `setWatches` that awaits its response, and the events received so far.
     pending_set_watches: Option<(OpIndex, Vec<&'h WatchEvent>)>,
@@ -236,8 +246,12 @@ impl<'h> ConnWatches<'h> {
             },
         );
         if let Some((zxid, _)) = first_trigger(timeline, kind, path, from) {
-            self.expected_events
-                .push(Reverse((zxid, kind, path, set_by)));
+            self.expected_events.push(Reverse(ExpectedEvent {
+                zxid,
+                kind,
+                path,
+                set_by,
+            }));
         }
     }
 
@@ -263,7 +277,13 @@ impl<'h> ConnWatches<'h> {
         index: OpIndex,
         findings: &mut Findings<'_>,
     ) {
-        while let Some(Reverse((zxid, kind, path, set_by))) = self.expected_events.peek().copied() {
+        while let Some(Reverse(expected)) = self.expected_events.peek().copied() {
+            let ExpectedEvent {
+                zxid,
+                kind,
+                path,
+                set_by,
+            } = expected;
             if zxid > seen {
                 break;
             }

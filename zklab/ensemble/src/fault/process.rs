@@ -376,10 +376,10 @@ fn parse_step(
     };
     let rolling = is_restart && take_flag(&mut rest, "rolling");
     let hard = is_restart && take_flag(&mut rest, "hard");
-    let (lose_unsynced, torn) = if verb == "kill" {
+    let power_cut = if verb == "kill" {
         take_power_cut_flags(&mut rest)?
     } else {
-        (false, false)
+        PowerCutFlags::default()
     };
 
     if rest.is_empty() {
@@ -388,10 +388,14 @@ fn parse_step(
     }
     let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
     let is_host = options.as_.as_deref() == Some("host");
-    reject_apps_mixed_with_servers(&nodes, options, lose_unsynced || is_host || rolling)?;
+    reject_apps_mixed_with_servers(
+        &nodes,
+        options,
+        power_cut.lose_unsynced || is_host || rolling,
+    )?;
 
     let request = match verb {
-        "kill" => kill_request(nodes, signal, options, (lose_unsynced, torn))?,
+        "kill" => kill_request(nodes, signal, options, power_cut)?,
         "stop" => Request::Stop {
             nodes,
             for_ms: options.for_us.map(us_to_ms_ceil),
@@ -415,7 +419,7 @@ fn parse_step(
     let duration_us = options.for_us.or(options.restart_after_us).unwrap_or(0);
     let needs = RequiredLabFeatures {
         links: is_host,
-        disks: if lose_unsynced {
+        disks: if power_cut.lose_unsynced {
             InterceptMode::Syncs
         } else {
             InterceptMode::No
@@ -452,25 +456,32 @@ fn reject_apps_mixed_with_servers(
     Ok(())
 }
 
+/// Keywords of a `kill` step that simulate a power loss.
+#[derive(Clone, Copy, Default)]
+struct PowerCutFlags {
+    lose_unsynced: bool,
+    torn: bool,
+}
+
 /// Removes trailing `lose-unsynced` and `torn` keywords, and returns whether each was present.
-fn take_power_cut_flags(words: &mut Vec<&str>) -> Result<(bool, bool), StepParseError> {
-    let (mut lose_unsynced, mut torn) = (false, false);
+fn take_power_cut_flags(words: &mut Vec<&str>) -> Result<PowerCutFlags, StepParseError> {
+    let mut flags = PowerCutFlags::default();
     while let Some(word @ ("lose-unsynced" | "torn")) = words.last().copied() {
-        lose_unsynced |= word == "lose-unsynced";
-        torn |= word == "torn";
+        flags.lose_unsynced |= word == "lose-unsynced";
+        flags.torn |= word == "torn";
         words.pop();
     }
-    if torn && !lose_unsynced {
+    if flags.torn && !flags.lose_unsynced {
         return Err(StepParseError::new("\"torn\" requires \"lose-unsynced\""));
     }
-    Ok((lose_unsynced, torn))
+    Ok(flags)
 }
 
 fn kill_request(
     nodes: Vec<String>,
     signal: Option<&str>,
     options: &StepOptions,
-    (lose_unsynced, torn): (bool, bool),
+    power_cut: PowerCutFlags,
 ) -> Result<Request, StepParseError> {
     let signal = signal.map_or(Ok(Signal::SIGKILL), fatal_signal);
     let death = match options.as_.as_deref() {
@@ -485,8 +496,8 @@ fn kill_request(
         nodes,
         signal: signal.map_err(StepParseError::from_lab_error)? as i32,
         restart_after_ms: options.restart_after_us.map(us_to_ms_ceil),
-        lose_unsynced,
-        torn,
+        lose_unsynced: power_cut.lose_unsynced,
+        torn: power_cut.torn,
         death,
         wait: false,
     })

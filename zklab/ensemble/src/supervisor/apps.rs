@@ -80,7 +80,11 @@ async fn apply_to_apps(
 ) -> Result<ActionReport, LabError> {
     let lab = &*faults.ensemble;
     let apps = select_apps(lab, selectors)?;
-    let (cmd, operation, wait) = operation_for(request)?;
+    let RequestedOperation {
+        cmd,
+        operation,
+        wait,
+    } = operation_for(request)?;
 
     let begin_us = now_us();
     let mut report = action::build_action_report(lab, cmd, Vec::new());
@@ -125,27 +129,50 @@ async fn apply_to_apps(
     Ok(report)
 }
 
-fn operation_for(request: &Fault) -> Result<(&'static str, AppOperation, bool), LabError> {
+/// Operation that a fault request specifies for applications.
+struct RequestedOperation {
+    /// Name of the command, for the report.
+    cmd: &'static str,
+    operation: AppOperation,
+    /// Whether to respond only after a timed fault has ended.
+    wait: bool,
+}
+
+fn operation_for(request: &Fault) -> Result<RequestedOperation, LabError> {
     let servers_only = |what: &str| {
         let text = format!("{what} applies only to servers, not to applications");
         Err(LabError::usage(text))
     };
     match request {
-        Fault::Start { .. } => Ok(("start", AppOperation::Start, false)),
-        Fault::Resume { .. } => Ok(("resume", AppOperation::Resume, false)),
-        Fault::Stop { for_ms, wait, .. } => Ok((
-            "stop",
-            AppOperation::Terminate(Signal::SIGTERM, *for_ms),
-            *wait,
-        )),
-        Fault::Pause { for_ms, wait, .. } => Ok(("pause", AppOperation::Pause(*for_ms), *wait)),
+        Fault::Start { .. } => Ok(RequestedOperation {
+            cmd: "start",
+            operation: AppOperation::Start,
+            wait: false,
+        }),
+        Fault::Resume { .. } => Ok(RequestedOperation {
+            cmd: "resume",
+            operation: AppOperation::Resume,
+            wait: false,
+        }),
+        Fault::Stop { for_ms, wait, .. } => Ok(RequestedOperation {
+            cmd: "stop",
+            operation: AppOperation::Terminate(Signal::SIGTERM, *for_ms),
+            wait: *wait,
+        }),
+        Fault::Pause { for_ms, wait, .. } => Ok(RequestedOperation {
+            cmd: "pause",
+            operation: AppOperation::Pause(*for_ms),
+            wait: *wait,
+        }),
         Fault::Restart {
             server: Some(_), ..
         } => servers_only("--server"),
         Fault::Restart { rolling: true, .. } => servers_only("--rolling"),
-        Fault::Restart { hard, .. } => {
-            Ok(("restart", AppOperation::Restart { hard: *hard }, false))
-        }
+        Fault::Restart { hard, .. } => Ok(RequestedOperation {
+            cmd: "restart",
+            operation: AppOperation::Restart { hard: *hard },
+            wait: false,
+        }),
         Fault::Kill {
             lose_unsynced: true,
             ..
@@ -161,11 +188,11 @@ fn operation_for(request: &Fault) -> Result<(&'static str, AppOperation, bool), 
             ..
         } => {
             let signal = Signal::try_from(*signal).unwrap_or(Signal::SIGKILL);
-            Ok((
-                "kill",
-                AppOperation::Terminate(signal, *restart_after_ms),
-                *wait,
-            ))
+            Ok(RequestedOperation {
+                cmd: "kill",
+                operation: AppOperation::Terminate(signal, *restart_after_ms),
+                wait: *wait,
+            })
         }
         _ => servers_only("this command"),
     }

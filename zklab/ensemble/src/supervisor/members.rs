@@ -111,7 +111,7 @@ pub(super) async fn add(
         match await_serving(ensemble, &spec, deadline).await {
             Ok(at_us) => first_us = Some(at_us),
             Err(failure) => {
-                destroy_node(lab, &spec, true, use_reconfig).await?;
+                destroy_node(lab, &spec, Signal::SIGKILL, use_reconfig).await?;
                 return Err(failure);
             }
         }
@@ -126,7 +126,7 @@ pub(super) async fn add(
             .as_ref()
             .is_err_and(|failure| failure.exit == Exit::Usage)
         {
-            destroy_node(lab, &spec, true, use_reconfig).await?;
+            destroy_node(lab, &spec, Signal::SIGKILL, use_reconfig).await?;
         }
         restarted.1 = Some(changed?);
     } else if needs_restarts {
@@ -432,7 +432,7 @@ pub(super) async fn rm(
     };
 
     progress.send(ProgressMessage::Doing(format!("{id} is leaving")));
-    destroy_node(lab, &spec, false, use_reconfig).await?;
+    destroy_node(lab, &spec, Signal::SIGTERM, use_reconfig).await?;
     let gone_ms = ms(now_us().saturating_sub(begin_us));
 
     let restarted = match clients {
@@ -509,17 +509,12 @@ fn check_removal(
 async fn destroy_node(
     lab: &Lab,
     spec: &NodeSpec,
-    force: bool,
+    signal: Signal,
     use_reconfig: bool,
 ) -> Result<(), LabError> {
     let ensemble = &lab.ensemble;
     let id = spec.id;
     if ensemble.reported_state(id).process.is_some() {
-        let signal = if force {
-            Signal::SIGKILL
-        } else {
-            Signal::SIGTERM
-        };
         ensemble.signal(id, signal)?;
         // A paused process does not handle SIGTERM until it is resumed.
         ensemble.signal(id, Signal::SIGCONT)?;

@@ -42,6 +42,14 @@ const REASON_LOST_WRITE: &str = "the acknowledged write that was later lost";
 /// Messages about a write are expected within this time of its acknowledgement.
 const MESSAGE_WINDOW_US: u64 = 1_000_000;
 
+/// Acknowledgement of a write, which a server sent to a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WriteAck {
+    pub(crate) at_us: u64,
+    pub(crate) server: String,
+    pub(crate) client: String,
+}
+
 /// The write under analysis.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SuspectWrite {
@@ -51,8 +59,8 @@ pub(crate) struct SuspectWrite {
     pub(crate) analysis_reason: &'static str,
     /// Description of the write, from a transaction log or from the history.
     pub(crate) description: String,
-    /// Time of the acknowledgement, the server that sent it, and the client that received it.
-    pub(crate) ack_time_server_client: Option<(u64, String, String)>,
+    /// The acknowledgement, if the client received one.
+    pub(crate) ack: Option<WriteAck>,
     /// Note on a write that was not acknowledged: its client received an error or no response.
     pub(crate) unacked_outcome_note: &'static str,
 }
@@ -580,8 +588,13 @@ impl<'a> Evidence<'a> {
                 })
                 .or_else(|| entry.map(|proof| proof.asked))
                 .unwrap_or_default(),
-            ack_time_server_client: acked
-                .and_then(|proof| Some((proof.to_us?, proof.server, proof.who))),
+            ack: acked.and_then(|proof| {
+                Some(WriteAck {
+                    at_us: proof.to_us?,
+                    server: proof.server,
+                    client: proof.who,
+                })
+            }),
         }
     }
 

@@ -88,16 +88,13 @@ impl Evidence<'_> {
     /// Returns the time of the write: its acknowledgement, or else its first message, or else its
     /// request.
     pub(super) fn write_time_us(&self) -> Option<u64> {
-        let acked = self.write.as_ref()?.ack_time_server_client.as_ref();
+        let acked = self.write.as_ref()?.ack.as_ref();
         let first = || self.messages_about_write().map(|note| note.t_us).min();
         let sent = self
             .witness
             .iter()
             .filter_map(|line| self.us_since_lab_start(line.sent_us));
-        acked
-            .map(|(at_us, ..)| *at_us)
-            .or_else(first)
-            .or(sent.min())
+        acked.map(|ack| ack.at_us).or_else(first).or(sent.min())
     }
 }
 

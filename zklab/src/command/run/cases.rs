@@ -181,7 +181,7 @@ impl CaseGenerator {
 
 /// Converts a `--server` value to POSIX's portable file name characters. Windows and GitHub's
 /// artifact upload reject others, such as the colon in `apache:3.9.4`.
-pub(super) fn portable_name(server: &str) -> String {
+fn portable_name(server: &str) -> String {
     let convert = |it: char| match it {
         ':' => '-',
         'a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '-' => it,

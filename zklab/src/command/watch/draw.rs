@@ -311,11 +311,11 @@ fn draw_write_rates(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
         let to = to + 500_000;
         let near = screen.write_rate_samples.iter().rev();
         let near = near
-            .skip_while(|rate| rate.0 >= to)
-            .take_while(|rate| rate.1 > from);
-        let (time, writes) = near.fold((0.0, 0.0), |(time, writes), (begin, end, rate)| {
-            let length = ((*end).min(to) - (*begin).max(from)) as f64;
-            (time + length, writes + rate * length)
+            .skip_while(|sample| sample.from_us >= to)
+            .take_while(|sample| sample.to_us > from);
+        let (time, writes) = near.fold((0.0, 0.0), |(time, writes), sample| {
+            let length = (sample.to_us.min(to) - sample.from_us.max(from)) as f64;
+            (time + length, writes + sample.per_second * length)
         });
         (time > 0.0).then(|| writes / time)
     };

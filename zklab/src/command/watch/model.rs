@@ -79,6 +79,14 @@ impl NodeLane {
     }
 }
 
+/// Write throughput during one interval.
+#[derive(Debug)]
+pub(super) struct WriteRateSample {
+    pub(super) from_us: u64,
+    pub(super) to_us: u64,
+    pub(super) per_second: f64,
+}
+
 /// Everything that the live view displays.
 #[derive(Debug)]
 pub(super) struct ViewModel {
@@ -93,8 +101,8 @@ pub(super) struct ViewModel {
     pub(super) events: VecDeque<LabEvent>,
     /// The results of recent elections with their times, oldest first.
     elections: VecDeque<(u64, ElectionRecord)>,
-    /// Write throughput samples: start, end and writes per second.
-    pub(super) write_rate_samples: VecDeque<(u64, u64, f64)>,
+    /// Write throughput samples, oldest first.
+    pub(super) write_rate_samples: VecDeque<WriteRateSample>,
     last_zxid: Option<(u64, i64)>,
     /// Probe samples: time and latency, or `None` while the write was pending.
     pub(super) probe_samples: VecDeque<(u64, Option<u64>)>,
@@ -369,7 +377,12 @@ impl ViewModel {
             let same = before >> 32 == zxid >> 32;
             let writes = count(zxid) - if same { count(before) } else { 0 };
             let rate = writes.max(0) as f64 / (at_us - before_us) as f64 * 1e6;
-            push_bounded(&mut self.write_rate_samples, (before_us, at_us, rate));
+            let sample = WriteRateSample {
+                from_us: before_us,
+                to_us: at_us,
+                per_second: rate,
+            };
+            push_bounded(&mut self.write_rate_samples, sample);
         }
         self.last_zxid = Some((at_us, zxid));
     }

@@ -38,6 +38,17 @@ pub fn relay(config: &str) -> io::Result<()> {
     done.inspect_err(|error| drop(writeln!(io::stdout(), "{error}")))
 }
 
+/// Batch of writes that the leader has proposed.
+#[derive(Clone, Copy, Debug)]
+struct ProposedBatch {
+    /// End offset in the log.
+    end: u64,
+    /// Index in `durable_bytes_by_relay` of the relay that received the writes.
+    origin: usize,
+    /// Number of writes.
+    count: u64,
+}
+
 struct Relay {
     config: RelayConfig,
     epoll: Epoll,
@@ -57,9 +68,8 @@ struct Relay {
     logged_bytes: u64,
     /// Number of durable bytes at each peer. The last element is for this relay.
     durable_bytes_by_relay: Vec<u64>,
-    /// Leader only: the uncommitted batches. Each has its end offset in the log, the index in
-    /// `durable_bytes_by_relay` of the relay that received it, and its number of writes.
-    uncommitted_batches: VecDeque<(u64, usize, u64)>,
+    /// Leader only: the uncommitted batches.
+    uncommitted_batches: VecDeque<ProposedBatch>,
 }
 
 impl Relay {
@@ -201,7 +211,8 @@ impl Relay {
 
     fn propose(&mut self, origin: usize, count: u64) {
         let end = self.logged_bytes + self.batch.len() as u64;
-        self.uncommitted_batches.push_back((end, origin, count));
+        self.uncommitted_batches
+            .push_back(ProposedBatch { end, origin, count });
     }
 
     fn run_leader_iteration(&mut self) -> io::Result<()> {
@@ -223,7 +234,7 @@ impl Relay {
     }
 
     fn respond_to_committed(&mut self) {
-        while let Some(&(end, origin, count)) = self.uncommitted_batches.front()
+        while let Some(&ProposedBatch { end, origin, count }) = self.uncommitted_batches.front()
             && has_majority(&self.durable_bytes_by_relay, end)
         {
             self.uncommitted_batches.pop_front();

@@ -45,10 +45,10 @@ pub(super) fn table(page: &mut Markup, analysis: &RootCause) {
     page.text(" on each server").close("h3");
     page.element("p", &[("class", &"meaning")], describe_write(write));
 
-    let was = match &write.ack_time_server_client {
-        Some((at_us, ..)) => format!(
+    let was = match &write.ack {
+        Some(ack) => format!(
             "state when acknowledged ({})",
-            format_time_since_start(*at_us)
+            format_time_since_start(ack.at_us)
         ),
         None => "state when requested".to_owned(),
     };
@@ -87,16 +87,17 @@ fn describe_write(write: &SuspectWrite) -> String {
     if !write.description.is_empty() {
         text.push_str(&format!(": {}", write.description));
     }
-    match &write.ack_time_server_client {
-        Some((at_us, server, who)) => {
-            let server = if server.starts_with('n') {
-                server
+    match &write.ack {
+        Some(ack) => {
+            let server = if ack.server.starts_with('n') {
+                ack.server.as_str()
             } else {
                 "its server"
             };
             text.push_str(&format!(
-                "; {who} received the acknowledgement from {server} at {}.",
-                format_time_since_start(*at_us)
+                "; {} received the acknowledgement from {server} at {}.",
+                ack.client,
+                format_time_since_start(ack.at_us)
             ));
         }
         None => text.push_str(&format!("{}.", write.unacked_outcome_note)),

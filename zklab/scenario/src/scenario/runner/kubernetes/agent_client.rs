@@ -92,7 +92,11 @@ impl AgentClient {
         for _ in 0..CLOCK_SAMPLES {
             let sent_us = now_us();
             let agent_us = client.call(AgentRequest::ReadClock).await?;
-            samples.push((sent_us, agent_us, now_us()));
+            samples.push(ClockSample {
+                sent: sent_us,
+                agent: agent_us,
+                received: now_us(),
+            });
         }
         client.clock_offset_us = clock_offset_us(&samples);
         Ok((client, reports))
@@ -138,13 +142,20 @@ impl AgentClient {
     }
 }
 
-/// Estimates the clock offset from samples of the send time, the agent's time and the receive time.
-pub(super) fn clock_offset_us(samples: &[(u64, u64, u64)]) -> i64 {
+/// Reading of the agent's clock, with the host's times of the request and the response, all in µs.
+pub(super) struct ClockSample {
+    pub(super) sent: u64,
+    pub(super) agent: u64,
+    pub(super) received: u64,
+}
+
+/// Estimates the clock offset from the sample with the shortest round trip.
+pub(super) fn clock_offset_us(samples: &[ClockSample]) -> i64 {
     let fastest = samples
         .iter()
-        .min_by_key(|(sent, _, received)| received - sent);
-    fastest.map_or(0, |(sent, agent, received)| {
-        agent.cast_signed() - sent.midpoint(*received).cast_signed()
+        .min_by_key(|sample| sample.received - sample.sent);
+    fastest.map_or(0, |sample| {
+        sample.agent.cast_signed() - sample.sent.midpoint(sample.received).cast_signed()
     })
 }
 

@@ -15,6 +15,7 @@ use super::agent_client::AgentClient;
 use super::cleanup::RunScope;
 use super::job::RunningJob;
 use super::kubectl;
+use super::outage::OutageMode;
 use super::protocol::{AgentRequest, ProbeReport};
 use super::state::{ClusterState, StartedContainer};
 use super::support::unsupported;
@@ -221,7 +222,13 @@ impl ClusterLab {
                 rolling,
                 hard,
                 ..
-            } => json!(self.restart_nodes(nodes, *rolling, *hard).await?),
+            } => {
+                let mode = OutageMode {
+                    is_abrupt: *hard,
+                    is_rolling: *rolling,
+                };
+                json!(self.restart_nodes(nodes, mode).await?)
+            }
             Fault::Network(NetworkRequest::Heal { what, core, .. }) => {
                 json!(self.heal(what.as_deref(), core).await?)
             }

@@ -66,6 +66,26 @@ async fn join_all<T: 'static>(tasks: JoinSet<Result<T, LabError>>) -> Result<Vec
     tasks.join_all().await.into_iter().collect()
 }
 
+/// Options for terminating the servers of one step.
+#[derive(Clone, Copy)]
+pub(super) struct OutageMode {
+    /// Whether the servers are killed instead of stopped gracefully.
+    pub(super) is_abrupt: bool,
+    /// Whether only one server is down at a time.
+    pub(super) is_rolling: bool,
+}
+
+impl OutageMode {
+    pub(super) const KILL: Self = Self {
+        is_abrupt: true,
+        is_rolling: false,
+    };
+    pub(super) const STOP: Self = Self {
+        is_abrupt: false,
+        is_rolling: false,
+    };
+}
+
 impl ClusterLab {
     /// Kills or stops nodes. They stay down for `down_ms`, or else until they are started.
     pub(super) async fn stop_nodes(
@@ -103,23 +123,27 @@ impl ClusterLab {
     pub(super) async fn restart_nodes(
         self: &Arc<Self>,
         selectors: &[String],
-        is_rolling: bool,
-        is_abrupt: bool,
+        mode: OutageMode,
     ) -> Result<ActionReport, LabError> {
         let status = self.status();
         let mut nodes = select::nodes(&status, selectors)?;
         nodes.sort_by_key(|id| Some(*id) == status.leader);
 
-        for group in nodes.chunks(if is_rolling { 1 } else { nodes.len().max(1) }) {
+        for group in nodes.chunks(if mode.is_rolling {
+            1
+        } else {
+            nodes.len().max(1)
+        }) {
             let exclusive = self.outage_lock.lock().await;
-            self.terminate(group, FaultKind::Restart, is_abrupt).await?;
+            self.terminate(group, FaultKind::Restart, mode.is_abrupt)
+                .await?;
             drop(exclusive);
             self.bring_up(group).await?;
 
             let id = group[0];
             let serves =
                 |state: &ClusterState| state.node(id).is_serving() && state.status().quorum;
-            if is_rolling
+            if mode.is_rolling
                 && !self
                     .wait_until(self.scale_timeout(SERVE_TIMEOUT), serves)
                     .await

@@ -2,6 +2,7 @@
 
 use std::sync::PoisonError;
 
+use super::outage::OutageMode;
 use super::state::assumed_status;
 use super::target::ClusterTarget;
 use super::text;
@@ -182,14 +183,24 @@ impl ClusterTarget {
             Request::Kill { death, .. } if *death == FailureMode::Host => {
                 "a cluster cannot simulate the failure of a host"
             }
-            Request::Kill { nodes, .. } => return self.check_outage(status, nodes, true, false),
-            Request::Stop { nodes, .. } => return self.check_outage(status, nodes, false, false),
+            Request::Kill { nodes, .. } => {
+                return self.check_outage(status, nodes, OutageMode::KILL);
+            }
+            Request::Stop { nodes, .. } => {
+                return self.check_outage(status, nodes, OutageMode::STOP);
+            }
             Request::Restart {
                 nodes,
                 rolling,
                 hard,
                 ..
-            } => return self.check_outage(status, nodes, *hard, *rolling),
+            } => {
+                let mode = OutageMode {
+                    is_abrupt: *hard,
+                    is_rolling: *rolling,
+                };
+                return self.check_outage(status, nodes, mode);
+            }
             Request::Pause { .. } | Request::Resume { .. } => "Kubernetes cannot pause a container",
             Request::Add(_) | Request::Rm { .. } => "zklab does not resize a StatefulSet",
             Request::Start { .. } => return Ok(()),
@@ -216,16 +227,15 @@ impl ClusterTarget {
         &self,
         status: &Status,
         selectors: &[String],
-        is_abrupt: bool,
-        is_rolling: bool,
+        mode: OutageMode,
     ) -> Result<(), LabError> {
-        let kill_obstacle = self.kill_obstacle.as_ref().filter(|_| is_abrupt);
+        let kill_obstacle = self.kill_obstacle.as_ref().filter(|_| mode.is_abrupt);
         if let Some(reason) = self.replace_obstacle.as_ref().or(kill_obstacle) {
             return Err(unsupported(reason));
         }
         // Whether a selector matches any node is known only when the step runs.
         let count = select::nodes(status, selectors).map_or(0, |nodes| nodes.len());
-        self.check_pods_down(if is_rolling { 1 } else { count })
+        self.check_pods_down(if mode.is_rolling { 1 } else { count })
     }
 
     /// Checks that the StatefulSet recovers if this many pods are down at once.

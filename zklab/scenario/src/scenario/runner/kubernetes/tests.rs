@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::agent_client::clock_offset_us;
+use super::agent_client::{ClockSample, clock_offset_us};
 use super::chaos::injection_problem;
 use super::cleanup::{RunScope, leftovers_error};
 use super::job;
@@ -325,7 +325,18 @@ fn actions_of_the_cluster_are_not_blamed_on_the_server() {
 
 #[test]
 fn clock_offset_comes_from_the_fastest_round_trip() {
-    let samples = [(9_000, 900, 9_800), (10_000, 1_010, 10_020)];
+    let samples = [
+        ClockSample {
+            sent: 9_000,
+            agent: 900,
+            received: 9_800,
+        },
+        ClockSample {
+            sent: 10_000,
+            agent: 1_010,
+            received: 10_020,
+        },
+    ];
     assert_eq!(clock_offset_us(&samples), -9_000);
 }
 

@@ -83,30 +83,53 @@ pub(super) const LATE_STEPS: [SyncStep; 3] = [NewLeader, Ack, UpToDate];
 /// The steps before which the learner or the leader stores something.
 const STORING_STEPS: &[SyncStep] = &[AckEpoch, NewLeader, Ack, UpToDate, Serving];
 
-/// The faults of each episode, the categories of which each needs one, and their steps. Every row
-/// is combined with DIFF, TRUNC and SNAP.
-const FAULTS: [(Episode, Interruption, &[&str], &[SyncStep]); 6] = [
-    (Episode::Observers, Reset, &["net"], EARLY_STEPS),
-    (
-        Episode::Observers,
-        DiskFailure,
-        &["disk"],
-        &[NewLeader, Serving],
-    ),
-    (Episode::First, Reset, &["net"], EARLY_STEPS),
-    (
-        Episode::First,
-        DiskFailure,
-        &["disk"],
-        &[NewLeader, Serving],
-    ),
-    (
-        Episode::Second,
-        LeaderFailure,
-        &["proc", "net"],
-        STORING_STEPS,
-    ),
-    (Episode::Second, QuorumCrash, &["proc"], STORING_STEPS),
+/// Fault that can interrupt an episode.
+struct EpisodeFault {
+    episode: Episode,
+    fault: Interruption,
+    /// The fault categories, of which one must be allowed.
+    categories: &'static [&'static str],
+    steps: &'static [SyncStep],
+}
+
+/// The faults of each episode. Every row is combined with DIFF, TRUNC and SNAP.
+const FAULTS: [EpisodeFault; 6] = [
+    EpisodeFault {
+        episode: Episode::Observers,
+        fault: Reset,
+        categories: &["net"],
+        steps: EARLY_STEPS,
+    },
+    EpisodeFault {
+        episode: Episode::Observers,
+        fault: DiskFailure,
+        categories: &["disk"],
+        steps: &[NewLeader, Serving],
+    },
+    EpisodeFault {
+        episode: Episode::First,
+        fault: Reset,
+        categories: &["net"],
+        steps: EARLY_STEPS,
+    },
+    EpisodeFault {
+        episode: Episode::First,
+        fault: DiskFailure,
+        categories: &["disk"],
+        steps: &[NewLeader, Serving],
+    },
+    EpisodeFault {
+        episode: Episode::Second,
+        fault: LeaderFailure,
+        categories: &["proc", "net"],
+        steps: STORING_STEPS,
+    },
+    EpisodeFault {
+        episode: Episode::Second,
+        fault: QuorumCrash,
+        categories: &["proc"],
+        steps: STORING_STEPS,
+    },
 ];
 
 /// Draws the server settings of a round, by their keys in `zoo.cfg`.
@@ -143,16 +166,16 @@ impl CaseDeck {
         evidence: SyncEvidence,
     ) -> Self {
         let mut all = Vec::new();
-        for (of, fault, categories, steps) in FAULTS {
-            if of != episode || !categories.iter().any(|category| allows(category)) {
+        for row in FAULTS {
+            if row.episode != episode || !row.categories.iter().any(|category| allows(category)) {
                 continue;
             }
             for sync in [SyncMode::Diff, SyncMode::Trunc, SyncMode::Snap] {
-                all.extend(steps.iter().map(|&step| EpisodeCase {
+                all.extend(row.steps.iter().map(|&step| EpisodeCase {
                     episode,
                     sync,
                     step,
-                    fault,
+                    fault: row.fault,
                 }));
             }
         }
