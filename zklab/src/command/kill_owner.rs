@@ -219,7 +219,8 @@ fn print_takeover(context: &Context, args: &KillLeaderArgs, kill: &KillResult) {
     }
     if kill.takeover.new_owner.is_none() {
         return out.line(&format!(
-            "{outcome} (the session timeout plus --timeout); see `zklab status` and `zklab logs NAME`"
+            "{outcome} (the session timeout plus --timeout); see `zklab status` and `zklab logs \
+             NAME`"
         ));
     }
     out.line(&outcome);

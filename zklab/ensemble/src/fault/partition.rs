@@ -480,8 +480,10 @@ fn unknown_kind(words: &[String]) -> LabError {
             false => format!("; did you mean {word}?"),
         })
         .unwrap_or_default();
-    LabError::usage(format!("unknown partition {:?}{guess}", words.join(" ")))
-        .hint("majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, firewall NODE, flap NODE|A:B, or groups such as n1,n2 n3,n4,n5")
+    LabError::usage(format!("unknown partition {:?}{guess}", words.join(" "))).hint(
+        "majority, minority, halves, isolate NODE…, leader, bridge, ring, one-way A>B, cut A:B, \
+         firewall NODE, flap NODE|A:B, or groups such as n1,n2 n3,n4,n5",
+    )
 }
 
 /// Parses a partition style.
@@ -534,7 +536,8 @@ fn parse_step(
 
     let Some((kind, rest)) = words.split_first() else {
         return Err(StepParseError::new("\"partition\" needs a kind").hint(
-            "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap NODE",
+            "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap \
+             NODE",
         ));
     };
     validate_arguments(kind, rest, options, node_count)?;

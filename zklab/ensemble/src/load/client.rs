@@ -308,7 +308,8 @@ impl BuiltinClient {
             None => "a server accepted a session, but did not respond in time".to_owned(),
         };
         LabError::new(Exit::Missed, cause).hint(format!(
-            "`zklab status` shows whether there is a quorum; a server has {CONNECT_TIMEOUT:?} to respond"
+            "`zklab status` shows whether there is a quorum; a server has {CONNECT_TIMEOUT:?} \
+             to respond"
         ))
     }
 

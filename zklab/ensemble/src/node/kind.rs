@@ -193,7 +193,9 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
 fn find_apache(dir: &Path) -> Result<ServerKind, LabError> {
     let failure = |what: String| {
         LabError::environment(what).hint(
-            "name a release to download, as in apache:3.9.4 (a directory of that name comes first), or an unpacked one with apache:DIR; plain `apache` needs Debian's package `zookeeper`",
+            "name a release to download, as in apache:3.9.4 (a directory of that name comes \
+             first), or an unpacked one with apache:DIR; plain `apache` needs Debian's package \
+             `zookeeper`",
         )
     };
     // Installing Java does not help with a wrong directory, so that is reported first.

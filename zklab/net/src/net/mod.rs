@@ -143,7 +143,10 @@ impl FromStr for NetKind {
             let guess = closest_match(name, ["auto", "tun", "packet", "proxy", "loopback"])
                 .map(|near| format!("; did you mean {near}?"))
                 .unwrap_or_default();
-            format!("unknown network type {name:?} (expected auto, tun, packet, proxy or loopback){guess}")
+            format!(
+                "unknown network type {name:?} (expected auto, tun, packet, proxy or \
+                 loopback){guess}"
+            )
         })
     }
 }

@@ -486,9 +486,10 @@ impl FaultInjector {
             session.connection = Some(record.conn);
         } else if is_expiry(record)
             || traffic::op(record) == "closeSession"
-            // The client's process may have exited. Otherwise the session returns at its reconnect.
             || record.by.as_deref() == Some("client")
         {
+            // A client that closed its connection may have exited. Otherwise its session returns
+            // at the reconnect.
             self.sessions.remove(&id);
         } else if let Some(session) = self.sessions.get_mut(&id) {
             session.observe(record);

@@ -380,9 +380,10 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
                     )
                 });
             }
-            LabEventKind::OwnerChanged(change) => current.retain(
-                |other| !matches!(&other.kind, LabEventKind::OwnerChanged(old) if old.path == change.path),
-            ),
+            LabEventKind::OwnerChanged(change) => current.retain(|other| match &other.kind {
+                LabEventKind::OwnerChanged(old) => old.path != change.path,
+                _ => true,
+            }),
             _ => continue,
         }
 

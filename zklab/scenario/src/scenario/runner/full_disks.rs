@@ -36,6 +36,9 @@ pub(super) fn configure(case: &Case, request: &mut UpRequest) {
 /// Returns the note that the setting was added.
 pub(super) fn note(case: &Case) -> Option<String> {
     is_needed(case).then(|| {
-        format!("the servers ran with {KEY}={VALUE}, so that a full disk takes effect (lab.set overrides that)")
+        format!(
+            "the servers ran with {KEY}={VALUE}, so that a full disk takes effect (lab.set \
+             overrides that)"
+        )
     })
 }
