@@ -483,6 +483,7 @@ impl History {
 
         let mut part_count = op.parts.len();
         if let (Some(dir), Some(kids)) = (op.path, op.kids) {
+            let dir = if dir == "/" { "" } else { dir };
             for child in kids.split(',').filter(|child| !child.is_empty()) {
                 let part = OpPart {
                     kind: OpKind::Exists,

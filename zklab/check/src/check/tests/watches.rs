@@ -308,3 +308,12 @@ fn persistent_watch_must_report_only_real_changes_in_order() {
         "outside the watched subtree"
     );
 }
+
+#[test]
+fn listed_child_of_the_root_has_one_slash() {
+    let mut line = list(1, 1, 1, "a");
+    line.path = Some("/");
+    let history = history(&[HistoryLine::Op(line)]);
+    let children = history.parts_of(&history.ops[0]);
+    assert_eq!(history.path_text(children[0].path), "/a");
+}
