@@ -342,6 +342,7 @@ pub fn measure_session_churn_with(
 
     let mut recorder = Recorder::after_warm_up(plan, engine.now_ns(), detector);
     let mut began_ns = vec![engine.now_ns(); plan.clients];
+    let mut create_errors = vec![0; plan.clients];
     let server = |client: usize| plan.servers[client % plan.servers.len()];
     let mut lost = 0;
     let mut has_begun = false;
@@ -368,8 +369,15 @@ pub fn measure_session_churn_with(
                     engine.send(client, CLOSE_MARKER, put_close_session);
                     engine.flush(client);
                 }
+                ConnectionEvent::Response(err) if arrival.sent_ns == CREATE_MARKER => {
+                    create_errors[client] = err;
+                }
                 // The server closes the connection after this response.
-                ConnectionEvent::Response(err) if arrival.sent_ns == CLOSE_MARKER => {
+                ConnectionEvent::Response(close_error) if arrival.sent_ns == CLOSE_MARKER => {
+                    let err = match create_errors[client] {
+                        0 => close_error,
+                        create_error => create_error,
+                    };
                     recorder.record(began_ns[client], arrival.at_ns, err);
                     began_ns[client] = engine.now_ns();
                     engine.reconnect(client, server(client), plan.session_timeout)?;

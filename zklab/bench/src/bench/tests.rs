@@ -3,6 +3,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::run::{run, send_setup_requests_and_wait, time_first_read};
+use super::sessions::measure_session_churn;
 use super::{BenchPlan, Workload};
 
 /// Opcodes received on each connection, in order.
@@ -228,4 +230,16 @@ fn failed_setup_request_names_server_and_error() {
     .unwrap_err();
     let wanted = format!("cannot delete the keys: {server} returned error -101");
     assert_eq!(failure.cause, wanted);
+}
+
+#[test]
+fn session_churn_counts_failed_creates() {
+    static HAS_ROOT: AtomicBool = AtomicBool::new(false);
+    let (server, _) = server(|op| {
+        let is_child = op == OpCode::Create.code() && HAS_ROOT.swap(true, Ordering::SeqCst);
+        if is_child { -102 } else { 0 }
+    });
+
+    let outcome = measure_session_churn(&plan(server, Workload::Write), &mut |_| {}).unwrap();
+    assert_eq!(outcome.failed, outcome.ops);
 }
