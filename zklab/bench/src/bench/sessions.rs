@@ -294,9 +294,7 @@ pub fn measure_watch_delivery_with(
         )?;
 
         // The response to the write may arrive before or after the watch events of the same server.
-        while engine.outstanding(writer) > 0 {
-            engine.poll(changed_ns + RESPONSE_TIMEOUT_NS)?;
-        }
+        await_write_response(&mut engine, writer, changed_ns + RESPONSE_TIMEOUT_NS)?;
         engine.events.clear();
     }
     on_milestone(Milestone::End);
@@ -424,6 +422,29 @@ fn await_all(
             );
             return Err(LabError::new(Exit::Missed, cause));
         }
+    }
+    Ok(())
+}
+
+/// Waits until `writer` has no request in flight. Fails at the deadline or on a lost connection.
+pub(super) fn await_write_response(
+    engine: &mut ClientEventLoop,
+    writer: usize,
+    deadline_ns: u64,
+) -> Result<(), LabError> {
+    while engine.outstanding(writer) > 0 {
+        if engine
+            .events
+            .iter()
+            .any(|arrival| arrival.event == ConnectionEvent::Lost)
+        {
+            return Err(all_lost_error(engine));
+        }
+        if engine.now_ns() >= deadline_ns {
+            let cause = "timed out waiting for the response to the write of the watched znode";
+            return Err(LabError::new(Exit::Missed, cause));
+        }
+        engine.poll(deadline_ns)?;
     }
     Ok(())
 }

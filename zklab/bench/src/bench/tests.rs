@@ -16,7 +16,7 @@ use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::run::{run, send_setup_requests_and_wait, time_first_read};
-use super::sessions::measure_session_churn;
+use super::sessions::{await_write_response, measure_session_churn};
 use super::{BenchPlan, Workload};
 
 /// Opcodes received on each connection, in order.
@@ -242,4 +242,17 @@ fn session_churn_counts_failed_creates() {
 
     let outcome = measure_session_churn(&plan(server, Workload::Write), &mut |_| {}).unwrap();
     assert_eq!(outcome.failed, outcome.ops);
+}
+
+#[test]
+fn wait_for_a_write_ends_at_the_deadline_or_with_the_connection() {
+    let (server, _) = server(|_| 0);
+    let mut engine = session_at(server);
+    for op in [OpCode::CloseSession, OpCode::SetData] {
+        engine.send(0, 7, |out| out.extend(op.code().to_be_bytes()));
+    }
+    engine.flush(0);
+
+    assert!(await_write_response(&mut engine, 0, 0).is_err());
+    assert!(await_write_response(&mut engine, 0, u64::MAX).is_err());
 }
