@@ -63,8 +63,8 @@ impl MessageType {
     #[must_use]
     pub fn is_broadcast_phase_message(self) -> bool {
         use packet::{
-            ACK, COMMIT, COMMITANDACTIVATE, INFORM, INFORMANDACTIVATE, PING, PROPOSAL, REQUEST,
-            REVALIDATE, SYNC,
+            ACK, COMMIT, COMMITANDACTIVATE, INFORM, INFORMANDACTIVATE, LEASE, PING, PROPOSAL,
+            REQUEST, REVALIDATE, SYNC,
         };
         matches!(
             self,
@@ -74,6 +74,7 @@ impl MessageType {
                     | ACK
                     | COMMIT
                     | PING
+                    | LEASE
                     | REVALIDATE
                     | SYNC
                     | INFORM

@@ -85,7 +85,8 @@ impl QuorumParserState {
         let kind = i32_at(bytes, 0);
         let zxid = i64_at(bytes, 4);
         let length = i32_at(bytes, 12);
-        if !(packet::REQUEST..=packet::INFORMANDACTIVATE).contains(&kind) {
+        let is_apache_type = (packet::REQUEST..=packet::INFORMANDACTIVATE).contains(&kind);
+        if !is_apache_type && kind != packet::LEASE {
             return Err("unknown packet type");
         }
         let length = checked_length(length, "invalid payload length")?;

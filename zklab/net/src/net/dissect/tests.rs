@@ -268,6 +268,26 @@ fn resynchronizes_after_gap_and_reports_it() {
 }
 
 #[test]
+fn lease_packet_is_decoded() {
+    let kind = packet::LEASE;
+    // The type, both halves of the zxid, an empty payload and no identities.
+    let bytes = [kind, 0, 0, 0, -1].map(i32::to_be_bytes).concat();
+
+    let key = key(false, true);
+    let mut decoder = Decoder::default();
+    decoder.feed(segment_info(key, 0, SYN), &[]);
+    decoder.feed(segment_info(key, 1, ACK), &bytes);
+    assert_eq!(
+        messages(decoder.take_observations()),
+        [ObservationKind::Packet {
+            kind,
+            zxid: 0,
+            number: None
+        }]
+    );
+}
+
+#[test]
 fn foreign_protocol_is_reported_as_unreadable() {
     let key = key(false, true);
     let mut decoder = Decoder::default();
