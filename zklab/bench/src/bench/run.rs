@@ -269,13 +269,11 @@ impl LoadDriver<'_, '_> {
         let begin_ns = self.engine.now_ns();
         let interval_ns = 1e9 / rate;
         let mut number = 0_u64;
-        let mut backlog = 0_usize;
 
         self.run_until_end(|driver| {
             for arrival in std::mem::take(&mut driver.engine.events) {
                 match arrival.event {
                     ConnectionEvent::Response(err) => {
-                        backlog = backlog.saturating_sub(1);
                         driver.recorder.record(arrival.sent_ns, arrival.at_ns, err);
                     }
                     ConnectionEvent::Lost => driver.lost += 1,
@@ -286,6 +284,7 @@ impl LoadDriver<'_, '_> {
             }
 
             let now_ns = driver.engine.now_ns();
+            let mut waiting = 0;
             loop {
                 let due_ns = begin_ns + (number as f64 * interval_ns) as u64;
                 if due_ns > now_ns {
@@ -294,8 +293,8 @@ impl LoadDriver<'_, '_> {
 
                 let client = (number % driver.engine.len() as u64) as usize;
                 number += 1;
-                backlog += 1;
-                if backlog > OPEN_LOOP_BACKLOG_MAX {
+                waiting += driver.engine.outstanding(client);
+                if waiting > OPEN_LOOP_BACKLOG_MAX {
                     return Err(LabError::new(
                         Exit::Missed,
                         format!("the servers cannot keep up with {rate:.0} operations per second"),

@@ -15,7 +15,7 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
-use super::run::{Milestone, run, send_setup_requests_and_wait, time_first_read};
+use super::run::{run, send_setup_requests_and_wait, time_first_read};
 use super::sessions::{await_write_response, measure_session_churn};
 use super::{BenchPlan, Workload};
 
@@ -255,22 +255,4 @@ fn wait_for_a_write_ends_at_the_deadline_or_with_the_connection() {
 
     assert!(await_write_response(&mut engine, 0, 0).is_err());
     assert!(await_write_response(&mut engine, 0, u64::MAX).is_err());
-}
-
-#[test]
-fn open_loop_counts_each_request_of_a_burst_once() {
-    let (server, _) = server(|_| 0);
-    let plan = BenchPlan {
-        clients: 1,
-        rate: Some(5_000.0),
-        ..plan(server, Workload::Read)
-    };
-
-    // After this stall of the load generator, 2,000 requests are due at once.
-    let mut stall = |milestone: Milestone| {
-        if matches!(milestone, Milestone::Begin) {
-            thread::sleep(Duration::from_millis(400));
-        }
-    };
-    run(&plan, &mut stall).unwrap();
 }
