@@ -438,7 +438,8 @@ pub(super) fn await_write_response(
             .iter()
             .any(|arrival| arrival.event == ConnectionEvent::Lost)
         {
-            return Err(all_lost_error(engine));
+            let cause = "a connection was lost during the write of the watched znode";
+            return Err(LabError::new(Exit::Missed, cause));
         }
         if engine.now_ns() >= deadline_ns {
             let cause = "timed out waiting for the response to the write of the watched znode";
