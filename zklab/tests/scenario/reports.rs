@@ -176,3 +176,18 @@ fn running_lab_has_a_report() {
     );
     lab.fixture.expect(2, "report --junit j.xml");
 }
+
+#[test]
+fn waits_for_a_cpu_are_recorded_before_the_first_step() {
+    let lab = ScenarioFixture::new();
+    // The delay makes the setup of the workload outlast a reading.
+    lab.file("far.toml", "within = { delay = '50ms' }");
+    let text = "lab = { nodes = 3, net = 'proxy', profile = 'far.toml' }\nduration = '1s'";
+    lab.file("case.toml", text);
+    let (code, text) = lab.run_line("run case.toml --keep all");
+    assert_not_failed(code, &text);
+
+    let facts: serde_json::Value = lab.read("runs/last/facts.json").parse().unwrap();
+    let first_us = facts["host"]["cpu_waits_us"][0][0].as_u64().unwrap();
+    assert!(first_us < facts["begin_us"].as_u64().unwrap());
+}

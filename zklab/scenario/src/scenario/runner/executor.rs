@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::effect::{ObservedEffect, StepAttempt, StepSummary};
 use super::existing_lab::{ScopedRequest, heal_request};
-use super::host_monitor::{HostMonitor, RunQueueTimes};
+use super::host_monitor::{CpuWaitMeter, HostMonitor};
 use super::lab::Lab;
 use super::message;
 use super::program::{self, ProgramRunner};
@@ -58,6 +58,8 @@ pub(crate) struct Executor {
     pub(super) addresses: Vec<(NodeId, SocketAddr)>,
     /// The writers and the lock holders, unless the clients run in a cluster.
     pub(super) monitors: Option<Monitors>,
+    /// The meter of the servers' waits for a CPU, unless they run in a cluster.
+    pub(super) cpu_meter: Option<CpuWaitMeter>,
     /// The record of the monitors' and the canaries' sessions.
     pub(super) sessions: SessionRecorder,
     /// The length of each server log of an existing lab before the run.
@@ -127,6 +129,7 @@ impl Executor {
             last_node: plan.last_node(),
             addresses: Vec::new(),
             monitors: None,
+            cpu_meter: None,
             sessions: SessionRecorder::new(lab.start_us),
             earlier_log_lengths: earlier
                 .map(|node| (*node, lab.server_log(*node).len()))
@@ -220,35 +223,27 @@ impl Executor {
 
     /// Samples the nodes' states periodically, until the task is aborted.
     pub(crate) async fn sample_periodically(self: Arc<Self>) {
-        let mut previous = None;
         loop {
             if let Ok(status) = self.lab.status().await {
                 self.sample(&status);
-                let local = status.nodes.iter().filter(|_| self.lab.cluster.is_none());
-                let pids: Vec<u32> = local.filter_map(|node| node.pid).collect();
-                // The workload runs on this thread, and a JVM has many threads to read.
-                let times = tokio::task::spawn_blocking(move || RunQueueTimes::read(&pids));
-                let times = times.await.unwrap_or_default();
-                if let Some(previous) = &previous {
-                    let wait = (
-                        self.lab.timeline_now_us(),
-                        times.longest_wait_since(previous),
-                    );
-                    self.records().facts.host.cpu_waits_us.push(wait);
+                if let Some(meter) = &self.cpu_meter {
+                    meter.follow(status.nodes.iter().filter_map(|node| node.pid).collect());
                 }
-                previous = Some(times);
             }
             sleep(SAMPLE_INTERVAL).await;
         }
     }
 
+    pub(super) fn cpu_waits_us(&self) -> Vec<(u64, u64)> {
+        self.cpu_meter
+            .as_ref()
+            .map_or_else(Vec::new, CpuWaitMeter::waits_us)
+    }
+
     /// Returns the time that the host has taken from this process, and from the servers.
     fn lost_time(&self) -> [LostTime; 2] {
         let own = HostMonitor::start().lost_since(self.lab.start_us);
-        [
-            own,
-            LostTime::new(self.records().facts.host.cpu_waits_us.clone()),
-        ]
+        [own, LostTime::new(self.cpu_waits_us())]
     }
 
     /// Returns true if `timeout` has passed since `begin_us`, not counting lost time.

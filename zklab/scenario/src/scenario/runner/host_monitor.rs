@@ -9,8 +9,13 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use crate::clock::now_us;
 use crate::observe::stall::{LostTime, StallMeter};
+
+/// Interval between two readings of the servers' waits for a CPU.
+const CPU_WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Process-wide monitor of host stalls and CPU pressure. It starts on first use.
 #[derive(Clone, Debug)]
@@ -106,11 +111,11 @@ impl HostMonitor {
 
 /// Total time in microseconds that each thread of some processes has waited for a CPU.
 #[derive(Debug, Default)]
-pub(super) struct RunQueueTimes(HashMap<PathBuf, u64>);
+struct RunQueueTimes(HashMap<PathBuf, u64>);
 
 impl RunQueueTimes {
     /// Reads the scheduler's statistics. Omits threads for which the kernel has none.
-    pub(super) fn read(pids: &[u32]) -> Self {
+    fn read(pids: &[u32]) -> Self {
         let tasks = pids
             .iter()
             .flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")));
@@ -123,13 +128,55 @@ impl RunQueueTimes {
     }
 
     /// Returns the longest time that one thread has waited since `earlier`.
-    pub(super) fn longest_wait_since(&self, earlier: &Self) -> u64 {
+    fn longest_wait_since(&self, earlier: &Self) -> u64 {
         let before = |thread| earlier.0.get(thread).copied().unwrap_or(0);
         let waits = self
             .0
             .iter()
             .map(|(thread, us)| us.saturating_sub(before(thread)));
         waits.max().unwrap_or(0)
+    }
+}
+
+/// Meter of the time that the servers wait for a CPU. It does not depend on their responses, and
+/// runs until it is dropped.
+#[derive(Debug)]
+pub(super) struct CpuWaitMeter {
+    pids: watch::Sender<Vec<u32>>,
+    waits_us: watch::Receiver<Vec<(u64, u64)>>,
+}
+
+impl CpuWaitMeter {
+    /// Starts to measure these processes. Times are relative to `origin_us` on the monotonic clock.
+    pub(super) fn start(pids: Vec<u32>, origin_us: u64) -> Self {
+        let mut previous = RunQueueTimes::read(&pids);
+        let (pids, current_pids) = watch::channel(pids);
+        let (recorder, waits_us) = watch::channel(Vec::new());
+
+        // The workload runs on the caller's thread, and a JVM has many threads to read.
+        std::thread::spawn(move || {
+            while !recorder.is_closed() {
+                std::thread::sleep(CPU_WAIT_INTERVAL);
+                let pids = current_pids.borrow().clone();
+                let times = RunQueueTimes::read(&pids);
+
+                let end_us = now_us().saturating_sub(origin_us);
+                let wait_us = times.longest_wait_since(&previous);
+                recorder.send_modify(|waits| waits.push((end_us, wait_us)));
+                previous = times;
+            }
+        });
+        Self { pids, waits_us }
+    }
+
+    /// Replaces the processes to measure.
+    pub(super) fn follow(&self, pids: Vec<u32>) {
+        self.pids.send_replace(pids);
+    }
+
+    /// Returns the time of each reading, with the longest wait of a thread since the previous one.
+    pub(super) fn waits_us(&self) -> Vec<(u64, u64)> {
+        self.waits_us.borrow().clone()
     }
 }
 

@@ -563,6 +563,15 @@ async fn execute(
     let started = apps::start_deferred(&lab, &case.plan).await;
     let written_back = write_back_new_disks(case, &lab).await;
 
+    // The verdict covers every request, so the meter starts before the first one.
+    let nodes = lab
+        .status()
+        .await
+        .map(|status| status.nodes)
+        .unwrap_or_default();
+    let pids = nodes.iter().filter_map(|node| node.pid).collect();
+    let cpu_meter = host_monitor::CpuWaitMeter::start(pids, lab.start_us);
+
     let handle = LoadHandle::default();
     let load = start_load(case, info, run_dir, &handle);
     round.limit(wait_for_setup(&handle, load.as_ref())).await;
@@ -571,6 +580,7 @@ async fn execute(
     scratch.pass_to_programs(&mut programs);
     let facts = recording::initial_facts(case, &lab);
     let mut executor = Executor::new(lab, case.plan.clone(), handle, programs, facts);
+    executor.cpu_meter = Some(cpu_meter);
     executor.limits = case.plan.expect.for_server(case.servers.has_apache());
     let addresses = relay::workload_addresses(case, info).unwrap_or_default();
     executor.addresses = executor.lab.nodes.iter().copied().zip(addresses).collect();

@@ -88,6 +88,7 @@ impl Executor {
         facts.end_us = self.lab.timeline_now_us();
         facts.sessions = self.sessions.log();
         facts.host.stalls = HostMonitor::start().lost_since(self.lab.start_us);
+        facts.host.cpu_waits_us = self.cpu_waits_us();
 
         let stopped_us = self.load.stopped_us().filter(|_| self.load.is_setup_done());
         facts.workload.stop_us = stopped_us.map(|us| self.lab.to_timeline_us(us));
