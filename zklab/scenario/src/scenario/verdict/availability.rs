@@ -11,7 +11,7 @@ use super::links::LinkDemand;
 use super::outages::{Outage, OutageRules, seconds};
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
-use crate::event::LabEvent;
+use crate::event::{LabEvent, LabEventKind};
 use crate::scenario::artifacts::facts::{LabPlace, ProbeFailure, ProbeResponse, RunFacts};
 use crate::scenario::spec::action;
 use crate::scenario::spec::checks::AVAILABILITY;
@@ -170,11 +170,26 @@ fn check_sessions(
         .expects
         .extend(violation.or_else(|| first_missed_event(&run.facts.sessions)));
 
-    if run.facts.sessions.listings.is_empty() {
-        findings
-            .notes
-            .push("locks not checked: the lab held none".to_owned());
+    let unchecked = describe_unchecked_locks(run, &lives);
+    findings.notes.extend(unchecked.map(str::to_owned));
+}
+
+/// Describes what the run had no chance to show about locks.
+fn describe_unchecked_locks(run: &RunEvidence, lives: &[SessionLife<'_>]) -> Option<&'static str> {
+    let facts = &run.facts;
+    if facts.sessions.listings.is_empty() {
+        return Some("locks not checked: the lab held none");
     }
+    let Some(last_release_us) = lives.iter().filter_map(|life| life.released_us).max() else {
+        return Some("lock expiry not checked: no abandoned lock timed out");
+    };
+
+    let steps = facts.begin_us..facts.convergence.reload_us.unwrap_or(u64::MAX);
+    let first_failover = run.events.iter().find(|event| {
+        matches!(event.kind, LabEventKind::EpochBumped { .. }) && steps.contains(&event.t_us)
+    })?;
+    (last_release_us < first_failover.t_us)
+        .then_some("lock expiry not checked under a new leader: no abandoned lock timed out")
 }
 
 fn check_interruptions(

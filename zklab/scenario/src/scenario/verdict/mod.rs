@@ -42,6 +42,9 @@ use super::spec::{checks, expect};
 use crate::error::LabError;
 use crate::observe::waterfall::join_names;
 
+const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a scenario without \
+                            no_writes_max and quorum_regained_within has none";
+
 /// Computes the verdict of a saved run again, with the limits in its `scenario.toml`. Changes no file.
 ///
 /// # Errors
@@ -111,7 +114,12 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
     findings.expects.extend(of_limits);
 
     findings.excuse = excuses::find(run, record, &figures, &rules, &findings);
+    let misses_latency = findings.missed().any(|result| result.what == "p99_max");
     findings.store_in(record);
+    if misses_latency && facts.setup.has_writers {
+        append_note(record, WRITERS_NOTE);
+    }
+
     record.load = figures.load_record(facts);
     record.recovery = facts.cut_short_by.is_none().then_some(figures.recovery);
     apply_circumstances(facts, record);

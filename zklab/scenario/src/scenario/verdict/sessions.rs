@@ -16,7 +16,7 @@ use super::leadership::Leadership;
 use super::links::LinkDemand;
 use super::missed;
 use super::outages::{OutageRules, seconds};
-use crate::event::LabEvent;
+use crate::event::{HexZxid, LabEvent};
 use crate::id::NodeId;
 use crate::load::monitors::LOCKS_PATH;
 use crate::load::session_log::{ClientRole, Contact, SessionLog, SessionRecord};
@@ -35,6 +35,10 @@ pub(super) struct SessionLife<'a> {
     pub(super) alive_us: u64,
     /// The first time at which a server had deleted the session's lock.
     pub(super) released_us: Option<u64>,
+    /// The zxid of the listing that showed the release.
+    released_zxid: Option<HexZxid>,
+    /// The first listing that had the lock although its server had applied the release.
+    relisting: Option<Contact>,
     /// The first listing that had the lock although statement 2 demanded its release.
     pub(super) late_listing: Option<Contact>,
 }
@@ -45,6 +49,8 @@ impl<'a> SessionLife<'a> {
             record,
             alive_us,
             released_us: None,
+            released_zxid: None,
+            relisting: None,
             late_listing: None,
         }
     }
@@ -107,17 +113,22 @@ impl<'a> SessionModel<'a> {
             for (_, index) in unreleased.extract_if(..=listing.zxid, |_, index| is_missing(*index))
             {
                 lives[index].released_us = Some(read.answered_us);
+                lives[index].released_zxid = Some(listing.zxid);
             }
 
-            // A listed lock may be stale, unless the server was in touch.
-            if !self
+            let was_in_touch = self
                 .leadership
-                .was_in_touch(read.node, &(read.sent_us..read.answered_us))
-            {
-                continue;
-            }
+                .was_in_touch(read.node, &(read.sent_us..read.answered_us));
             for index in listing.holders.iter().filter_map(|id| index_by_id.get(id)) {
                 let life = &mut lives[*index];
+                if life.released_zxid.is_some_and(|zxid| zxid <= listing.zxid) {
+                    life.relisting.get_or_insert(*read);
+                }
+
+                // A listed lock may be stale, unless the server was in touch.
+                if !was_in_touch {
+                    continue;
+                }
                 life.alive_us = life.alive_us.max(read.sent_us);
                 if life.late_listing.is_none() && self.is_release_late(life, read.sent_us) {
                     life.late_listing = Some(*read);
@@ -196,6 +207,18 @@ impl<'a> SessionModel<'a> {
 
     /// Statement 2.
     fn ends_late(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
+        if let Some(listing) = life.relisting {
+            let got = format!(
+                "released the lock {} at {}, but {} still listed it at {}, although it had caught up",
+                lock_path(life.record),
+                seconds(life.released_us?),
+                describe_server(listing.node),
+                seconds(listing.answered_us)
+            );
+            let wanted = "a release on every server".to_owned();
+            return Some(missed(EXPECTATION, got, wanted));
+        }
+
         let listing = life.late_listing?;
         let got = format!(
             "had not deleted the ephemeral {} on {} at {}, so {} kept its lock after {} of silence",

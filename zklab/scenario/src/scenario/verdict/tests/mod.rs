@@ -287,3 +287,17 @@ fn older_directory_opens_and_damaged_one_does_not() {
         );
     }
 }
+
+#[test]
+fn missed_latency_names_the_writers_only_if_they_ran() {
+    let names_writers = |run: &RunBuilder, limit: &str| {
+        let record = run.verdict(&format!("expect.p99_max = \"{limit}\""));
+        record.message.contains("behind the lab's writers")
+    };
+    let mut run = RunBuilder::new(3, "");
+    assert!(!names_writers(&run, "1s"));
+
+    run.write_except(S..S);
+    assert!(names_writers(&run, "1s"));
+    assert!(!names_writers(&run, "1000s"));
+}

@@ -139,3 +139,34 @@ fn waiting_client_is_notified_of_a_release() {
     log.missed_events.push((log.sessions[0].id, NodeId(2)));
     run.assert_misses("", "n2 did not notify the client that waited", true);
 }
+
+#[test]
+fn only_a_server_that_lags_may_list_a_released_lock() {
+    for zxid in 5..=7 {
+        let mut run = run_with_lock(ClientRole::CrashedHolder, 5 * S, 1, 7 * S);
+        let log = &mut run.facts.sessions;
+        log.listings.push(LockListing {
+            zxid: HexZxid(zxid),
+            holders: vec![log.sessions[0].id],
+        });
+        let reader = run.session(ClientRole::ReadingHolder, 3, [7 * S + 1].into_iter());
+        reader.contacts[0].listing = Some(3);
+
+        run.assert_misses("", "n3 still listed it", zxid >= 6);
+    }
+}
+
+#[test]
+fn pass_says_if_no_lock_was_released_after_the_failover() {
+    on_both_sides(|prng, excess| {
+        let released_us = prng.between(6 * S, 7 * S);
+        let mut run = run_with_lock(ClientRole::CrashedHolder, 5 * S, 1, released_us);
+        let failover = serde_json::json!({"kind": "epoch.bumped", "from": 1, "to": 2});
+        run.event(released_us + excess, failover);
+        let message = run.verdict("").message;
+        assert_eq!(message.contains("lock expiry not checked"), excess > 0);
+
+        run.facts.sessions.sessions[1].contacts.pop();
+        assert!(run.verdict("").message.contains("lock expiry not checked:"));
+    });
+}
