@@ -184,8 +184,7 @@ fn waits_for_a_cpu_are_recorded_before_the_first_step() {
     lab.file("far.toml", "within = { delay = '50ms' }");
     let text = "lab = { nodes = 3, net = 'proxy', profile = 'far.toml' }\nduration = '1s'";
     lab.file("case.toml", text);
-    let (code, text) = lab.run_line("run case.toml --keep all");
-    assert_not_failed(code, &text);
+    assert_not_failed(&lab.run_line("run case.toml --keep all"));
 
     let facts: serde_json::Value = lab.read("runs/last/facts.json").parse().unwrap();
     let first_us = facts["host"]["cpu_waits_us"][0][0].as_u64().unwrap();
