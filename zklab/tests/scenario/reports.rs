@@ -139,7 +139,7 @@ fn kill_leader_names_a_server_that_it_did_not_wait_for() {
     let text = lab.fixture.expect(0, "kill-leader");
     assert_has_all(
         &text,
-        &["did not serve before the kill; the others converged"],
+        &["did not serve before the kill; the others were in sync"],
     );
 }
 
