@@ -181,7 +181,7 @@ fn describe_unchecked_locks(run: &RunEvidence, lives: &[SessionLife<'_>]) -> Opt
         return Some("locks not checked: the lab held none");
     }
     let Some(last_release_us) = lives.iter().filter_map(|life| life.released_us).max() else {
-        return Some("lock expiry not checked: no abandoned lock timed out");
+        return Some("lock expiry not checked: no release was observed");
     };
 
     let steps = facts.begin_us..facts.convergence.reload_us.unwrap_or(u64::MAX);
@@ -189,7 +189,7 @@ fn describe_unchecked_locks(run: &RunEvidence, lives: &[SessionLife<'_>]) -> Opt
         matches!(event.kind, LabEventKind::EpochBumped { .. }) && steps.contains(&event.t_us)
     })?;
     (last_release_us < first_failover.t_us)
-        .then_some("lock expiry not checked under a new leader: no abandoned lock timed out")
+        .then_some("lock expiry not checked under a new leader: no release was observed")
 }
 
 fn check_interruptions(

@@ -42,7 +42,7 @@ use super::spec::{checks, expect};
 use crate::error::LabError;
 use crate::observe::waterfall::join_names;
 
-const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a scenario without \
+const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a local run without \
                             no_writes_max and quorum_regained_within has none";
 
 /// Computes the verdict of a saved run again, with the limits in its `scenario.toml`. Changes no file.
