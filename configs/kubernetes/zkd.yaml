@@ -247,4 +247,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
-# Checksum of the chart and of this file: 33bed029f8faebac
+# Checksum of the chart and of this file: a3b11c8ede93c712
