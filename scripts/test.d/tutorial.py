@@ -93,6 +93,8 @@ class Terminal:
     def __init__(self, environment: dict[str, str]) -> None:
         self.pid, self.fd = os.forkpty()
         if self.pid == 0:
+            # A shell's background job ignores SIGINT, and so would every program in this terminal.
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
             termios.tcsetwinsize(0, (50, 120))
             os.execvpe("bash", ["bash", "--norc", "--noediting"], environment)
         # The output since the last typed line, with that line's echo.
