@@ -311,7 +311,7 @@ impl Plan {
     }
 
     /// Returns each fault step with its parsed action.
-    fn parsed_steps(&self) -> impl Iterator<Item = (&PlannedStep, ParsedStep)> {
+    pub(crate) fn parsed_steps(&self) -> impl Iterator<Item = (&PlannedStep, ParsedStep)> {
         let (steps, last_node) = (self.steps.iter(), self.last_node());
         steps.filter_map(move |step| Some((step, step.parse_action(last_node).ok()??)))
     }

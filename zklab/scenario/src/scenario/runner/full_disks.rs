@@ -3,6 +3,7 @@
 
 use super::Case;
 use crate::disk::InterceptMode;
+use crate::scenario::plan::{Plan, random_faults};
 use crate::supervisor::protocol::UpRequest;
 
 const KEY: &str = "preAllocSize";
@@ -19,8 +20,15 @@ fn is_needed(case: &Case) -> bool {
         .chain(&settings.jvm)
         .any(|text| text.contains(KEY));
 
+    has_scripted_full_disk(&case.plan) && case.on.is_none() && !is_chosen
+}
+
+/// Random faults do not count: they would stop one server after another, and restart none.
+fn has_scripted_full_disk(plan: &Plan) -> bool {
     // Only a full disk needs the interception of writes.
-    case.plan.intercept_mode() == InterceptMode::Writes && case.on.is_none() && !is_chosen
+    plan.parsed_steps().any(|(step, parsed)| {
+        parsed.needs.disks == InterceptMode::Writes && !random_faults::is_random(step)
+    })
 }
 
 /// Adds the setting to the request that starts the case's lab, if the case needs it.
@@ -41,4 +49,34 @@ pub(super) fn note(case: &Case) -> Option<String> {
              overrides that)"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::spec::Scenario;
+    use crate::supervisor::protocol::HexSeed;
+
+    fn plan(text: &str, seed: u64) -> Plan {
+        Plan::from_scenario(&Scenario::parse("x.toml", text).unwrap(), HexSeed(seed)).unwrap()
+    }
+
+    #[test]
+    fn only_a_scripted_full_disk_changes_the_preallocation() {
+        let random = "name = 'x'\nduration = '5s'\nfault = [{ kind = 'disk', do = 'full' }]";
+        for (step, is_expected) in [
+            ("do = 'disk n1 slow-fsync 1ms'", false),
+            ("do = 'disk n1 full'", true),
+            ("do = 'disk leader full', optional = true", true),
+        ] {
+            for seed in 0..20 {
+                let original = plan(&format!("{random}\nstep = [{{ {step} }}]"), seed);
+                let replayed = plan(&original.to_toml(), seed);
+
+                assert_eq!(original.intercept_mode(), InterceptMode::Writes);
+                assert_eq!(has_scripted_full_disk(&original), is_expected, "{step}");
+                assert_eq!(has_scripted_full_disk(&replayed), is_expected, "{step}");
+            }
+        }
+    }
 }
