@@ -163,7 +163,7 @@ impl Connection {
                 Frame::Done(value) => {
                     return serde_json::from_value(value)
                         .map(Some)
-                        .doing(|| "invalid response from the supervisor".to_owned());
+                        .map_err(|error| invalid_response(&error));
                 }
                 Frame::Failed(failure) => return Err(failure),
                 Frame::News(news) => InterimMessage::News(news),
@@ -227,13 +227,12 @@ impl Connection {
             )
             .hint("start a new lab with `zklab up`"));
         }
-        serde_json::from_str(&line)
-            .doing(|| "invalid response from the supervisor".to_owned())
-            .map_err(|failure| {
-                failure.hint(
-                    "the lab may have been started by another version of \
-                zklab; `zklab down` still works",
-                )
-            })
+        serde_json::from_str(&line).map_err(|error| invalid_response(&error))
     }
+}
+
+fn invalid_response(error: &serde_json::Error) -> LabError {
+    LabError::environment(format!("invalid response from the supervisor: {error}")).hint(
+        "if another version of zklab started the lab, use that version; `zklab down` still works",
+    )
 }
