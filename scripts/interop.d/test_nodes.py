@@ -4,6 +4,7 @@ import wire
 from harness import everywhere, same
 from wire import OPEN, Raw, Reader, boolean, create_body, eventually, i32, ustring
 
+# TTL znodes that a test leaves behind get this TTL, because their expiry would be a write during a later test.
 TTL_MAX = (1 << 40) - 1
 
 
@@ -23,7 +24,7 @@ def test_create_every_type(t):
         same("container", (err, name, stat.ephemeral_owner), (0, f"{t.path}/container", 0))
         err, name, stat = c.create2(f"{t.path}/ttl", b"t", 5, op=wire.CREATE_TTL, ttl=TTL_MAX)
         same("TTL node", (err, name, stat.ephemeral_owner), (0, f"{t.path}/ttl", 0))
-        err, name, stat = c.create2(f"{t.path}/ttl-", b"t", 6, op=wire.CREATE_TTL, ttl=60000)
+        err, name, stat = c.create2(f"{t.path}/ttl-", b"t", 6, op=wire.CREATE_TTL, ttl=TTL_MAX)
         same("sequential TTL node", (err, name[:-10], len(name)), (0, f"{t.path}/ttl-", len(f"{t.path}/ttl-") + 10))
         same("op 1 with flag 4 makes a plain node", c.create(f"{t.path}/flag4", b"", 4)[0], 0)
         same("container children", c.create(f"{t.path}/container/child")[0], 0)
@@ -250,7 +251,7 @@ def test_container_and_ttl_are_reaped(t):
         c.made(f"{t.path}/full/child")
         c.made(f"{t.path}/used/child")
         c.made(f"{t.path}/ttl", op=wire.CREATE_TTL, flags=5, ttl=200)
-        c.made(f"{t.path}/long", op=wire.CREATE_TTL, flags=5, ttl=600_000)
+        c.made(f"{t.path}/long", op=wire.CREATE_TTL, flags=5, ttl=TTL_MAX)
         assert not isinstance(c.exists(f"{t.path}/used", watch=True), int)
         c.log.clear()
         c.delete(f"{t.path}/used/child")
