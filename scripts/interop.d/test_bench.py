@@ -7,7 +7,7 @@ import subprocess
 import time
 
 import servers
-from harness import test
+from harness import same, test
 from wire import eventually, four_letter
 
 # Longer than the interval at which other labs poll a healthy server.
@@ -29,18 +29,14 @@ def test_benchmark_warms_apache_up_at_full_load_without_polling(t):
         received = re.search(r"Received: (\d+)", four_letter(host, "stat", int(port)))
         return received and int(received[1]) > 3000
 
-    def has_stopped_polling():
-        polls = output_of("logs", "n1").count("Processing srvr")
-        assert polls, "the server does not log polls"
-        time.sleep(OBSERVATION_S)
-        return output_of("logs", "n1").count("Processing srvr") == polls
-
     try:
         nodes = eventually("a lab", lambda: json.loads(output_of("--json", "status")).get("nodes"), 60, 0.5)
         host, port = nodes[0]["addr"].split(":")
         eventually("more requests than the setup and the rate explain", has_exceeded_the_rate, 90, 0.5)
-        # On a busy host, the last poll of the startup can arrive after the load has begun.
-        eventually("the end of the polls", has_stopped_polling, 2 * OBSERVATION_S)
+        polls = output_of("logs", "n1").count("Processing srvr")
+        assert polls, "the server does not log polls"
+        time.sleep(OBSERVATION_S)
+        same("polls", output_of("logs", "n1").count("Processing srvr"), polls)
     finally:
         bench.terminate()
         bench.wait()
