@@ -230,6 +230,7 @@ mod tests {
             "reference/scenario-format.md",
             "lab/scenarios.md",
             "lab/testing-your-application.md",
+            "lab/application-failover.md",
         ] {
             let page = manual(name);
             assert!(page.contains("```toml\n"), "{name}");
