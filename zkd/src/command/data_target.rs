@@ -29,8 +29,26 @@ pub(super) struct DataTarget {
 
 impl DataTarget {
     /// Resolves `path` as [`DataDirs::find`] does. `source` is the backup that the command will
-    /// write there, which may be inside the target.
+    /// write there, which may be inside the target. The paths of the result may be aliases.
     pub(super) fn find(path: Option<&Path>, source: Option<&Path>) -> Result<Self, CommandError> {
+        let mut target = Self::resolve(path, source)?;
+
+        let dirs = &mut target.dirs;
+        let data = target.owner.reachable_path(&dirs.data)?;
+        dirs.logs = match dirs.logs == dirs.data {
+            true => data.clone(),
+            false => target.owner.reachable_path(&dirs.logs)?,
+        };
+        dirs.data = data;
+
+        if let Some(config) = &mut target.config {
+            config.data_dir.clone_from(&dirs.data);
+            config.data_log_dir.clone_from(&dirs.logs);
+        }
+        Ok(target)
+    }
+
+    fn resolve(path: Option<&Path>, source: Option<&Path>) -> Result<Self, CommandError> {
         let Some(dir) = path.filter(|path| path.is_dir()) else {
             let loaded = config_files::load(path, LoadMode::Look, &config_files::env_var)?;
             return Self::from_config(&loaded.config);

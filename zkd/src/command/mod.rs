@@ -20,6 +20,7 @@ pub(crate) mod history;
 pub(crate) mod init;
 pub(crate) mod kerberos;
 pub(crate) mod manual;
+mod path_walk;
 mod progress;
 pub(crate) mod purge;
 mod replaced_data;
@@ -120,12 +121,12 @@ impl From<io::Error> for CommandError {
 
 /// Prints a line to stderr and ignores write errors.
 fn print_stderr(line: &str) {
-    let _ = writeln!(io::stderr(), "{line}");
+    let _ = writeln!(io::stderr(), "{}", path_walk::without_aliases(line));
 }
 
 /// Prints `text` to stdout and returns `status`, or a failure if the write fails.
 fn print(text: &str, status: ExitStatus) -> ExitStatus {
-    match io::stdout().write_all(text.as_bytes()) {
+    match io::stdout().write_all(path_walk::without_aliases(text).as_bytes()) {
         // A broken pipe, as with `| head`, is not an error.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             print_stderr(&format!("error: stdout: {error}"));

@@ -58,25 +58,20 @@ fn purge(args: &PurgeArgs) -> Result<ExitStatus, CommandError> {
         return Ok(print(&list, ExitStatus::Success));
     }
 
-    // A purge creates no file, so root can run it where the owner cannot.
-    let can_switch = !target.owner.is_path_only_for_root()?;
     if args.online {
-        if can_switch {
-            target.owner.switch_permanently()?;
-        }
-        let list = purge_unlocked(&dirs.open_read_only(), keep)?;
+        target.owner.switch_permanently()?;
+        let list = purge_unlocked(&dirs.open_read_only(), keep)
+            .map_err(|error| target.owner.explain(error))?;
         return Ok(print(&list, ExitStatus::Success));
     }
 
-    if can_switch {
-        target.check_and_become_owner()?;
-    }
+    target.check_and_become_owner()?;
     let disk = dirs.open_writable()?;
     let status = print(
         &list_purgeable(&disk, keep, "Removing")?,
         ExitStatus::Success,
     );
-    storage::purge(&disk, keep)?;
+    storage::purge(&disk, keep).map_err(|error| target.owner.explain(error))?;
     Ok(status)
 }
 

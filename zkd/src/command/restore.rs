@@ -21,6 +21,7 @@ use zkd_state::data_state::has_no_client_changes;
 use super::backup::{describe_snapshot, load_database, missing_logs_error, report_result};
 use super::data_dirs::{self, DataDirs, VERSION_DIR};
 use super::data_target::DataTarget;
+use super::path_walk::without_aliases;
 use super::replaced_data::ReplacedData;
 use super::{CommandError, print_stderr};
 
@@ -193,13 +194,15 @@ impl<'a> RestoreJob<'a> {
             .version_dirs()
             .into_iter()
             .chain([self.target.dirs.data.clone()]);
-        dirs.filter(|dir| dir.exists()).try_for_each(|path| {
-            access(&path, AccessFlags::W_OK).map_err(|errno| StorageError::Io {
-                action: "write to",
-                path,
-                source: errno.into(),
-            })
-        })?;
+        for path in dirs.filter(|dir| dir.exists()) {
+            if let Err(errno) = access(&path, AccessFlags::W_OK) {
+                return Err(self.target.owner.explain(StorageError::Io {
+                    action: "write to",
+                    path,
+                    source: errno.into(),
+                }));
+            }
+        }
         Ok(())
     }
 
@@ -283,10 +286,11 @@ impl<'a> RestoreJob<'a> {
 
     fn dirs<D>(&self, disk: D, parents: D) -> database::DataDirs<D> {
         let to = &self.target.dirs;
+        let logs = without_aliases(&to.logs.display().to_string());
         database::DataDirs {
             disk,
             parents,
-            separate_log_dir: (to.logs != to.data).then(|| to.logs.display().to_string()),
+            separate_log_dir: (to.logs != to.data).then_some(logs),
         }
     }
 }

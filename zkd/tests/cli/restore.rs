@@ -311,13 +311,81 @@ fn a_volume_below_a_private_directory_can_be_purged_and_restored() {
     assert!(shell(&dir, setup).status.success());
     if Uid::effective().is_root() {
         assert!(shell(&dir, "chown -R 4242:4242 host/*").status.success());
-        assert_refused(&dir, "zkd restore copy host/new", "cannot enter host;");
     }
 
     succeed(&dir, "purge host/data");
     succeed(&dir, "purge --online host/data");
-    let restore = shell(&dir, "cd host/new; zkd restore ../../copy .");
-    assert!(restore.status.success(), "{}", text(&restore.stderr));
+    succeed(&dir, "restore copy host/new");
+    let output = succeed(&dir, "restore --replace copy host/data");
+    assert!(output.contains(" host/data/discarded.1"), "{output}");
+    assert!(!output.contains("/proc/"), "{output}");
+
+    let host = dir.path().join("host");
+    let owner = |path: &Path| host.join(path).metadata().unwrap().uid();
+    for path in contents(&host).keys() {
+        assert_eq!(owner(path), owner(Path::new("data")), "{path:?}");
+    }
+}
+
+#[test]
+fn the_server_can_use_what_root_restores_into_a_directory_of_its_group() {
+    if !Uid::effective().is_root() {
+        eprintln!("skipped: only root can give files to other users");
+        return;
+    }
+    let as_server = "setpriv --reuid 4242 --regid 4242 --groups 4243";
+    for layout in [
+        "chown -R 4242:4242 data; chown 0:4243 data; chmod 770 data",
+        "chown -R 0:4243 data; chmod -R g+rwX data",
+        "chown -R 0:4243 data; chmod -R g+rwX data; chown 4242 data/*/log.*",
+        "rm -r data/*; chown 0:4243 data; chmod 770 data",
+    ] {
+        let dir = backed_up_server();
+        assert!(
+            shell(&dir, &format!("chmod 755 .; {layout}"))
+                .status
+                .success()
+        );
+        succeed(&dir, "restore --replace copy zoo.cfg");
+
+        let search = "find data/version-2 ! -readable -o ! -writable";
+        let unusable = shell(&dir, &format!("{as_server} {search}"));
+        assert!(unusable.status.success(), "{layout}");
+        assert_eq!(text(&unusable.stdout), "", "{layout}");
+    }
+}
+
+#[test]
+fn a_link_of_the_servers_user_does_not_redirect_the_writes_of_root() {
+    if !Uid::effective().is_root() {
+        eprintln!("skipped: only root can give files to other users");
+        return;
+    }
+    let own_data = "chown -R 4242:4242 data";
+    let shared_data = "chown -R 0:4242 data; chmod -R g+rwX data";
+    let to_dir = "rm -r data/version-2; ln -s ../other/version-2 data/version-2";
+    let to_file = "ln -s ../other/file data/identity.tmp; \
+                   ln -s ../../other/file data/version-2/replace.incomplete";
+    for layout in [own_data, shared_data] {
+        for link in [to_dir, to_file] {
+            for other in ["0:0", "4244:4244", "0:4244"] {
+                let dir = backed_up_server();
+                let setup = format!(
+                    "set -e; chmod 755 .; cp -r data other; echo text >other/file; \
+                     chown -R {other} other; chmod -R g+w other; {layout}; {link}; \
+                     find data -type l -exec chown -h 4242:4242 {{}} +"
+                );
+                assert!(shell(&dir, &setup).status.success());
+
+                let before = contents(&dir.path().join("other"));
+                for command in ["purge", "purge --online", "restore --replace copy"] {
+                    run(&dir, &format!("{command} zoo.cfg"));
+                    let is_unchanged = contents(&dir.path().join("other")) == before;
+                    assert!(is_unchanged, "{command}: {setup}");
+                }
+            }
+        }
+    }
 }
 
 #[test]

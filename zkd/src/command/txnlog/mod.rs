@@ -287,13 +287,12 @@ fn chop(args: &ChopArgs) -> Result<ExitStatus, CommandError> {
         )));
     };
 
-    let copy = PathBuf::from(format!("{}.chopped{:x}", path.display(), args.zxid.0));
     // The log may be readable only for root.
     let source = File::open(path);
     let owner = DataOwner::of(&data_dirs::DataDirs::from_dir(dir))?;
-    if !owner.is_path_only_for_root()? {
-        owner.switch_permanently()?;
-    }
+    let copy = format!("{}.chopped{:x}", path.display(), args.zxid.0);
+    let copy = owner.reachable_path(Path::new(&copy))?;
+    owner.switch_permanently()?;
 
     source
         .and_then(|source| copy_first_bytes(source, end, &copy))
