@@ -2,7 +2,7 @@
 # Shared by zkServer.sh, zkCli.sh and zkCleanup.sh, which source this file. It finds zkd and the
 # configuration as Apache ZooKeeper's scripts do, and consumes a leading `--config DIR`.
 #
-# Sets ZKD, ZOOCFGDIR, ZOOCFG, ZOO_LOG_DIR and ZOOPIDFILE (which may be empty). Sets
+# Sets ZKD, ZOOCFGDIR, ZOOCFG, ZOO_LOG_DIR, ZOOPIDFILE and ZOO_NOEXEC (which may be empty). Sets
 # has_unknown_variables if the operator's scripts could not be evaluated.
 
 ZOOBINDIR=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
@@ -26,11 +26,11 @@ export ZOOCFGDIR
 # Prints assignments of the named variables, with the values that the operator's scripts give them.
 # zkd evaluates them, so that a script that the server's user can write never runs as root.
 operator_variables() (
-    export ZOOCFG ZOO_LOG_DIR ZOOPIDFILE
+    export ZOOCFG ZOO_LOG_DIR ZOOPIDFILE ZOO_NOEXEC
     "$ZKD" script-settings --variables "$@"
 )
 
-eval "$(operator_variables ZOOCFG ZOO_LOG_DIR ZOOPIDFILE || echo has_unknown_variables=yes)"
+eval "$(operator_variables ZOOCFG ZOO_LOG_DIR ZOOPIDFILE ZOO_NOEXEC || echo has_unknown_variables=yes)"
 ZOOCFG=${ZOOCFG:-zoo.cfg}
 [[ $ZOOCFG == /* ]] || ZOOCFG=$ZOOCFGDIR/$ZOOCFG
 

@@ -9,13 +9,14 @@ STOP_TIMEOUT_SECONDS=60
 # The Debian package creates this file if it finds an earlier ZooKeeper installation.
 START_BLOCKER=/etc/zookeeper/zkd-start-blocked
 
-# Sets data_dir, client_port, client_address and client_tls from the configuration. With
+# Sets data_dir, client_port, client_address, client_tls and the umask from the configuration. With
 # --for-start, fails unless the server would accept the configuration and the files that it names.
 load_settings() {
-    local settings name value
+    local settings name value umask
     settings=$("$ZKD" script-settings "$@" "${config[@]}") || return
     data_dir='' client_port='' client_address='' client_tls=''
     while IFS='=' read -r name value; do printf -v "$name" %s "$value"; done <<<"$settings"
+    [ -z "$umask" ] || umask "$umask"
 }
 
 # read_key KEY FILE: prints the last value of a key, without validating the file.
@@ -110,7 +111,10 @@ start() {
         fail 'FAILED TO WRITE PID'
     fi
     mkdir -p "$ZOO_LOG_DIR"
-    nohup "$ZKD" serve "${config[@]}" >"$server_log" 2>&1 </dev/null &
+    # Appending keeps the evidence of a crash, and lets logrotate truncate the file.
+    local old_size
+    old_size=$(stat -Lc %s "$server_log" 2>/dev/null)
+    nohup "$ZKD" serve "${config[@]}" >>"$server_log" 2>&1 </dev/null &
     pid=$!
     printf %s "$pid" >"$ZOOPIDFILE"
     # As in Apache, STARTED means that the process survived 1 s. It may still wait for a quorum.
@@ -118,7 +122,7 @@ start() {
     if ! is_alive "$pid"; then
         rm -f "$ZOOPIDFILE"
         echo 'FAILED TO START'
-        tail -n 5 "$server_log" >&2
+        tail -c "+$((old_size + 1))" "$server_log" | tail -n 5 >&2
         exit 1
     fi
     echo STARTED
@@ -204,7 +208,7 @@ case ${1:-} in
         ;;
     print-cmd)
         printf '%q ' "$ZKD" serve "${config[@]}"
-        printf '> %q 2>&1 < /dev/null\n' "$server_log"
+        printf '>> %q 2>&1 < /dev/null\n' "$server_log"
         ;;
     # Apache exits with 0 here too.
     *) echo "Usage: $0 [--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd}" >&2 ;;

@@ -180,6 +180,24 @@ def test_restart_keeps_a_server_that_could_not_start_again(case):
 
 
 @test("startup")
+def test_every_variable_of_apaches_scripts_has_a_row(case):
+    servers.require("zookeeper-scripts")
+    # Debian's zkEnv.sh is a link to the second file.
+    scripts = DEBIANS / "zkServer.sh", DEBIANS.parents[3] / "etc/zookeeper/conf_example/environment"
+    code = re.sub(r"(?m)^\s*#.*", "", "".join(path.read_text() for path in scripts))
+    names = set(re.findall(r"(?m)(?:\$\{?|^)([A-Z_][A-Z0-9_]+)\b", code))
+    same("variables that were not found", {"JMXPORT", "ZOO_LOG4J_PROP"} - names, set())
+
+    zk = Installation(case)
+    # One of the variables forbids creating this directory.
+    (zk.data / "version-2").mkdir()
+    lines = [f"export {name}=-server\n" for name in sorted(names | {"UNLISTED"})]
+    (zk.root / "conf/java.env").write_text("".join(lines))
+    done = subprocess.run([case.run.zkd, "check", zk.root / "conf/zoo.cfg"], check=True, capture_output=True, text=True, timeout=60)
+    same("variables without a row", re.findall(r"ignoring (\w+): zkd does not know", done.stderr), ["UNLISTED"])
+
+
+@test("startup")
 def test_entry_point_with_the_variables_of_another_image(case):
     zk = Installation(case)
     (zk.data / "myid").unlink()

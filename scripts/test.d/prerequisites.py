@@ -126,7 +126,8 @@ PREREQUISITES = {
 
 # The prerequisites of scripts that also run on their own.
 GROUPS = {
-    "interop": "python-packages jdk apache apache-admin apache-3.10 clients kerberos kdc python-kerberos strace openssl",
+    "interop": "python-packages jdk apache apache-admin apache-3.10 clients kerberos kdc python-kerberos strace openssl "
+    "zookeeper-scripts",
     "examples": "python-packages jdk clients",
     "configs": "python-3.11 jdk apache-admin ip openssl",
 }

@@ -27,7 +27,8 @@ pub use self::scripts::script_assignments;
 use crate::client::SaslCredentials;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
-    ParsedConfig, Property, SourceLocation, client_flags, jvm_flags, system_properties,
+    ParsedConfig, Property, ServerLaunch, SourceLocation, client_flags, jvm_flags, launch_warnings,
+    system_properties,
 };
 
 #[doc(hidden)]
@@ -195,9 +196,10 @@ fn load_with(
         return image::load_named_file(file, official, &container.of_image(), options, variables);
     }
     let Some(image) = image else {
-        let (flags, warnings) = load_flags(None, options.mode, variables)?;
-        let properties = system_properties(&flags, "");
-        return load_referenced_files(load_default(flags)?, warnings, &properties, options);
+        let launch = load_launch(None, options.mode, variables)?;
+        let properties = system_properties(&launch.flags, "");
+        let parsed = load_default(launch.flags.clone())?;
+        return load_referenced_files(parsed, launch, &properties, options);
     };
 
     let mut parsed = image::load(image, &container.of_image(), options, variables)?;
@@ -213,17 +215,22 @@ fn variable_names() -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(names.chain(official)))
 }
 
-/// Returns the JVM flags from the environment and from the scripts beside `file`.
-fn load_flags(
+/// Returns what the environment and the scripts beside `file` give a server.
+fn load_launch(
     file: Option<&Path>,
     mode: LoadMode,
     variables: EnvLookup<'_>,
-) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
+) -> Result<ServerLaunch, ConfigError> {
     let file = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
     let directory = file.as_deref().and_then(Path::parent);
     let directory = directory.map(Path::to_string_lossy);
-    scripts::load_server_flags(directory.as_deref(), variables)
-        .or_else(|error| Ok((jvm_flags(variables), downgrade_to_warnings(error, mode)?)))
+    scripts::load_server_launch(directory.as_deref(), variables).or_else(|error| {
+        Ok(ServerLaunch {
+            flags: jvm_flags(variables),
+            warnings: downgrade_to_warnings(error, mode)?,
+            ..ServerLaunch::default()
+        })
+    })
 }
 
 /// Returns the system properties that a JVM would derive from this process.
@@ -275,21 +282,29 @@ fn load_file(
     variables: EnvLookup<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
     let text = read(file)?;
-    let (flags, warnings) = load_flags(Some(file), options.mode, variables)?;
-    let properties = system_properties(&flags, &text);
-    let parsed = Config::parse_with_extra(&text, &file.display().to_string(), flags)?;
-    load_referenced_files(parsed, warnings, &properties, options)
+    let launch = load_launch(Some(file), options.mode, variables)?;
+    let properties = system_properties(&launch.flags, &text);
+    let name = file.display().to_string();
+    let parsed = Config::parse_with_extra(&text, &name, launch.flags.clone())?;
+    load_referenced_files(parsed, launch, &properties, options)
 }
 
 /// Loads the files that `zoo.cfg` points to. `properties` are those that a JAAS file can refer to.
 fn load_referenced_files(
     parsed: ParsedConfig,
-    mut warnings: Vec<ConfigWarning>,
+    launch: ServerLaunch,
     properties: &BTreeMap<String, String>,
     options: &LoadOptions<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
     let mut config = parsed.config;
-    warnings.extend(parsed.warnings);
+    config.process = launch.process;
+    let mut warnings = [
+        launch.warnings,
+        launch_warnings(&launch.inputs),
+        parsed.warnings,
+    ]
+    .concat();
+
     if let Some(dynamic) = config.dynamic_config_file.clone() {
         let name = dynamic.display().to_string();
         let more;

@@ -1,7 +1,6 @@
 //! `zkd check`: validates a configuration as `zkd serve` does and prints the effective settings. It
 //! also tests the server's credentials, and compares its flags with those of a running Apache server.
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -15,7 +14,7 @@ use super::{CommandError, print, print_stderr};
 pub(crate) struct CheckArgs {
     /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     pub(crate) file: Option<PathBuf>,
-    /// Also list the default settings, which are otherwise left out on a terminal.
+    /// Also list the settings that have their defaults.
     #[arg(short, long)]
     verbose: bool,
 }
@@ -48,11 +47,18 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
         return Err(CommandError::invalid(errors.join("\n")));
     }
 
-    let mut listing = parsed.config.annotated_effective_text(&parsed.lines);
-    if std::io::stdout().is_terminal() && !args.verbose {
+    let mut listing = with_ignored_first(&parsed.config.annotated_effective_text(&parsed.lines));
+    if !args.verbose {
         listing = without_defaults(&listing);
     }
     Ok(print(&(listing + &report.summary), ExitStatus::Success))
+}
+
+/// Moves the section with the ignored lines to the start of a listing.
+fn with_ignored_first(listing: &str) -> String {
+    let mut sections = Vec::from_iter(listing.split_inclusive("\n\n"));
+    sections.sort_by_key(|section| !section.starts_with("# Ignored:"));
+    sections.concat()
 }
 
 /// Replaces the last section of a listing, which has the defaults, by their number.

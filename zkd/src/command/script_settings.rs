@@ -25,7 +25,8 @@ pub(crate) struct ScriptSettingsArgs {
     for_start: bool,
 }
 
-/// Prints one `name=value` per line. The client port is empty if the server has none.
+/// Prints one `name=value` per line. The client port is empty if the server has none, and the
+/// umask if no script adds to it.
 pub(crate) fn run(args: &ScriptSettingsArgs) -> ExitStatus {
     let names: Vec<&str> = args.variables.iter().map(String::as_str).collect();
     let text = if names.is_empty() {
@@ -55,12 +56,15 @@ fn format_settings(config: &Config) -> String {
         Some((address, port)) => (address, Some(port)),
         None => (tls.client_port_address.as_deref(), tls.client_port),
     };
+    let umask = config.process.umask.map(|mask| format!("{mask:03o}"));
     format!(
-        "data_dir={}\ndata_log_dir={}\nclient_port={}\nclient_address={}\nclient_tls={}\n",
+        "data_dir={}\ndata_log_dir={}\nclient_port={}\nclient_address={}\nclient_tls={}\n\
+         umask={}\n",
         config.data_dir.display(),
         config.data_log_dir.display(),
         port.map(|port| port.to_string()).unwrap_or_default(),
         address.filter(|at| *at != "0.0.0.0").unwrap_or("localhost"),
         plain.is_none(),
+        umask.unwrap_or_default(),
     )
 }

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use nix::sys::stat::{Mode, umask};
 use zkd::config::Config;
 use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::event::FeedTarget;
-use zkd::runtime::{KubernetesOptions, LoggingGuard, ServeError, ServeOptions};
+use zkd::runtime::{IgnoredSignals, KubernetesOptions, LoggingGuard, ServeError, ServeOptions};
 
 use super::data_dirs::DataDirs;
 use super::print_stderr;
@@ -55,9 +56,9 @@ pub(crate) struct LogArgs {
     pub(crate) log_format: LogFormat,
 
     /// Log level: error, warn, info, debug, trace or off. Also accepts per-module levels, such as
-    /// info,zkd::election=debug.
-    #[arg(long, value_name = "LEVEL", default_value = "info", env = "ZKD_LOG")]
-    pub(crate) log: String,
+    /// info,zkd::election=debug. Default: the variable ZKD_LOG, or else info.
+    #[arg(long, value_name = "LEVEL")]
+    pub(crate) log: Option<String>,
 }
 
 /// Output format of the server log.
@@ -72,14 +73,24 @@ pub(crate) enum LogFormat {
 /// Runs the server. The exit code shows why it stopped.
 pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
     zkd::runtime::grow_descriptor_table();
-    let is_json = matches!(args.log.log_format, LogFormat::Json);
-    let log = match LoggingGuard::start(&args.log.log, is_json) {
+    let signals = IgnoredSignals::block();
+
+    // The configuration comes first, because its scripts may set the log level.
+    let loaded = config_files::load(
+        args.file.as_deref(),
+        LoadMode::Start,
+        &config_files::env_var,
+    );
+    let process = loaded.as_ref().ok().map(|parsed| &parsed.config.process);
+    let log_levels = process.and_then(|process| process.log_levels.as_deref());
+    let log = match start_log(&args.log, log_levels) {
         Ok(log) => log,
         Err(error) => {
-            print_stderr(&format!("error: --log {}: {error}", args.log.log));
+            print_stderr(&format!("error: {error}"));
             return ExitStatus::InvalidInput;
         }
     };
+    signals.start_logging();
 
     #[cfg(feature = "planted")]
     if let Ok(name) = std::env::var("ZKD_PLANTED")
@@ -95,8 +106,7 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
          production"
     );
 
-    let file = args.file.as_deref();
-    let parsed = match config_files::load(file, LoadMode::Start, &config_files::env_var) {
+    let parsed = match loaded {
         Ok(parsed) => parsed,
         Err(error) => {
             for problem in error.to_string().lines() {
@@ -107,6 +117,10 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
     };
     for warning in parsed.warnings {
         tracing::warn!("{warning}");
+    }
+
+    if let Some(mask) = parsed.config.process.umask {
+        umask(Mode::from_bits_truncate(mask));
     }
 
     if let Err(failure) = DataDirs::from_config(&parsed.config).ensure_no_apache_server() {
@@ -126,6 +140,31 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
             error.status()
         }
     }
+}
+
+/// Starts the server log. `of_script` is the value that an operator's script gives `ZKD_LOG`.
+fn start_log(args: &LogArgs, of_script: Option<&str>) -> Result<LoggingGuard, String> {
+    let is_json = matches!(args.log_format, LogFormat::Json);
+    let start = |source: &str, levels: &str| {
+        LoggingGuard::start(levels, is_json).map_err(|error| format!("{source}{levels}: {error}"))
+    };
+    if let Some(levels) = &args.log {
+        return start("--log ", levels);
+    }
+
+    let script_error = match of_script.map(|levels| start("ZKD_LOG=", levels)) {
+        Some(Ok(log)) => return Ok(log),
+        Some(Err(error)) => Some(error),
+        None => None,
+    };
+    let inherited = config_files::env_var("ZKD_LOG").filter(|levels| !levels.is_empty());
+    let log = start("ZKD_LOG=", inherited.as_deref().unwrap_or("info"))?;
+
+    // `zkd check` does not validate log levels, so a script's mistake must not stop a restart.
+    if let Some(error) = script_error {
+        tracing::warn!("ignoring a script's {error}");
+    }
+    Ok(log)
 }
 
 fn serve(args: &ServeArgs, config: &Config, options: &ServeOptions) -> Result<(), ServeError> {

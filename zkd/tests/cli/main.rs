@@ -46,10 +46,14 @@ fn check_prints_effective_config() {
     assert_eq!(out.status.code(), Some(0));
     let effective = text(&out.stdout);
     assert!(
-        effective.starts_with("# Used:\ndataDir=d\nclientPort=2181\n"),
+        effective.starts_with("# Ignored:\n# zoo.cfg:3: tickTIme=2000: ")
+            && effective.contains("\n\n# Used:\ndataDir=d\nclientPort=2181\n"),
         "{effective}"
     );
-    assert!(effective.contains("\ntickTime=3000\n"), "{effective}");
+    assert!(!effective.contains("\ntickTime=3000\n"), "{effective}");
+    let verbose = zkd(&["check", "--verbose", "zoo.cfg"], dir.path());
+    let verbose = text(&verbose.stdout);
+    assert!(verbose.contains("\ntickTime=3000\n"), "{verbose}");
     let warnings = text(&out.stderr);
     assert!(
         warnings.contains(

@@ -20,6 +20,7 @@ mod identity;
 mod images;
 mod kubernetes;
 mod large_session_close;
+mod launch;
 mod limits;
 mod logging;
 mod membership_files;

@@ -1,19 +1,15 @@
-//! The system properties that Apache's start scripts and the JVM give a server.
+//! Collects what Apache's start scripts and the JVM give a server.
 //!
 //! Invariant: a flag that zkd reads has the value that `zkServer.sh` would pass, or the start fails
 //! with the line that could not be evaluated. Counterpart: `zkServer.sh`, `java`.
 
 use super::effective::LineStatus;
 use super::error::{ConfigError, ConfigWarning, Problem, SourceLocation};
+use super::launch_inputs::{self, InputKind, LaunchInput};
 use super::properties::{self, Property};
 use super::script::{Script, ShellVariables, UNKNOWN_TEXT_PLACEHOLDER};
 use super::unknown_keys::{self, KeyScope};
 use super::{ParsedConfig, env, parse, unsupported};
-
-/// Options of `java` whose value is the next argument.
-const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path --add-modules \
-    --add-opens --add-exports --add-reads --patch-module --upgrade-module-path --limit-modules \
-    --enable-native-access";
 
 /// Variable that holds the value which Debian's `environment` file leaves in `JAVA_OPTS`.
 pub const DEBIAN_FLAGS_VARIABLE: &str = "JAVA_OPTS_OF_ENVIRONMENT";
@@ -43,42 +39,133 @@ pub fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
     ConfigError { problems }
 }
 
-/// Returns the `-D` flags in the variables that `scripts` have left, in the order in which the JVM
-/// reads them.
-pub fn server_flags(
-    shell: &ShellVariables,
-    scripts: &[Script],
-) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
-    let mut flags = Vec::new();
-    let mut warnings = Vec::new();
-    for name in FLAG_VARIABLES {
-        let arguments = arguments_in(shell, name);
-        let mut arguments = arguments.iter().filter(|argument| !argument.is_empty());
-        while let Some(argument) = arguments.next() {
-            if OPTIONS_WITH_VALUE
-                .split(' ')
-                .any(|option| option == argument)
-            {
-                arguments.next();
-                continue;
-            }
+/// Settings for the server's process, which only an operator's script can make.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProcessSettings {
+    /// The umask, if a script has added to the inherited one.
+    pub umask: Option<u32>,
+    /// The value of `ZKD_LOG`, if a script has changed it.
+    pub log_levels: Option<String>,
+}
 
+/// What the environment and the operator's scripts give a server.
+#[derive(Debug, Default)]
+pub struct ServerLaunch {
+    /// The `-D` flags, in the order in which the JVM reads them.
+    pub flags: Vec<Property>,
+    /// Everything that must be looked up in the table of launch inputs.
+    pub inputs: Vec<LaunchInput>,
+    /// The settings for the process.
+    pub process: ProcessSettings,
+    /// Warnings about the syntax of scripts and variables.
+    pub warnings: Vec<ConfigWarning>,
+}
+
+impl ServerLaunch {
+    /// Collects the launch from a shell's state `before` and `after` it has sourced `scripts`.
+    ///
+    /// # Errors
+    /// If the flags cannot be determined.
+    pub fn new(
+        before: &ShellVariables,
+        after: &ShellVariables,
+        scripts: &[Script],
+    ) -> Result<Self, ConfigError> {
+        let mut launch = Self::default();
+        for name in FLAG_VARIABLES {
+            launch.add_arguments(name, after, scripts)?;
+        }
+        launch.warnings.dedup();
+
+        launch.add_variables(before, after, scripts);
+        launch.add_commands(before, after, scripts);
+        Ok(launch)
+    }
+
+    /// Adds the arguments of `java` that come from the variable `name`.
+    fn add_arguments(
+        &mut self,
+        name: &str,
+        shell: &ShellVariables,
+        scripts: &[Script],
+    ) -> Result<(), ConfigError> {
+        let arguments = arguments_in(shell, name);
+        for argument in launch_inputs::without_option_values(arguments.iter().map(String::as_str)) {
             let is_output = argument.starts_with(UNKNOWN_TEXT_PLACEHOLDER);
             let place = origin(scripts, if is_output { name } else { argument });
             let place = place.unwrap_or(SourceLocation::without_line(name));
-            let flag = parse_property_flag(argument, &place);
-            flags.extend(flag.map_err(|why| flags_error(place.clone(), &format!("{name} {why}")))?);
-            if !argument.starts_with('-') {
+            let flag = parse_property_flag(argument, &place)
+                .map_err(|why| flags_error(place.clone(), &format!("{name} {why}")))?;
+            self.flags.extend(flag);
+
+            if argument.starts_with('-') {
+                let input = LaunchInput::new(InputKind::Argument, argument, place);
+                self.inputs.push(input);
+            } else {
                 let what = format!(
                     "ignoring a word in {name} that is not an option; look for a stray space or quote"
                 );
-                warnings.push(ConfigWarning { place, what });
+                self.warnings.push(ConfigWarning { place, what });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the variables that have a row, and those that a script has exported.
+    fn add_variables(
+        &mut self,
+        before: &ShellVariables,
+        after: &ShellVariables,
+        scripts: &[Script],
+    ) {
+        for (name, value) in &after.values {
+            let is_debians = ["JAVA_OPTS", DEBIAN_FLAGS_VARIABLE].contains(&name.as_str())
+                && value == after.get(DEBIAN_FLAGS_VARIABLE);
+            if value.is_empty() || is_debians {
+                continue;
+            }
+
+            let is_changed = value != before.get(name);
+            let (kind, place) = match is_changed {
+                true => (
+                    InputKind::ScriptVariable,
+                    script_place(scripts, &format!("{name}=")),
+                ),
+                false => (InputKind::Variable, SourceLocation::without_line(name)),
+            };
+            let input = LaunchInput::new(kind, name, place);
+            // Any other variable would not reach the JVM, or is already in zkd's environment.
+            if input.row().is_some() || is_changed && after.exported.contains(name) {
+                self.inputs.push(input);
+            }
+
+            if is_changed && name == "ZKD_LOG" {
+                self.process.log_levels = Some(value.clone());
             }
         }
     }
 
-    warnings.dedup();
-    Ok((flags, warnings))
+    /// Adds the changes to the shell's process. Of a new umask, only the added bits apply.
+    fn add_commands(
+        &mut self,
+        before: &ShellVariables,
+        after: &ShellVariables,
+        scripts: &[Script],
+    ) {
+        let mut ignored = after.process_commands.clone();
+        let combined = before.umask | after.umask;
+        self.process.umask = (combined != before.umask).then_some(combined);
+        if combined != after.umask {
+            ignored.insert("umask");
+        }
+
+        for command in ignored {
+            let place = script_place(scripts, &format!("{command} "));
+            let input = LaunchInput::new(InputKind::Command, command, place);
+            self.inputs.push(input);
+        }
+    }
 }
 
 /// Returns the flags that the script `text`, named `file`, assigns in an empty environment.
@@ -89,9 +176,11 @@ pub fn server_flags(
 pub fn script_flags(file: &str, text: &str) -> Vec<Property> {
     let (path, text) = (file.to_owned(), text.to_owned());
     let (script, mut shell) = (Script { path, text }, ShellVariables::default());
-    let flags =
-        (shell.assign_from(&script).ok()).and_then(|()| server_flags(&shell, &[script]).ok());
-    flags.unwrap_or_default().0
+    if shell.assign_from(&script).is_err() {
+        return Vec::new();
+    }
+    let launch = ServerLaunch::new(&ShellVariables::default(), &shell, &[script]);
+    launch.unwrap_or_default().flags
 }
 
 /// Returns the arguments of `java` that come from the variable `name`.
@@ -136,14 +225,21 @@ fn origin(scripts: &[Script], argument: &str) -> Option<SourceLocation> {
     Some(script.location(number))
 }
 
+/// Returns the last line of `scripts` that contains `text`, or else the last script, which may have
+/// sourced another file.
+fn script_place(scripts: &[Script], text: &str) -> SourceLocation {
+    let last = scripts.iter().rfind(|script| !script.path.is_empty());
+    let name = last.map_or("the environment", |script| &script.path);
+    origin(scripts, text).unwrap_or_else(|| SourceLocation::without_line(name))
+}
+
 fn parse_property_flag(
     argument: &str,
     place: &SourceLocation,
 ) -> Result<Option<Property>, &'static str> {
     let is_unknown =
         |text: &str| text.contains([UNKNOWN_TEXT_PLACEHOLDER, char::REPLACEMENT_CHARACTER]);
-    let option_files = ["@", "-XX:VMOptionsFile="];
-    if option_files.iter().any(|start| argument.starts_with(start)) {
+    if launch_inputs::option_file_refusal(argument).is_some() {
         return Err("names a file with more options, which zkd does not read");
     }
     if argument
@@ -175,6 +271,16 @@ pub struct FlagDifference {
     pub is_error: bool,
     /// The flag's name, without its value, and the remedy.
     pub message: String,
+}
+
+impl FlagDifference {
+    /// Creates a difference that does not make `zkd check` fail.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warning(message: String) -> Self {
+        let is_error = false;
+        Self { is_error, message }
+    }
 }
 
 /// Compares the JVM `arguments` of an Apache server, whose configuration file contains `zoo_cfg`,
@@ -222,15 +328,12 @@ pub fn compare_flags(
         }
     }
 
-    for agent in arguments
-        .iter()
-        .filter(|argument| argument.starts_with("-javaagent:"))
-    {
-        let agent = agent.split('=').next().unwrap_or_default();
-        report(
-            false,
-            format!("has {agent}, and zkd cannot load Java agents"),
-        );
+    let place = SourceLocation::without_line("");
+    let mut inputs = launch_inputs::option_inputs(arguments.iter().map(String::as_str), &place);
+    inputs.retain(|input| !is_reported(input, &own.warnings));
+    for (advice, members) in launch_inputs::group_ignored(&inputs) {
+        let names = Vec::from_iter(members.iter().map(|input| input.name())).join(", ");
+        report(false, format!("has {names}, which zkd ignores: {advice}"));
     }
 
     for line in own
@@ -253,19 +356,28 @@ pub fn compare_flags(
     found
 }
 
+/// Returns true if one of `warnings` already names `input`.
+fn is_reported(input: &LaunchInput, warnings: &[ConfigWarning]) -> bool {
+    let mut words = warnings.iter().flat_map(|warning| warning.what.split(' '));
+    words.any(|word| word.trim_end_matches([',', ':']) == input.name())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Config;
 
     #[test]
-    fn only_a_flag_that_changes_the_configuration_is_lost() {
+    fn only_a_flag_with_an_effect_is_lost() {
         let text = "dataDir=/d\nclientPort=1\nsnapCount=7\n";
         let own = env::split_flags("JVMFLAGS", "-Dzookeeper.superUser=ann");
         let own = Config::parse_with_extra(text, "zoo.cfg", own).unwrap();
         for (flag, expected) in [
-            ("-Xmx1g", None),
-            ("-Dzookeeper.log.dir=/l", None),
+            ("-XX:+UseG1GC", None),
+            ("-Xmx1g", Some(false)),
+            ("-Dzookeeper.log.dir=/l", Some(false)),
+            ("-Dfrobnicate=secret", Some(false)),
+            ("-Djava.net.preferIPv4Stack=true", Some(true)),
             ("-Dzookeeper.snapCount=9", None),
             ("-Dzookeeper.admin.enableServer=false", None),
             ("-Dzookeeper.sslQuorum=true", None),

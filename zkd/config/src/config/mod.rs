@@ -16,6 +16,7 @@ mod error;
 mod four_letter;
 mod jaas;
 mod launch;
+mod launch_inputs;
 mod membership;
 mod other_images;
 mod parse;
@@ -43,10 +44,11 @@ pub use error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 pub use four_letter::{FourLetterWord, Whitelist};
 pub use jaas::{Jaas, KerberosLogin, KerberosSource, LoginModule};
 pub use launch::{
-    DEBIAN_FLAGS_VARIABLE, FLAG_VARIABLES, compare_flags, flags_error, server_flags,
-    split_jvm_arguments,
+    DEBIAN_FLAGS_VARIABLE, FLAG_VARIABLES, ProcessSettings, ServerLaunch, compare_flags,
+    flags_error, split_jvm_arguments,
 };
 pub use launch::{FlagDifference, script_flags};
+pub use launch_inputs::{LaunchInput, launch_warnings};
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };
@@ -92,6 +94,10 @@ pub struct Config {
     pub client_port_address: Option<String>,
     /// Listen backlog of the client port (`clientPortListenBacklog`). `None` uses zkd's default.
     pub client_port_listen_backlog: Option<u32>,
+    /// Listens and connects to other servers only over IPv4 (`java.net.preferIPv4Stack`).
+    pub is_ipv4_only: bool,
+    /// Settings for the process, from the operator's scripts.
+    pub process: ProcessSettings,
     /// Throttling and overload settings.
     pub load: ThrottleConfig,
     /// Optional ensemble features, such as read-only mode and local sessions.
@@ -239,6 +245,8 @@ impl Default for Config {
             client_port: Some(2181),
             client_port_address: Some("127.0.0.1".to_owned()),
             client_port_listen_backlog: None,
+            is_ipv4_only: false,
+            process: ProcessSettings::default(),
             load: ThrottleConfig::default(),
             modes: FeatureConfig::default(),
             tick_time_ms: 3000,

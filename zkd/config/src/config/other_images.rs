@@ -17,6 +17,7 @@ pub use self::sources::ImageSources;
 use self::vendor::{TARGET_VAR, VENDORS, Vendor};
 use super::env::{self, SERVERS_VAR};
 use super::error::{ConfigError, ConfigWarning, SourceLocation};
+use super::launch_inputs::{self, LaunchInput};
 use super::{Config, EnvLookup, Property, settings, unknown_keys};
 
 /// Variables with the server's id, in the order of their precedence.
@@ -151,15 +152,6 @@ const LISTS: &[(&str, &str)] = &[
     ("ZOOKEEPER_WEIGHTS", "weight"),
 ];
 
-/// Variables that zkd does not apply, separated by spaces, and what to set instead.
-const UNSUPPORTED: &[(&str, &str)] = &[
-    ("ZOO_HEAP_SIZE", "the container's memory limit"),
-    (
-        "ZOO_LOG_LEVEL ZOOKEEPER_LOG4J_LOGGERS ZOOKEEPER_LOG4J_ROOT_LOGLEVEL",
-        "ZKD_LOG",
-    ),
-];
-
 /// The variables that are set in a container, with their values.
 pub struct ImageVariables(Vec<(String, String)>);
 
@@ -210,6 +202,16 @@ impl ImageVariables {
     #[must_use]
     pub fn server_id(&self) -> Option<&str> {
         ID_VARIABLES.iter().find_map(|name| self.get(name))
+    }
+
+    /// Returns the JVM options in Confluent's variables.
+    #[must_use]
+    pub fn launch_inputs(&self) -> Vec<LaunchInput> {
+        let inputs = FLAG_VARIABLES.iter().flat_map(|name| {
+            let arguments = self.get(name).unwrap_or_default().split_whitespace();
+            launch_inputs::option_inputs(arguments, &SourceLocation::without_line(name))
+        });
+        inputs.collect()
     }
 
     /// Returns a warning for each variable that has no effect on `config`. `has_file` is true if
@@ -349,9 +351,6 @@ impl ImageVariables {
         config: &Config,
         has_file: bool,
     ) -> Option<String> {
-        if let Some(instead) = find(UNSUPPORTED, name.strip_suffix("_FILE").unwrap_or(name)) {
-            return Some(format!("set {instead} instead"));
-        }
         // The switch restricts the root even with a zoo.cfg.
         if authentication::is_credential(name) || name == CLIENT_SWITCH {
             return self.reason_to_ignore_credential(name, config);
@@ -418,10 +417,10 @@ fn known_key(name: &str) -> Option<&'static str> {
     keys.find(|key| letters(key) == wanted)
 }
 
-/// Returns the second column of the row whose first column lists `name`.
+/// Returns the second column of the row whose first column is `name`.
 fn find(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
     let mut rows = table.iter();
-    let row = rows.find(|(names, _)| names.split(' ').any(|it| it == name));
+    let row = rows.find(|(first, _)| *first == name);
     row.map(|(_, value)| *value)
 }
 

@@ -15,7 +15,7 @@ use super::error::SourceLocation;
 /// Placeholder for the output of a command, such as a date. A bash value cannot contain NUL.
 pub(super) const UNKNOWN_TEXT_PLACEHOLDER: char = '\0';
 
-/// Commands that cannot change a variable, and are skipped.
+/// Commands that cannot change a variable, and are not run.
 const SKIPPED_COMMANDS: [&str; 5] = ["ulimit", "umask", "echo", "mkdir", ":"];
 
 /// A shell script.
@@ -37,13 +37,17 @@ impl Script {
     }
 }
 
-/// The variables of a shell.
+/// The variables of a shell, and the state of its process.
 #[derive(Clone, Debug, Default)]
 pub struct ShellVariables {
     /// The value of each variable that is set, by name.
     pub values: BTreeMap<String, String>,
     /// The names that a child process of the shell sees.
     pub exported: BTreeSet<String>,
+    /// The mask for the permissions of new files.
+    pub umask: u32,
+    /// The commands that have made other changes to the process, such as `ulimit`.
+    pub process_commands: BTreeSet<&'static str>,
 }
 
 type Input<'a> = Peekable<Chars<'a>>;
@@ -95,6 +99,8 @@ impl ShellVariables {
                 Some("export") if value.is_empty() => exports.push((name, None)),
                 Some("unset") if value.is_empty() => drop(self.values.remove(&name)),
                 Some("set") if value.chars().all(|c| "-+euxo".contains(c)) => {}
+                Some("umask") => self.set_umask(&(name + &value)),
+                Some("ulimit") => _ = self.process_commands.insert("ulimit"),
                 _ if is_skipped => {}
                 _ => return None,
             }
@@ -109,6 +115,15 @@ impl ShellVariables {
         command
             .is_none_or(|name| known.any(|known_name| *known_name == name))
             .then_some(())
+    }
+
+    /// Applies one word after `umask`. A mode that is not octal is recorded as not applied.
+    fn set_umask(&mut self, word: &str) {
+        match u32::from_str_radix(word, 8) {
+            Ok(mask) => self.umask = mask & 0o777,
+            Err(_) if word.contains('>') => {}
+            Err(_) => _ = self.process_commands.insert("umask"),
+        }
     }
 
     /// Reads the rest of a word, expands it and removes its quotes.
@@ -128,7 +143,10 @@ impl ShellVariables {
                     word.extend(input.find(|c| *c == '`').map(|_| UNKNOWN_TEXT_PLACEHOLDER))
                 }
                 ('$', _) => word += &self.expand(input)?,
-                ('>', None) if may_redirect => drop(input.next_if_eq(&'&')),
+                ('>', None) if may_redirect => {
+                    word.push(c);
+                    input.next_if_eq(&'&');
+                }
                 (_, None) if "&|<>(){}~".contains(c) => return None,
                 _ => word.push(c),
             }

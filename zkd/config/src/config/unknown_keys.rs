@@ -5,7 +5,7 @@
 
 use super::properties::Property;
 use super::settings::{self, SettingSource};
-use super::unsupported;
+use super::{launch_inputs, unsupported};
 
 /// Classification of a property's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub(super) enum KeyScope<'a> {
     Key(&'a str),
     /// A key that has no effect in this form or location, with an explanation.
     Misplaced(&'a str, &'static str),
-    /// A flag for the JVM or for another program.
+    /// A flag for the JVM or for another program, which `launch_inputs` reports.
     NotForZooKeeper,
 }
 
@@ -63,7 +63,7 @@ const UNIMPLEMENTED_PREFIXES: &[&str] = &["metricsProvider."];
 /// applied it, so for these keys such a line is ambiguous and stops the start.
 const SECURITY_KEYS: &str = "4lw. admin. allowSaslFailedClients audit. authProvider. client. clientPort \
     DigestAuthenticationProvider. dynamicConfigFile enforce.auth.enabled fips-mode forceSync \
-    history.trust. IPAuthenticationProvider. java.security. kerberos. letAnySaslUserDoX \
+    history.trust. IPAuthenticationProvider. java.net. java.security. kerberos. letAnySaslUserDoX \
     metricsProvider.className metricsProvider.httpPort observerMasterPort portUnification \
     quorum.auth. quorumListenOnAllIPs reconfigEnabled sasl. SASLAuthenticationProvider. \
     secureClientPort security. server. sessionRequireClientSASLAuth skipACL snapshot.trust. ssl. \
@@ -81,7 +81,7 @@ const NON_WEAKENING_SETTINGS: &str = "admin.forceHttps=true admin.needClientAuth
     ssl.enabledProtocols ssl.keyStore. ssl.ocsp ssl.trustStore. ssl.protocol \
     ssl.handshakeDetectionTimeoutMillis admin.commandURL admin.idleTimeout admin.serverPort \
     authProvider. client.certReload kerberos.canonicalizeHostNames metricsProvider.httpPort \
-    server.realm sslQuorumReloadCertFiles";
+    server.realm sslQuorumReloadCertFiles java.net.preferIPv4Stack";
 
 /// Keys for which neither Apache nor any release of zkd applies `zookeeper.<key>` in `zoo.cfg`, so
 /// that such a line only causes a warning. An entry that ends with a dot is a prefix.
@@ -365,7 +365,9 @@ pub(super) fn is_ignored(property: &Property) -> bool {
         KeyScope::Key(key) => NOT_APPLICABLE.contains(&key),
         KeyScope::Misplaced(..) => false,
     };
-    is_unused && unsupported::find(property).is_none()
+    is_unused
+        && unsupported::find(property).is_none()
+        && launch_inputs::refusing_row(property).is_none()
 }
 
 /// Returns the precedence of a property. Of two with the same key, the higher one applies, or the

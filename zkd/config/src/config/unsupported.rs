@@ -1,11 +1,12 @@
 //! Security settings that zkd cannot honor, and that therefore prevent startup.
 //!
 //! Invariant: a server never runs with less protection than its configuration asks for. A setting
-//! is listed here if ignoring it could admit a client, expose data or lose an audit record.
+//! is listed here if ignoring it could admit a client, expose data or lose an audit record. The
+//! JVM's own flags are in `launch_inputs`.
 
 use super::properties::Property;
 use super::settings::auth::Scheme;
-use super::{Config, unknown_keys};
+use super::{Config, launch_inputs, unknown_keys};
 
 /// A rule for keys that can request a protection which zkd does not provide.
 pub(super) struct UnsupportedProtectionRule {
@@ -58,30 +59,6 @@ pub(super) const UNSUPPORTED: &[UnsupportedProtectionRule] = &[
                  remove the setting if it does not",
     },
     UnsupportedProtectionRule {
-        keys: "java.security.manager",
-        is_flag_only: true,
-        is_violated: |value, _| !matches!(value, "allow" | "disallow"),
-        reason: "zkd cannot enforce a Java security policy; remove the flag and confine the \
-                 process with systemd or a container",
-    },
-    UnsupportedProtectionRule {
-        keys: "com.sun.net.ssl.checkRevocation com.sun.security.enableCRLDP",
-        is_flag_only: true,
-        is_violated: |value, config| is_true(value) && has_key_store(config),
-        reason: "zkd does not use the JVM's revocation checks; remove the flag and set ssl.crl \
-                 and ssl.quorum.crl",
-    },
-    UnsupportedProtectionRule {
-        keys: "java.security.properties jdk.tls.disabledAlgorithms jdk.certpath.disabledAlgorithms \
-               jdk.tls.namedGroups jdk.tls.server.protocols jdk.tls.server.cipherSuites \
-               jdk.tls.server.SignatureSchemes jdk.tls.client.protocols \
-               jdk.tls.client.cipherSuites jdk.tls.client.SignatureSchemes",
-        is_flag_only: true,
-        is_violated: |value, config| !value.is_empty() && has_key_store(config),
-        reason: "zkd cannot apply the JVM's TLS restrictions; remove the flag and set \
-                 enabledProtocols and ciphersuites under ssl. and ssl.quorum.",
-    },
-    UnsupportedProtectionRule {
         keys: "sslQuorum",
         is_flag_only: true,
         is_violated: |value, config| is_requested_but_disabled(value, config.tls.quorum, config),
@@ -131,19 +108,14 @@ pub(super) fn startup_rejection_reason(
     property: &Property,
     config: &Config,
 ) -> Option<&'static str> {
-    let rule = find(property)?;
+    let Some(rule) = find(property) else {
+        return launch_inputs::refusal(property, config);
+    };
     (rule.is_violated)(&property.value, config).then_some(rule.reason)
 }
 
 fn is_true(value: &str) -> bool {
     value.eq_ignore_ascii_case("true")
-}
-
-/// Returns true if TLS may be in use. Checking the ports is not enough, because a dynamic file can
-/// open a TLS port.
-fn has_key_store(config: &Config) -> bool {
-    let sides = [&config.tls.clients, &config.tls.servers];
-    sides.iter().any(|side| side.key_store.location.is_some())
 }
 
 /// Returns true if a flag asks for a protection between servers that `zoo.cfg` does not enable.

@@ -1,4 +1,4 @@
-//! Sources scripts in bash, and reads back the variables that they leave.
+//! Sources scripts in bash, and reads back the state that they leave.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -26,6 +26,18 @@ const LOST_ASSIGNMENT: &str = "syntax error|unexpected EOF|bad substitution|not 
 /// A line that sources another file.
 const SOURCE_COMMAND: &str = r"(^|[\s;&|])(\.|source)\s";
 
+/// Prints the resource limits and the working directory, each followed by NUL.
+const PRINT_PROCESS_STATE: &str =
+    r#"{ builtin ulimit -Sa; builtin ulimit -Ha; builtin printf '\0%s\0' "$PWD"; } >&9"#;
+/// Prints the umask, the exported names and then each variable as `name=value`, separated by NUL.
+const PRINT_VARIABLES: &str = r#"set +a; IFS=$'\n'
+{
+    builtin umask; builtin printf '\0'; builtin compgen -e
+    for _zkd_name in $(builtin compgen -v); do
+        builtin printf '\0%s=%s' "$_zkd_name" "${!_zkd_name}"
+    done
+} >&9"#;
+
 /// Reason why bash has produced no variables.
 pub(super) enum BashError {
     /// Bash is missing, or a script has ended it. Holds a clause with the cause.
@@ -34,48 +46,69 @@ pub(super) enum BashError {
     Invalid(ConfigError),
 }
 
-/// Sources `scripts` in a shell of `account` that starts with `environment`, and returns the
-/// variables `names`.
+/// Sources `scripts` in a shell of `account` that starts with `environment`, and returns its
+/// state afterwards.
 pub(super) fn source(
     scripts: &[Script],
     environment: &ShellVariables,
-    names: &[&str],
     account: Account,
 ) -> Result<(ShellVariables, Vec<ConfigWarning>), BashError> {
     // The results go to descriptor 9, so that the scripts' own output does not mix with them.
-    let mut program = String::from("exec 9>&1 >/dev/null\n");
+    let mut program = format!("exec 9>&1 >/dev/null\n{PRINT_PROCESS_STATE}\n");
     for script in scripts {
         program += &match script.path.as_str() {
             "" => format!("{}\n", script.text),
             path => format!("[ -r {0} ] || exit\n. {0} 9>&-\nset +eux\n", quote(path)),
         };
     }
-    let values: String = names.iter().map(|name| format!(" \"${name}\"")).collect();
-    program += &format!("builtin printf '%s\\0'{values} >&9; builtin compgen -e >&9");
+    program += &format!("{PRINT_PROCESS_STATE}\n{PRINT_VARIABLES}");
 
     let (output, diagnostics) = run(&program, environment, account)
         .map_err(|error| BashError::Incomplete(format!("bash failed: {error}")))?;
     let warnings = classify_diagnostics(&diagnostics, scripts).map_err(BashError::Invalid)?;
 
-    let mut fields: Vec<&str> = output.split('\0').collect();
-    let exported = fields
-        .pop()
-        .unwrap_or_default()
-        .lines()
-        .map(str::to_owned)
-        .collect();
-    if fields.len() != names.len() {
+    let Some(shell) = parse_state(&output) else {
         let uid = account.uid;
         let cause = format!("a script makes bash exit, or uid {uid} cannot read it");
         return Err(BashError::Incomplete(cause));
+    };
+    Ok((shell, warnings))
+}
+
+/// Parses the output of the shell. Returns `None` if it is incomplete.
+fn parse_state(output: &str) -> Option<ShellVariables> {
+    let fields = Vec::from_iter(output.split('\0'));
+    let [
+        old_limits,
+        old_dir,
+        limits,
+        dir,
+        umask,
+        exported,
+        ref assignments @ ..,
+    ] = fields[..]
+    else {
+        return None;
+    };
+    // A build of bash without `compgen` lists no variables.
+    assignments.first()?;
+
+    let mut shell = ShellVariables {
+        exported: exported.lines().map(str::to_owned).collect(),
+        umask: u32::from_str_radix(umask.trim(), 8).ok()?,
+        ..ShellVariables::default()
+    };
+    for (name, value) in assignments.iter().filter_map(|text| text.split_once('=')) {
+        shell.values.insert(name.to_owned(), value.to_owned());
     }
 
-    let values = names
-        .iter()
-        .zip(fields)
-        .map(|(name, value)| ((*name).to_owned(), value.to_owned()));
-    let values = values.collect();
-    Ok((ShellVariables { values, exported }, warnings))
+    if limits != old_limits {
+        shell.process_commands.insert("ulimit");
+    }
+    if dir != old_dir {
+        shell.process_commands.insert("cd");
+    }
+    Some(shell)
 }
 
 /// Quotes `text` as one word of the shell.

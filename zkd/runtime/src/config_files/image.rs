@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::volumes::Volumes;
-use super::{LoadMode, LoadOptions, load_flags, load_referenced_files, read};
+use super::{LoadMode, LoadOptions, load_launch, load_referenced_files, read};
 use crate::config::{
     ConfigError, ContainerEnvConfig, EnvLookup, ImageSources, ImageVariables, ParsedConfig,
     Property,
@@ -76,7 +76,14 @@ fn load_sources(
     variables: EnvLookup<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
     let name = file.display().to_string();
-    let (flags, mut warnings) = load_flags(Some(file), options.mode, variables)?;
+    let mut launch = load_launch(Some(file), options.mode, variables)?;
+    // Beside a `zoo.cfg`, each of these variables is reported as a whole.
+    if text.is_none() {
+        launch.inputs.extend(of_image.launch_inputs());
+    }
+
+    let flags = launch.flags.clone();
+    let warnings = &mut launch.warnings;
     let mut sources = ImageSources::new(of_image, official, flags, Some(name.as_str()).zip(text))?;
     for path in sources.vendor_files() {
         if options.mode == LoadMode::Start && Path::new(path).is_file() {
@@ -94,8 +101,7 @@ fn load_sources(
         image: Some(of_image),
         ..*options
     };
-    let mut parsed =
-        load_referenced_files(parsed, warnings, &sources.system_properties(), &options)?;
+    let mut parsed = load_referenced_files(parsed, launch, &sources.system_properties(), &options)?;
     // The user did not write the target's defaults, so it does not matter if one has no effect.
     parsed
         .warnings

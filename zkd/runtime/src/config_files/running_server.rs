@@ -67,12 +67,34 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
         .collect();
 
     let mut differences = compare_flags(&arguments, &text, own);
+    differences.extend(compare_umask(pid, own));
     for difference in &mut differences {
         difference
             .message
             .insert_str(0, &format!("the running Apache server (pid {pid}) "));
     }
     Some(differences)
+}
+
+/// Reports if zkd would give new files a permission that the process `pid` withholds.
+fn compare_umask(pid: u32, own: &ParsedConfig) -> Option<FlagDifference> {
+    let umask = process_umask(&pid.to_string())?;
+    let own_umask = own.config.process.umask.or_else(|| process_umask("self"))?;
+    (umask & !own_umask != 0).then(|| {
+        FlagDifference::warning(format!(
+            "has the umask {umask:03o}, but zkd would use {own_umask:03o} if it were started like \
+             this command; add `umask {umask:03o}` to java.env"
+        ))
+    })
+}
+
+/// Returns the umask of `process`, which is a name in `/proc`.
+pub(super) fn process_umask(process: &str) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("Umask:"))?;
+    u32::from_str_radix(mask.trim(), 8).ok()
 }
 
 /// Returns the arguments in the file that `argument` names, or else `argument` itself.

@@ -3,24 +3,27 @@
 //! Invariant: bash runs the scripts only as a user who can trust all of them (`trust`). Otherwise
 //! they may contain only plain assignments. Counterpart: `zkEnv.sh`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use super::bash::{self, BashError, quote};
+use super::running_server::process_umask;
 use super::trust::account_for;
 use crate::config::{
-    ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, Property, Script,
-    ShellVariables, SourceLocation, flags_error, server_flags,
+    ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, LaunchInput,
+    Script, ServerLaunch, ShellVariables, SourceLocation, flags_error,
 };
 
-/// Returns the server's flags. `directory` is the absolute path of the directory of `zoo.cfg`, if
+/// Returns the server's launch. `directory` is the absolute path of the directory of `zoo.cfg`, if
 /// there is one. Its scripts apply unless `ZOOCFGDIR` names another directory.
-pub(super) fn load_server_flags(
+pub(super) fn load_server_launch(
     directory: Option<&str>,
     variables: EnvLookup<'_>,
-) -> Result<(Vec<Property>, Vec<ConfigWarning>), ConfigError> {
+) -> Result<ServerLaunch, ConfigError> {
     let inherited = variables("ZOOCFGDIR").filter(|dir| !dir.is_empty());
     let mut scripts = Vec::new();
+    let mut files = Vec::new();
     if let Some(chosen) = inherited.as_deref().or(directory) {
         for name in ["environment", "zookeeper-env.sh", "java.env"] {
             let beside = directory.and_then(|dir| existing_path(dir, name));
@@ -34,12 +37,26 @@ pub(super) fn load_server_flags(
             }
         }
         scripts = server_scripts(chosen, variables)?;
+        files = file_inputs(chosen);
     }
 
-    let (shell, mut warnings) = evaluate(&scripts, variables, &FLAG_VARIABLES)?;
-    let (flags, more) = server_flags(&shell, &scripts)?;
-    warnings.extend(more);
-    Ok((flags, warnings))
+    let before = inherited_variables(&scripts, variables, &FLAG_VARIABLES);
+    let (after, warnings) = evaluate(&scripts, variables, &FLAG_VARIABLES)?;
+    let mut launch = ServerLaunch::new(&before, &after, &scripts)?;
+    launch.warnings.splice(..0, warnings);
+    launch.inputs.extend(files);
+    Ok(launch)
+}
+
+/// Returns the files in `directory` that Apache ZooKeeper finds on its class path.
+fn file_inputs(directory: &str) -> Vec<LaunchInput> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let names =
+        BTreeSet::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok()));
+    let inputs = names
+        .iter()
+        .filter_map(|name| LaunchInput::config_file(directory, name));
+    inputs.collect()
 }
 
 /// Returns the values that `zookeeper-env.sh` and `java.env` in `ZOOCFGDIR` give the variables
@@ -126,7 +143,7 @@ fn evaluate(
     let files: Vec<_> = files.map(|script| Path::new(&script.path)).collect();
     let obstacle = match account_for(&files) {
         Ok(_) if files.is_empty() => String::new(),
-        Ok(account) => match bash::source(scripts, &shell, names, account) {
+        Ok(account) => match bash::source(scripts, &shell, account) {
             Ok(result) => return Ok(result),
             Err(BashError::Invalid(error)) => return Err(error),
             Err(BashError::Incomplete(cause)) => cause,
@@ -160,7 +177,10 @@ fn inherited_variables(
     let all = mentioned
         .chain(names.iter().copied())
         .chain(own.iter().map(String::as_str));
-    let mut shell = ShellVariables::default();
+    let mut shell = ShellVariables {
+        umask: process_umask("self").unwrap_or_default(),
+        ..ShellVariables::default()
+    };
     shell
         .values
         .extend(all.filter_map(|name| Some((name.to_owned(), variables(name)?))));

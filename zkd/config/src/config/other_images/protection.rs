@@ -6,6 +6,7 @@
 use super::authentication::{CLIENT_SWITCH, JAAS_KEY, QUORUM_SWITCH};
 use super::sources::SourceRole;
 use super::{FLAG_VARIABLES, ImageVariables, UNCLEAR_SWITCH_MESSAGE, is_off, is_unclear_switch};
+use crate::config::launch_inputs::option_file_refusal;
 use crate::config::unknown_keys::{self, KeyScope, canonical_name, enables_protection};
 use crate::config::{
     Config, Problem, Property, Scheme, SourceLocation, parse, settings, unsupported,
@@ -36,16 +37,15 @@ const RESTRICTIONS: &[(&str, &str)] = &[
 
 /// Returns a problem for each variable that may or may not request a protection.
 pub(super) fn unclear_requests(variables: &ImageVariables) -> Vec<Problem> {
-    let is_option_file =
-        |word: &str| word.starts_with('@') || word.starts_with("-XX:VMOptionsFile=");
-
     let mut problems = Vec::new();
     for (name, value) in &variables.0 {
         let name = name.as_str();
         let what = if PROTECTIVE_SWITCHES.contains(&name) && is_unclear_switch(name, value) {
             UNCLEAR_SWITCH_MESSAGE
-        } else if FLAG_VARIABLES.contains(&name) && value.split_whitespace().any(is_option_file) {
-            "zkd does not read a file with more options; put them into the variable"
+        } else if FLAG_VARIABLES.contains(&name)
+            && let Some(reason) = value.split_whitespace().find_map(option_file_refusal)
+        {
+            reason
         } else {
             continue;
         };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::vendor::{BITNAMI, TARGET_VAR, VENDORS};
 use super::{ImageVariables, property, protection, vendor_files, warning};
 use crate::config::env::{self, CFG_EXTRA_VAR, SERVERS_VAR};
-use crate::config::unknown_keys::canonical_name;
+use crate::config::unknown_keys::{self, KeyScope, canonical_name};
 use crate::config::{
     Config, ConfigError, ConfigWarning, ParsedConfig, Property, parse, properties,
 };
@@ -16,6 +16,12 @@ use crate::config::{
 const DEFAULT_CLIENT_PORT: &str = "2181";
 const ADMIN_SWITCH_KEY: &str = "admin.enableServer";
 const ADMIN_ADDRESS_KEY: &str = "admin.serverAddress";
+/// Keys with the value that closes ports, each with its flag. They apply even beside a `zoo.cfg`.
+const PORT_CLOSING_SETTINGS: [(&str, &str, &str); 2] = [
+    (ADMIN_SWITCH_KEY, "false", "zookeeper.admin.enableServer"),
+    (IPV4_KEY, "true", IPV4_KEY),
+];
+const IPV4_KEY: &str = "java.net.preferIPv4Stack";
 const LOOPBACK: &str = "127.0.0.1";
 
 /// How the settings of a source reach the configuration.
@@ -70,6 +76,14 @@ impl<'a> ImageSources<'a> {
             return Ok(sources);
         };
 
+        // `zkServer.sh` puts the image's default for the admin server into the first variable.
+        let (mut all_flags, later_flags): (Vec<_>, Vec<_>) = flags
+            .into_iter()
+            .partition(|flag| flag.place.name == "JAVA_TOOL_OPTIONS");
+        let replaced = sources.settings_with(SourceRole::Applied);
+        all_flags.extend(replaced.filter_map(port_closing_flag));
+        all_flags.extend(later_flags);
+
         for source in std::mem::take(&mut sources.list) {
             if source.role != SourceRole::Default {
                 sources.add(SourceRole::Replaced, source.settings);
@@ -79,7 +93,7 @@ impl<'a> ImageSources<'a> {
         let lines = properties::parse(text, name).map_err(|problem| ConfigError {
             problems: vec![problem],
         })?;
-        sources.add(SourceRole::Applied, flags);
+        sources.add(SourceRole::Applied, all_flags);
         sources.add(SourceRole::Applied, lines);
         sources.file = Some(name.to_owned());
         Ok(sources)
@@ -264,7 +278,9 @@ impl<'a> ImageSources<'a> {
         let mut settings = Vec::from_iter(self.settings_with(SourceRole::Applied).cloned());
         for default in self.settings_with(SourceRole::Default).rev() {
             let is_set = settings.iter().any(|setting| match setting.is_jvm_flag {
-                true => default.is_jvm_flag && setting.key == default.key,
+                true => {
+                    unknown_keys::classify(setting) == KeyScope::Key(canonical_name(&default.key))
+                }
                 false => setting.key == canonical_name(&default.key),
             });
             if !is_set {
@@ -372,6 +388,19 @@ fn target_defaults(variables: &ImageVariables) -> Vec<Property> {
         defaults.extend(env::split_flags("the defaults of Bitnami's image", flag));
     }
     defaults
+}
+
+/// Returns `setting` as a flag, which `zoo.cfg` can override, if it closes ports.
+fn port_closing_flag(setting: &Property) -> Option<Property> {
+    let (_, _, flag) = PORT_CLOSING_SETTINGS.iter().find(|(key, value, _)| {
+        unknown_keys::classify(setting) == KeyScope::Key(key)
+            && setting.value.eq_ignore_ascii_case(value)
+    })?;
+    Some(Property {
+        key: (*flag).to_owned(),
+        is_jvm_flag: true,
+        ..setting.clone()
+    })
 }
 
 fn has_client_address(setting: &Property) -> bool {

@@ -168,7 +168,6 @@ fn a_warning_explains_each_ignored_variable() {
             "--target confluent",
         ),
         ("ZOO_SKIP_ACL=yes", "skipACL"),
-        ("ZOOKEEPER_LOG4J_ROOT_LOGLEVEL=WARN", "ZKD_LOG"),
         ("ZOOKEEPER_DATA_DIR=/elsewhere", "ZOO_DATA_DIR"),
         ("ZOO_MY_ID=1|ZOO_SERVER_ID=2", "ZOO_MY_ID"),
         ("ZOO_SERVERS=server.1=a:1:2;3|ZOO_PORT=4", "ZOO_SERVERS"),
@@ -182,6 +181,25 @@ fn a_warning_explains_each_ignored_variable() {
     }
     let (_, text) = load("ZOOKEEPER_TICK_TIME=1", Some("dataDir=/d")).unwrap();
     assert!(text.contains("zoo.cfg takes precedence"), "{text}");
+}
+
+#[test]
+fn no_default_of_an_image_overrides_a_flag_that_closes_ports() {
+    let flags = "-Dzookeeper.admin.enableServer=false -Djava.net.preferIPv4Stack=true";
+    for target in ["server", "bitnami", "confluent"] {
+        let presets = "ZOO_ADMINSERVER_ENABLED=true|ALLOW_ANONYMOUS_LOGIN=yes";
+        let image = format!("ZKD_IMAGE_TARGET={target}|{presets}");
+        assert!(load(&image, None).unwrap().0.admin.enabled, "{target}");
+
+        for name in FLAG_VARIABLES.iter().chain(&["JVMFLAGS"]) {
+            for file in [None, Some("dataDir=/d")] {
+                let assignments = format!("{image}|{name}={flags}");
+                let (config, _) = load(&assignments, file).unwrap();
+                let is_closed = !config.admin.enabled && config.is_ipv4_only;
+                assert!(is_closed, "{assignments} {file:?}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -365,6 +365,13 @@ const GENERAL_SETTINGS: &[Setting] = &[
         boolean
     ),
     setting!(
+        "java.net.preferIPv4Stack",
+        UnprefixedProperty,
+        is_ipv4_only,
+        EXPECTED_BOOLEAN,
+        java_bool
+    ),
+    setting!(
         "datadir.autocreate",
         LenientProperty,
         datadir_autocreate,

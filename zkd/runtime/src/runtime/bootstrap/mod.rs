@@ -66,7 +66,7 @@ pub struct ServeOptions {
 /// # Errors
 /// If startup fails or a fatal error occurs. The error carries the exit status.
 pub fn serve(config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
-    serve_on(new_runtime()?, config, options, None)
+    serve_on(new_runtime(config)?, config, options, None)
 }
 
 /// Like [`serve`], as a pod of a StatefulSet whose replicas determine the member list.
@@ -78,14 +78,15 @@ pub fn serve_in_kubernetes(
     options: &ServeOptions,
     kubernetes: &KubernetesOptions,
 ) -> Result<(), ServeError> {
-    let runtime = new_runtime()?;
+    let runtime = new_runtime(config)?;
     match runtime.block_on(Pod::prepare(config, kubernetes))? {
         Some((pod, config)) => serve_on(runtime, &config, options, Some(pod)),
         None => Ok(()),
     }
 }
 
-fn new_runtime() -> Result<Runtime, ServeError> {
+fn new_runtime(config: &Config) -> Result<Runtime, ServeError> {
+    super::net::set_ipv4_only(config.is_ipv4_only);
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::io::ErrorKind;
 
 use nix::unistd::{AccessFlags, access};
 
@@ -147,11 +148,7 @@ impl ValidatedConfig {
         kerberos::check::require_library(&config).map_err(ServeError::invalid_config)?;
         let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
         validate_ports(&config)?;
-        RealDisk::validate(
-            &config.data_dir,
-            &config.data_log_dir,
-            config.datadir_autocreate,
-        )?;
+        validate_dirs(&config)?;
 
         Ok(Self {
             config,
@@ -160,6 +157,30 @@ impl ValidatedConfig {
             tls,
         })
     }
+}
+
+/// Checks that the server can use or create its directories.
+fn validate_dirs(config: &Config) -> Result<(), ServeError> {
+    let autocreate = config.datadir_autocreate;
+    let Err(error) = RealDisk::validate(&config.data_dir, &config.data_log_dir, autocreate) else {
+        return Ok(());
+    };
+
+    let advice = match &error {
+        StorageError::Io { source, .. } => match source.kind() {
+            ErrorKind::NotFound if !autocreate => {
+                "; datadir.autocreate=false (or ZOO_DATADIR_AUTOCREATE_DISABLE) forbids creating \
+                 it, so correct dataDir and dataLogDir, or run `zkd init`"
+            }
+            // The conversion below adds the advice for this kind.
+            ErrorKind::PermissionDenied => "",
+            _ => "; check dataDir and dataLogDir",
+        },
+        _ => "",
+    };
+    let mut error = ServeError::from(error);
+    error.message += advice;
+    Err(error)
 }
 
 /// A port that the server opens: the key that sets it, its host (`None` is any) and its number.

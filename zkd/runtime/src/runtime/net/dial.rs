@@ -305,6 +305,7 @@ where
 }
 
 async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let address = super::ip_family::permitted(address)?;
     TcpStream::connect(super::lab_proxy::connect_address(address)?).await
 }
 

@@ -351,13 +351,14 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<Socket> {
                 && error.kind() != ErrorKind::AddrInUse =>
         {
             let all_v4 = (Ipv4Addr::UNSPECIFIED, address.port()).into();
-            bind_family(all_v4, false, backlog).map_err(|_| error)
+            bind_family(all_v4, false, backlog)
         }
         bound => bound,
     }
 }
 
 fn bind_family(address: SocketAddr, v6_only: bool, backlog: Option<i32>) -> io::Result<Socket> {
+    let address = super::ip_family::permitted(address)?;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
         // Set this explicitly, because the system default varies.

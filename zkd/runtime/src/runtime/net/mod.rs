@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A host name stands for all its IPv4 and IPv6 addresses, and no address delays another.
-//! - A wildcard address covers both families, as in Java.
+//! - A wildcard address covers both families, as in Java, unless `ip_family` disables IPv6.
 //! - An IPv4 peer is identified by its IPv4 address, even on a dual-stack socket.
 //!
 //! The protocols and the redial policy belong to the callers.
@@ -11,6 +11,7 @@ pub(super) mod congestion;
 mod dial;
 pub(super) mod endpoints;
 mod framing;
+mod ip_family;
 mod lab_proxy;
 mod listen;
 mod peer_handshake;
@@ -27,6 +28,7 @@ use tokio::net::TcpStream;
 
 pub(super) use self::congestion::CongestionCheck;
 pub(super) use self::dial::connect_any;
+pub(super) use self::ip_family::set_ipv4_only;
 pub use self::listen::BindError;
 pub(super) use self::listen::{PortListener, ReservedPort};
 pub(super) use self::peer_handshake::{DialedConnection, PeerHandshake, log_rejected};

@@ -4,6 +4,7 @@ pub(crate) mod allocator;
 pub(crate) mod clock;
 pub(crate) mod compactor;
 pub(crate) mod fd_budget;
+pub(crate) mod ignored_signals;
 pub(crate) mod malloc_trim;
 pub(crate) mod memory_budget;
 pub(crate) mod memory_limit;
