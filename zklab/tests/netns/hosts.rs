@@ -7,6 +7,27 @@ use super::*;
 pub(super) fn listen(ip: &str) -> ExitCode {
     let listener = TcpListener::bind((ip, 0)).unwrap();
     println!("{}", listener.local_addr().unwrap().port());
+    greet(&listener)
+}
+
+/// Like [`listen`], at the host's address outside 127.0.0.0/8. It prints the address and the port.
+pub(super) fn provide() -> ExitCode {
+    let routes = std::fs::read_to_string("/proc/self/net/fib_trie").unwrap();
+    let lines = Vec::from_iter(routes.lines());
+    let own = lines
+        .windows(2)
+        .filter(|pair| pair[1].ends_with("/32 host LOCAL"));
+    let mut own = own.filter_map(|pair| pair[0].rsplit(' ').next()?.parse().ok());
+    let ip: std::net::Ipv4Addr = own
+        .find(|ip: &std::net::Ipv4Addr| !ip.is_loopback())
+        .unwrap();
+
+    let listener = TcpListener::bind((ip, 0)).unwrap();
+    println!("{}", listener.local_addr().unwrap());
+    greet(&listener)
+}
+
+fn greet(listener: &TcpListener) -> ExitCode {
     let mut open = Vec::new();
     for mut stream in listener.incoming().flatten() {
         // The client may have given up.
@@ -108,6 +129,61 @@ pub(super) fn application_is_cut_off_from_servers_peers_or_everything() {
     for without_effect in ["firewall db", "isolate db --clients exclude"] {
         let output = lab.run(&format!("partition {without_effect}"));
         assert_eq!(output.status.code(), Some(3), "{output:?}");
+    }
+}
+
+pub(super) fn consumer_reaches_a_provider_at_its_registered_address() {
+    let lab = Lab::new();
+    let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let cli = format!("{} cli --server $ZK_HOSTS", zkd.display());
+    let provider = format!(
+        "--app=provider={} --provide | {{ read -r own; {cli} create /service $own >/dev/null 2>&1; echo $own; }}",
+        lab.test_binary().display()
+    );
+    up(&lab, "", &[&provider, "--app=consumer=sleep 1000"]);
+    let registered = first_log_line(&lab, "provider");
+    let consume = |script: &str| {
+        let mut command = lab.command("exec consumer -- bash -c");
+        command.arg(format!(
+            "found=$({cli} get /service); exec 3<>/dev/tcp/${{found/://}} && {script}"
+        ));
+        command
+    };
+    assert_eq!(stdout(&mut consume("head -n1 <&3")), "hello\n");
+
+    let (ip, _) = registered.split_once(':').unwrap();
+    assert!(TcpListener::bind((ip, 0)).is_err(), "the host has {ip}");
+
+    lab.json("partition cut provider:consumer");
+    assert_reaches(lab.command("exec consumer --"), &registered, false);
+    lab.json("heal");
+    assert_reaches(lab.command("exec consumer --"), &registered, true);
+
+    // The reset must be addressed to the ends of the connection.
+    let mut waiting = consume("read -r <&3 && echo open && timeout 60 cat <&3 2>/dev/null");
+    let mut waiting = waiting.stdout(Stdio::piped()).spawn().unwrap();
+    waiting
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0; 5])
+        .unwrap();
+    lab.json("partition cut provider:consumer --style reset");
+    assert_eq!(waiting.wait().unwrap().code(), Some(1));
+}
+
+pub(super) fn relay_has_one_port_at_all_servers() {
+    let lab = Lab::new();
+    up(&lab, "--observers 1 --relay", &[]);
+    lab.json("add --observer");
+
+    let env = lab.json("env");
+    let hosts = Vec::from_iter(env["ZK_HOSTS"].as_str().unwrap().split(','));
+    let port = hosts[0].split_once(':').unwrap().1;
+    assert_eq!(hosts.len(), 3);
+    for host in &hosts {
+        assert!(host.ends_with(&format!(":{port}")), "{hosts:?}");
+        assert_reaches(Command::new("env"), host, true);
     }
 }
 

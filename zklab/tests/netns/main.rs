@@ -83,6 +83,7 @@ const NAMESPACE_TESTS: &[Test] = tests![
     acceptance::link_faults_and_partitions_are_accurate,
     acceptance::kill_9_at_random_moments_leaves_nothing,
     apps::application_has_its_own_links,
+    hosts::consumer_reaches_a_provider_at_its_registered_address,
 ];
 
 const COMMON_TESTS: &[Test] = tests![
@@ -100,6 +101,7 @@ const COMMON_TESTS: &[Test] = tests![
     hosts::application_is_cut_off_from_servers_peers_or_everything,
     hosts::statically_linked_program_belongs_to_its_application,
     hosts::checks_and_workload_reach_a_service,
+    hosts::relay_has_one_port_at_all_servers,
     dissect::election_phases_come_from_packets_and_add_up,
     dissect::held_proposal_is_not_committed,
     dissect::messages_can_be_held_and_dropped,
@@ -149,6 +151,7 @@ fn main() -> ExitCode {
     match args.first().map(String::as_str) {
         Some("--echo") => return acceptance::echo(),
         Some("--listen") => return hosts::listen(&args[1]),
+        Some("--provide") => return hosts::provide(),
         Some("--ping") => return acceptance::ping(&args[1], args[2].parse().unwrap()),
         Some("--expect-silence") => return apps::expect_silence(&args[1]),
         _ => {}

@@ -1,7 +1,7 @@
 //! Connects the client relay to an ensemble: its ports, addresses and fault registry.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -22,6 +22,9 @@ use crate::net::programs::ProgramTable;
 use crate::relay::{
     ClientGroup, OTHER_CLIENTS_APP_NAME, Relay, RelayHost, RelayInfo, WORKLOAD_APP_NAME,
 };
+
+/// Number of ports that are tried to find one that is free at all nodes.
+const SHARED_PORT_ATTEMPTS: usize = 100;
 
 #[derive(Debug)]
 struct RelayHostAdapter(Weak<Ensemble>);
@@ -185,8 +188,8 @@ impl Ensemble {
                 .doing(|| format!("cannot open the relay port {address} for {node}"))
         };
 
-        listen(WORKLOAD_APP_NAME, false, free_port)?;
         if self.has_transparent_relay() {
+            listen(WORKLOAD_APP_NAME, false, free_port)?;
             let address = listen(OTHER_CLIENTS_APP_NAME, true, free_port)?;
             self.net.redirect_forwarded_ports(node, address.port());
             return Ok(());
@@ -201,11 +204,32 @@ impl Ensemble {
             )?;
         }
 
-        let common = listen(OTHER_CLIENTS_APP_NAME, false, free_port)?;
+        // Another program can have taken the port, especially at a node that is added later.
+        let port = *relay.shared_port.get_or_init(|| self.find_shared_port());
+        let common = listen(OTHER_CLIENTS_APP_NAME, false, (free_port.ip(), port).into())
+            .or_else(|_| listen(OTHER_CLIENTS_APP_NAME, false, free_port))?;
         if self.net.links().is_some() {
             listen(OTHER_CLIENTS_APP_NAME, true, common)?;
         }
-        Ok(())
+        listen(WORKLOAD_APP_NAME, false, free_port).map(drop)
+    }
+
+    /// Returns a port that is free at the addresses of all nodes, or 0 if none was found.
+    fn find_shared_port(&self) -> u16 {
+        let addresses = Vec::from_iter(self.ids().into_iter().map(|node| self.net.address(node)));
+        let try_port = || {
+            let (first, others) = addresses.split_first()?;
+            let port = TcpListener::bind((*first, 0))
+                .ok()?
+                .local_addr()
+                .ok()?
+                .port();
+            let is_free = |address: &Ipv4Addr| TcpListener::bind((*address, port)).is_ok();
+            others.iter().all(is_free).then_some(port)
+        };
+        (0..SHARED_PORT_ATTEMPTS)
+            .find_map(|_| try_port())
+            .unwrap_or(0)
     }
 
     /// Returns the relay addresses of an application, or `None` if it uses those of the servers.

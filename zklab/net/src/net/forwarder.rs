@@ -21,7 +21,7 @@ use super::dissect::{ReleasedFrame, Tap, TapAction};
 use super::emulator::{EndpointCommand, LinkCounters, RuleCommand, SharedState};
 use super::link::{Delivery, Link, LinkFaults, PacketAction};
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
-use super::namespaced::{CLIENT_ADDRESS_PREFIX, NODE_PREFIX};
+use super::namespaced::{CLIENT_ADDRESS_PREFIX, NODE_PREFIX, SERVICE_ADDRESS_PREFIX};
 use super::proxy::StreamCarrier;
 use super::tcp_state::{TcpConnections, is_between_servers, is_server_connection_attempt};
 use crate::clock::now_us;
@@ -450,9 +450,7 @@ impl Forwarder {
     /// Resets the TCP connections of a link at both ends.
     fn reset_connections(&mut self, from: usize, to: usize, only_servers: bool) {
         let number = self.matrix.link_number(from, to);
-        let (a, b) = (self.addresses[from], self.addresses[to]);
-        for (to_receiver, to_sender) in
-            self.connections[number].drain_into_rst_frames(a, b, only_servers)
+        for (to_receiver, to_sender) in self.connections[number].drain_into_rst_frames(only_servers)
         {
             for (from, to, frame) in [(from, to, to_receiver), (to, from, to_sender)] {
                 // If the device is not writable, the RST is lost like any other packet.
@@ -549,9 +547,11 @@ impl Forwarder {
 
     /// Returns the entry of `hosts` for an address, if the address belongs to this lab.
     fn host_entry(&mut self, [a, b, c, last]: [u8; 4]) -> Option<&mut Option<usize>> {
-        let kind = [NODE_PREFIX, CLIENT_ADDRESS_PREFIX]
-            .iter()
-            .position(|known| *known == [a, b])?;
+        let kind = match [a, b] {
+            NODE_PREFIX => 0,
+            CLIENT_ADDRESS_PREFIX | SERVICE_ADDRESS_PREFIX => 1,
+            _ => return None,
+        };
         if c != self.subnet {
             return None;
         }

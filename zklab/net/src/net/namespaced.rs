@@ -4,6 +4,9 @@
 //! These are loopback addresses, and the host forwards the same ones on its own loopback interface.
 //! An address therefore identifies the same node inside the lab, outside it, and in
 //! `/zookeeper/config`, which some clients follow. No packet to it can leave the host.
+//!
+//! An application also has the address 198.18.LAB.N, because service registries skip loopback
+//! addresses. That one exists only in the namespaces of the lab's applications and clients.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -24,18 +27,22 @@ use tokio::runtime::Handle;
 use super::emulator::Emulator;
 use super::loopback::claim_name;
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
-use super::namespace::NamespaceWorker;
+use super::namespace::{INTERFACE, NamespaceWorker};
 use super::port_forward::apps::AppPorts;
 use super::port_forward::{LocalhostPorts, PortForwarder, PortRequest};
+use super::rtnetlink::RouteSocket;
 use super::sock_diag::{self, destroy_connections};
 use super::{NetKind, Network, UnconnectedSocket, system};
-use crate::error::LabError;
+use crate::error::{ErrorContext, LabError};
 use crate::id::NodeId;
 
 /// First two octets of node addresses.
 pub(super) const NODE_PREFIX: [u8; 2] = [127, 77];
 /// First two octets of the addresses of applications and clients.
 pub(super) const CLIENT_ADDRESS_PREFIX: [u8; 2] = [127, 76];
+/// First two octets of their addresses outside 127.0.0.0/8. RFC 2544 reserves the range for tests,
+/// so a program on the host that reads one from a registry does not reach a real network.
+pub(super) const SERVICE_ADDRESS_PREFIX: [u8; 2] = [198, 18];
 
 /// Paths of a node's namespaces, which any process of the same user can open while the lab runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +187,17 @@ impl NamespacedNetwork {
         Ok(())
     }
 
+    /// Gives an endpoint that is not a server its address outside 127.0.0.0/8.
+    fn add_service_address(&self, endpoint: usize) -> Result<(), LabError> {
+        let [a, b] = SERVICE_ADDRESS_PREFIX;
+        let [.., lab_number, last] = self.subnet.address(endpoint).octets();
+        let address = Ipv4Addr::new(a, b, lab_number, last);
+
+        let add = move || RouteSocket::open()?.add_address(INTERFACE, address);
+        (self.namespaces.run_in(endpoint, add))
+            .doing(|| format!("cannot add the address {address}"))
+    }
+
     /// Creates a socket in the network namespace of `node`.
     ///
     /// # Errors
@@ -284,6 +302,10 @@ impl Network for NamespacedNetwork {
     fn admit(&self, endpoint: usize) -> Result<(), LabError> {
         let address = self.subnet.address(endpoint);
         let device = self.namespaces.join(endpoint, address)?;
+        if endpoint >= FIRST_NON_NODE_ENDPOINT {
+            self.add_service_address(endpoint)?;
+        }
+
         // No need to wait: the change takes effect before the endpoint sends anything.
         drop(self.emulator.join(endpoint, Some(device), address));
         Ok(())

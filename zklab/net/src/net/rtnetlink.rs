@@ -1,10 +1,11 @@
-//! Minimal rtnetlink client: creates veth pairs and enables routing of loopback addresses.
+//! Minimal rtnetlink client: creates veth pairs, adds addresses and routes loopback addresses.
 //!
 //! A message consists of a header, a `struct ifinfomsg`, and attributes (length, type and value,
 //! padded to 4 bytes), which can be nested. See rtnetlink(7), and `include/uapi/linux/if_link.h`
 //! for the constants. These few messages do not justify a netlink crate.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::libc;
@@ -74,6 +75,16 @@ impl RouteSocket {
     pub(super) fn route_localnet(&mut self, interface: &str) -> io::Result<()> {
         self.seq += 1;
         self.request(&localnet_message(self.seq, interface))
+    }
+
+    /// Adds an address to an interface, with a route to its /24 network.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the request.
+    pub(super) fn add_address(&mut self, interface: &str, address: Ipv4Addr) -> io::Result<()> {
+        let index = super::system::interface_index(&self.socket, interface)?;
+        self.seq += 1;
+        self.request(&address_message(self.seq, index, address))
     }
 
     /// Forces the kernel to process a pending link state change of an interface.
@@ -166,6 +177,19 @@ fn localnet_message(seq: u32, name: &str) -> Vec<u8> {
     });
     let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK;
     write_header(&mut message, libc::RTM_SETLINK, flags, seq);
+    message
+}
+
+fn address_message(seq: u32, index: i32, address: Ipv4Addr) -> Vec<u8> {
+    let mut message = vec![0; HEADER_BYTES];
+    // A `struct ifaddrmsg`: family, prefix length, flags, scope and interface.
+    let inet = u8::try_from(libc::AF_INET).expect("address families are small");
+    message.extend([inet, 24, 0, libc::RT_SCOPE_UNIVERSE]);
+    message.extend(index.to_ne_bytes());
+    write_attribute(&mut message, libc::IFA_LOCAL, &address.octets());
+
+    let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
+    write_header(&mut message, libc::RTM_NEWADDR, flags, seq);
     message
 }
 

@@ -120,6 +120,17 @@ pub(super) fn set_address(control: &OwnedFd, name: &str, address: Ipv4Addr) -> i
     InterfaceRequest::address(name, mask).ioctl(control, libc::SIOCSIFNETMASK)
 }
 
+/// Returns the index of an interface. `control` is any socket in the interface's namespace.
+///
+/// # Errors
+/// Fails if the interface does not exist.
+pub(super) fn interface_index(control: &OwnedFd, name: &str) -> io::Result<i32> {
+    let mut request = InterfaceRequest::new(name);
+    request.ioctl(control, libc::SIOCGIFINDEX)?;
+    let [a, b, c, d, ..] = request.value;
+    Ok(i32::from_ne_bytes([a, b, c, d]))
+}
+
 /// Restricts the loopback interface to 127.0.0.0/16, because the nodes' addresses also lie in
 /// 127.0.0.0/8.
 ///

@@ -21,13 +21,13 @@ const ACK: u8 = 16;
 /// Maximum number of tracked connections per link. Further connections are cut without a reset.
 const CONNECTIONS_PER_LINK_MAX: usize = 4096;
 
-/// Source and destination port of a connection.
-type Ports = (u16, u16);
+/// Address and port of a connection's sender and receiver. An application has two addresses.
+type ConnectionEnds = [(Ipv4Addr, u16); 2];
 
 /// TCP connections on one directed link.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TcpConnections {
-    last: HashMap<Ports, LastSegment>,
+    last: HashMap<ConnectionEnds, LastSegment>,
 }
 
 /// Sequence numbers of a connection's last segment in this direction.
@@ -77,10 +77,14 @@ impl TcpConnections {
         let Some((tcp_start, tcp)) = tcp_header(frame) else {
             return;
         };
-        let ports = (read_u16(tcp, 0), read_u16(tcp, 2));
+        let address = |at| Ipv4Addr::from(read_u32(&frame[VIRTIO_HEADER..], at));
+        let ends = [
+            (address(12), read_u16(tcp, 0)),
+            (address(16), read_u16(tcp, 2)),
+        ];
         let flags = tcp[13];
         if flags & RST != 0 {
-            self.last.remove(&ports);
+            self.last.remove(&ends);
             return;
         }
 
@@ -101,28 +105,21 @@ impl TcpConnections {
             ack_number: read_u32(tcp, 8),
         };
 
-        if self.last.len() < CONNECTIONS_PER_LINK_MAX || self.last.contains_key(&ports) {
-            self.last.insert(ports, last);
+        if self.last.len() < CONNECTIONS_PER_LINK_MAX || self.last.contains_key(&ends) {
+            self.last.insert(ends, last);
         }
     }
 
     /// Removes the tracked connections and returns a pair of RST frames for each: one for the
     /// link's receiver and one for its sender. With `only_servers`, only quorum and election
     /// connections are affected.
-    pub(super) fn drain_into_rst_frames(
-        &mut self,
-        from: Ipv4Addr,
-        to: Ipv4Addr,
-        only_servers: bool,
-    ) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub(super) fn drain_into_rst_frames(&mut self, only_servers: bool) -> Vec<(Vec<u8>, Vec<u8>)> {
         let is_server = |port| port == QUORUM_PORT || port == ELECTION_PORT;
 
         let mut frames = Vec::new();
-        self.last.retain(|&(from_port, to_port), last| {
-            let is_selected = !only_servers || is_server(from_port) || is_server(to_port);
+        self.last.retain(|&[sender, receiver], last| {
+            let is_selected = !only_servers || is_server(sender.1) || is_server(receiver.1);
             if is_selected {
-                let sender = (from, from_port);
-                let receiver = (to, to_port);
                 let to_receiver = rst_frame(sender, receiver, last.next_seq, last.ack_number);
                 let to_sender = rst_frame(receiver, sender, last.ack_number, last.next_seq);
                 frames.push((to_receiver, to_sender));
@@ -166,7 +163,7 @@ mod tests {
     const B: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
 
     /// Builds a segment with this payload. Its checksums are not updated.
-    fn segment(ports: Ports, seq: u32, ack: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
+    fn segment(ports: (u16, u16), seq: u32, ack: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
         let mut frame = rst_frame((A, ports.0), (B, ports.1), seq, ack);
         frame[VIRTIO_HEADER + 33] = flags;
         frame[VIRTIO_HEADER + 3] += u8::try_from(payload.len()).unwrap();
@@ -179,7 +176,7 @@ mod tests {
         let mut flows = TcpConnections::default();
         flows.record(&segment((40_000, 2888), 100, 7, ACK, b""));
         flows.record(&segment((40_000, 2888), 100, 9, ACK, b"hello"));
-        let frames = flows.drain_into_rst_frames(A, B, false);
+        let frames = flows.drain_into_rst_frames(false);
         let [(forth, back)] = &frames[..] else {
             panic!("{frames:?}");
         };
@@ -198,7 +195,7 @@ mod tests {
             assert_eq!(fold(pseudo + sum(&packet[20..])), 0xffff);
         }
         assert!(
-            flows.drain_into_rst_frames(A, B, false).is_empty(),
+            flows.drain_into_rst_frames(false).is_empty(),
             "the connections were already reset"
         );
     }
@@ -210,9 +207,9 @@ mod tests {
         flows.record(&segment((2, 2181), 100, 7, ACK, b"x"));
         flows.record(&segment((2, 2181), 101, 7, RST, b""));
         flows.record(&segment((3, 3888), 1, 2, ACK, b""));
-        let servers = flows.drain_into_rst_frames(A, B, true);
+        let servers = flows.drain_into_rst_frames(true);
         assert_eq!(servers.len(), 1);
-        let frames = flows.drain_into_rst_frames(A, B, false);
+        let frames = flows.drain_into_rst_frames(false);
         assert_eq!(frames.len(), 1);
         assert_eq!(read_u32(tcp_header(&frames[0].0).unwrap().1, 4), 102);
     }

@@ -144,6 +144,8 @@ pub struct Relay {
     tls_connections: AtomicU64,
     /// Port of the first node on 127.0.0.1, if the user's programs need a fixed address.
     pub published_port: OnceLock<u16>,
+    /// Port at each node's own address, because some programs take several hosts and one port.
+    pub shared_port: OnceLock<u16>,
     /// Whether clients reach the relay at the servers' addresses, which the network forwards to it.
     pub is_transparent: AtomicBool,
 }
@@ -163,6 +165,7 @@ impl Relay {
             active_pauses: Mutex::default(),
             tls_connections: AtomicU64::new(0),
             published_port: OnceLock::new(),
+            shared_port: OnceLock::new(),
             is_transparent: AtomicBool::new(false),
         })
     }
