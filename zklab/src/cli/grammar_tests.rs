@@ -11,6 +11,7 @@ use zkd_proto::prng::Prng;
 use super::command_with_grouped_help;
 use super::guide::{EXAMPLES, OPTION_SYNONYMS};
 use super::parse::{Invocation, ParseError, parse};
+use crate::ensemble::select::ROLES;
 use crate::fault::description::action_of;
 use crate::fault::registry::{self, StepOptions, TABLE};
 use crate::fault::syntax::{PARTITION_VERBS, options_of, to_command};
@@ -199,6 +200,47 @@ fn wait_reaches_the_request_or_is_rejected() {
 }
 
 #[test]
+fn number_before_a_role_is_rejected_in_every_command_and_step() {
+    let forms = [
+        "kill {}",
+        "stop {}",
+        "pause {} --for 1s",
+        "start {}",
+        "resume {}",
+        "restart {}",
+        "isolate {}",
+        "partition isolate {}",
+        "firewall {}",
+        "throttle {} 1mbit",
+        "link {} --delay 5ms",
+        "link set {} --delay 5ms",
+        "link reset {}",
+        "clock {} --jump 1h",
+        "disk {} --full",
+    ];
+    let roles = ROLES.into_iter().chain(["follower[1]"]);
+    // Each form with one role, and each role with at least one form.
+    for (form, role) in forms.into_iter().zip(roles.cycle()) {
+        for targets in [format!("2 {role}"), format!("n1 2 {role}")] {
+            let line = form.replace("{}", &targets);
+            let Err(ParseError::Ambiguous(error)) = parse_line(&line) else {
+                panic!("{line} is accepted");
+            };
+            let step = registry::parse(&line, &StepOptions::default(), 5).unwrap_err();
+
+            assert!(error.hint.unwrap().contains(&format!("`n2 {role}`")));
+            assert_eq!(step.cause, error.cause, "{line}");
+        }
+
+        for targets in [format!("n2 {role}"), format!("2,{role}"), "2 3".to_owned()] {
+            let line = form.replace("{}", &targets);
+            let parsed = parse_line(&line);
+            assert!(!matches!(parsed, Err(ParseError::Ambiguous(_))), "{line}");
+        }
+    }
+}
+
+#[test]
 fn nouns_are_not_commands() {
     for noun in ["majority", "minority", "halves", "bridge", "ring"] {
         assert!(error_of(noun).contains(&format!("zklab partition {noun}")));
@@ -290,6 +332,7 @@ fn all_flags(command: &Command) -> BTreeSet<String> {
 /// Returns the first command or flag of a line that does not exist. Values may be placeholders.
 fn find_unknown_word(root: &Command, line: &str) -> Option<String> {
     let words = to_command(&Vec::from_iter(line.split_whitespace()), &|_| false);
+    let words = words.unwrap();
     let (mut command, mut is_value) = (root, false);
     for word in words.into_iter().take_while(|word| word != "--") {
         let is_name = word.chars().all(|c| c.is_ascii_lowercase() || c == '-');

@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{Command, FromArgMatches};
 
 use super::{Cli, command_with_grouped_help, guide};
+use crate::error::LabError;
 use crate::fault::syntax::{options_of, to_command};
 
 /// Parsed command line.
@@ -25,6 +26,8 @@ pub(crate) enum ParseError {
     Help(clap::Error),
     /// The command line is invalid, as this text explains.
     Usage(String),
+    /// The command line has two meanings.
+    Ambiguous(LabError),
 }
 
 /// Parses the program's name and arguments. `has_app` returns whether a lab has an application of
@@ -51,6 +54,7 @@ pub(crate) fn parse(
             .ok()
             .and_then(|matches| matches.get_one::<String>("lab"));
         let command = to_command(&words, &|name| lab.is_some_and(|lab| has_app(lab, name)));
+        let command = command.map_err(ParseError::Ambiguous)?;
         if command != words {
             globals.extend(command.iter().map(String::as_str));
             parsed = root.try_get_matches_from_mut(globals);

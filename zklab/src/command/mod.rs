@@ -117,6 +117,7 @@ impl Context {
         info: &'a LabInfo,
         selectors: &[String],
     ) -> Result<Vec<&'a NodeInfo>, LabError> {
+        select::reject_count_before_role(selectors)?;
         let selectors = &select::expand_all_numbers(selectors);
         let ids: Vec<NodeId> = info.nodes.iter().map(|node| node.id).collect();
         let is_name = |word: &str| word.parse::<NodeId>().is_ok();
@@ -197,6 +198,11 @@ pub fn main() -> ExitCode {
     } = match parse(&Vec::from_iter(std::env::args_os()), has_app) {
         Ok(invocation) => invocation,
         Err(ParseError::Help(help)) => help.exit(),
+        Err(ParseError::Ambiguous(error)) => {
+            let is_json = std::env::args_os().any(|arg| arg == "--json");
+            Printer::new(is_json, false, false, false, None).error(&error);
+            return ExitCode::from(error.exit.code());
+        }
         Err(ParseError::Usage(text)) => {
             let _ = write!(std::io::stderr(), "{text}");
             return ExitCode::from(Exit::Usage.code());

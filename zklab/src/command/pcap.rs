@@ -10,7 +10,7 @@ use nix::sys::signal::{SigSet, Signal};
 use super::up::millis;
 use super::{Context, hangup};
 use crate::cli::PcapArgs;
-use crate::ensemble::select::expand_all_numbers;
+use crate::ensemble::select::{expand_all_numbers, reject_count_before_role};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::terminal::network;
 use crate::supervisor::client::{Connection, InterimMessage};
@@ -25,6 +25,7 @@ pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
                 .hint("write the packets to a file with -o FILE"),
         );
     }
+    reject_count_before_role(&args.nodes)?;
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
 
     let cannot = || "cannot install the Ctrl-C handler".to_owned();

@@ -4,6 +4,7 @@
 //! the command line accept the same selectors.
 
 use super::Ensemble;
+use super::apps::ALL_APPS_SELECTOR;
 use super::status::{NodeStatus, Status};
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::Role;
@@ -73,6 +74,54 @@ pub fn expand_all_numbers(selectors: &[impl AsRef<str>]) -> Vec<String> {
         has_name |= selector.contains(char::is_alphabetic);
     }
     expanded
+}
+
+/// Rejects selectors such as `2 followers`, in which the number could be a node or a count.
+///
+/// # Errors
+/// Fails if a number directly precedes a role. The hint shows how to write each meaning.
+pub fn reject_count_before_role(selectors: &[impl AsRef<str>]) -> Result<(), LabError> {
+    let words = Vec::from_iter(selectors.iter().map(AsRef::as_ref));
+    for (number, next) in words.iter().zip(words.iter().skip(1)) {
+        // A label follows the `@`.
+        let role = next.split(|c| SEPARATORS.contains(&c) || c == '@').next();
+        let role = role.unwrap_or_default();
+        let is_role = ROLES.contains(&role)
+            || role == ALL_APPS_SELECTOR
+            || parse_indexed_role(role).is_some();
+        let Some(count) = number.parse::<u8>().ok().filter(|_| is_role) else {
+            continue;
+        };
+
+        let cause = format!(
+            "\"{number} {next}\" is ambiguous: {number} could be a count or the node n{count}; \
+             nothing was changed"
+        );
+        let counted = example_of_count(count, role);
+        return Err(LabError::usage(cause).hint(format!(
+            "for a count, {counted}; for the node and the role, write `n{count} {next}`"
+        )));
+    }
+    Ok(())
+}
+
+/// Describes how to select this many targets of a role.
+fn example_of_count(count: u8, role: &str) -> String {
+    let name = |index: u8| match role {
+        "followers" | "any-follower" | "not-leader" => format!("follower[{index}]"),
+        "observers" => format!("observer[{index}]"),
+        _ => format!("n{}", index + 1),
+    };
+    match role {
+        ALL_APPS_SELECTOR => "name each application".to_owned(),
+        _ if role == "leader" || parse_indexed_role(role).is_some() => {
+            format!("write only `{role}`, which is one node")
+        }
+        _ => {
+            let names = Vec::from_iter((0..count.max(1)).map(name));
+            format!("name each node, as in `{}`", names.join(" "))
+        }
+    }
 }
 
 /// Parses an indexed role such as `follower[1]` (the second follower by id) or `observer[0]`.

@@ -13,7 +13,7 @@ use super::network::NetworkRequest;
 use super::owner::OWNER;
 use super::registry::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
 use super::{Request, partition};
-use crate::ensemble::select::{expand_all_numbers, expand_numbers};
+use crate::ensemble::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
 use crate::error::{LabError, closest_match};
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as
@@ -143,7 +143,8 @@ fn tokenize<'a>(
 }
 
 /// Returns the words of an action with `n2` in place of `2`, wherever a number can only be a node.
-fn with_node_names(words: &[&str]) -> Vec<String> {
+/// Fails if a number could also be a count.
+fn with_node_names(words: &[&str]) -> Result<Vec<String>, LabError> {
     let mut named = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
     let options = words
         .first()
@@ -187,19 +188,22 @@ fn with_node_names(words: &[&str]) -> Vec<String> {
         _ => &[],
     };
     let selectors = Vec::from_iter(targets.iter().map(|at| words[*at]));
+    reject_count_before_role(&selectors)?;
     for (at, selector) in targets.iter().zip(expand_all_numbers(&selectors)) {
         named[*at] = selector;
     }
-    named
+    Ok(named)
 }
 
 /// Returns the arguments of the command for an action. Other commands stay as they are.
-#[must_use]
-pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Vec<String> {
-    let named = with_node_names(words);
+///
+/// # Errors
+/// Fails if a number could be a node or a count.
+pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Result<Vec<String>, LabError> {
+    let named = with_node_names(words)?;
     let words = Vec::from_iter(named.iter().map(String::as_str));
     let Some((&verb, rest)) = words.split_first() else {
-        return Vec::new();
+        return Ok(Vec::new());
     };
 
     let tokens = tokenize(rest, &options_of(verb).unwrap_or_default(), is_app);
@@ -231,16 +235,17 @@ pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Vec<String> 
             }
         }
     }
-    command
+    Ok(command)
 }
 
 /// Returns an action without dashes and quotes, and with its options after its arguments.
 ///
 /// # Errors
-/// Fails if an option with dashes is unknown or lacks its value.
+/// Fails if an option with dashes is unknown or lacks its value, or a number is ambiguous.
 pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
     let words = Vec::from_iter(text.split_whitespace().map(unquote));
     let named = with_node_names(words.strip_prefix(&["zklab"]).unwrap_or(&words));
+    let named = named.map_err(StepParseError::from_lab_error)?;
     let words = Vec::from_iter(named.iter().map(String::as_str));
     let Some(known) = words.first().and_then(|verb| options_of(verb)) else {
         return Ok(words.join(" "));
@@ -510,7 +515,7 @@ mod tests {
             "hold ACK from",
         ] {
             let typed = pattern.replace('#', "");
-            let named = with_node_names(&Vec::from_iter(typed.split(' ')));
+            let named = with_node_names(&Vec::from_iter(typed.split(' '))).unwrap();
             assert_eq!(named.join(" "), pattern.replace('#', "n"));
         }
     }
