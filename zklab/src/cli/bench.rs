@@ -7,8 +7,10 @@ use std::time::Duration;
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
 
+use super::lab_options::{LabArgs, default_text};
 use super::value::{duration, parse_read_write_ratio};
 use crate::report::terminal::history::format_count;
+use crate::scenario::shell_join;
 
 #[doc(hidden)]
 pub use crate::compat::in_cli_bench::*;
@@ -27,7 +29,23 @@ pub use crate::compat::in_cli_bench::*;
         \n  zklab bench election --against apache --rounds 3\
         \n  zklab bench read --servers 127.0.0.1:2181 --against 127.0.0.1:2182"
 )]
+#[command(mut_arg("nodes", |option| option.value_parser(clap::value_parser!(u8).range(1..=25))))]
+#[command(mut_arg(
+    "nodes",
+    default_text("3; 5 for election; 1 for tree; 1, 3 and 5 for start")
+))]
+#[command(
+    mut_arg("tick", default_text("2s")),
+    mut_arg("net", default_text("loopback"))
+)]
+#[command(mut_arg("data", |option| option.default_value("disk")))]
+#[command(mut_arg(
+    "data",
+    default_text("disk; a second server uses the subdirectory `against`")
+))]
 pub struct BenchArgs {
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
     /// The benchmark to run
     #[arg(default_value = "write")]
     pub mode: BenchMode,
@@ -105,20 +123,17 @@ pub struct BenchArgs {
     #[arg(short, long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
-    /// Servers per ensemble (default: 3; 5 for election; 1 for tree; 1, 3 and 5 for start)
-    #[arg(short, long, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
+    /// The value of `--nodes`.
+    #[arg(from_global)]
     pub nodes: Option<u8>,
-    /// Server to run: a zkd binary, `apache`, `apache:VERSION` or `apache:DIR` (default: the zkd
-    /// next to zklab, or on the PATH)
-    #[arg(long, value_name = "PATH")]
+    /// The value of `--server`.
+    #[arg(from_global)]
     pub server: Option<String>,
     /// Compare with a second server, given as for --server or --servers
     #[arg(long, value_name = "PATH|HOST:PORT,…")]
     pub against: Option<String>,
-    /// Data location: `disk`, `tmpfs`, or a directory. A second server uses its subdirectory
-    /// `against`
-    #[arg(long, default_value = "disk", value_name = "LOCATION")]
+    /// The value of `--data`.
+    #[arg(from_global)]
     pub data: String,
     /// Benchmark servers that are already running; their CPU time and memory are not reported
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
@@ -168,6 +183,11 @@ impl BenchArgs {
         let servers = match self.server_count() {
             1 => "1 server".to_owned(),
             more => format!("{more} servers"),
+        };
+        let options = shell_join(&self.lab.arguments(&["--nodes", "--server", "--data"]));
+        let servers = match options.as_str() {
+            "" => servers,
+            options => format!("{servers} ({options})"),
         };
         let size = self.size;
         let kills = self.kills;

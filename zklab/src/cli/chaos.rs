@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Command, Subcommand};
 
-use super::lab::UpArgs;
+use super::lab_options::{LabArgs, default_text, for_scenarios};
 use super::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
-use super::value::{duration, parse_node_server};
-use crate::id::NodeId;
+use super::value::duration;
 use crate::net::NetKind;
-use crate::node::settings::parse_setting;
 
 /// Arguments of `zklab chaos`.
 #[derive(Debug, Args)]
@@ -21,8 +19,12 @@ use crate::node::settings::parse_setting;
         `zklab run`, and 4 if no round finished.\n\n\
         Example: zklab chaos -n 3 --faults net,proc,disk --server apache:3.9.3 --for 10m"
 )]
-#[command(mut_args(share_definition))]
+#[command(mut_args(share_definition), mut_args(for_scenarios))]
+#[command(mut_arg("nodes", |option| option.default_value("5")))]
+#[command(mut_arg("tick", default_text("500ms, and 200ms in a round of random faults")))]
 pub struct ChaosArgs {
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
     /// Time limit, at which the running round is cut short. It counts only if it has failed by then.
     /// A limit below --round runs one whole round
     #[arg(long = "for", default_value = "1m", value_parser = duration, value_name = "DURATION")]
@@ -41,18 +43,17 @@ pub struct ChaosArgs {
     /// Seed of the first round, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,
-    /// Number of voting servers
-    #[arg(short, long, default_value_t = 5, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
+    /// The value of `--nodes`.
+    #[arg(from_global)]
     pub nodes: u8,
     /// How long a round injects random faults
     #[arg(long, default_value = "3s", value_parser = duration, value_name = "DURATION")]
     pub round: Duration,
-    /// Server to run: zkd, apache, apache:VERSION, mixed, or a path
-    #[arg(long, value_name = "SERVER")]
+    /// The value of `--server`.
+    #[arg(from_global)]
     pub server: Option<String>,
-    /// Network type: tun, packet, proxy, loopback or auto
-    #[arg(long, default_value = "auto")]
+    /// The value of `--net`.
+    #[arg(from_global)]
     pub net: NetKind,
     /// Directory for the results of rounds that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
@@ -61,16 +62,7 @@ pub struct ChaosArgs {
     #[arg(long, value_name = "N", requires = "seed", conflicts_with = "for_")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) only_round: Option<u32>,
-    /// The servers' tickTime (default: 500ms, and 200ms in a round of random faults)
-    #[arg(long, value_parser = parse_tick, value_name = "DURATION")]
-    pub(crate) tick: Option<Duration>,
     // `share_definition` replaces the definitions of the remaining options.
-    #[arg(long)]
-    pub(crate) observers: u8,
-    #[arg(long, value_parser = parse_node_server)]
-    pub(crate) version_of: Vec<(NodeId, String)>,
-    #[arg(long, value_parser = parse_setting)]
-    pub(crate) set: Vec<(String, String)>,
     #[arg(long)]
     pub(crate) junit: Option<PathBuf>,
     #[arg(long)]
@@ -83,29 +75,20 @@ pub struct ChaosArgs {
     pub(crate) accept: Option<PathBuf>,
 }
 
-/// Returns the definition that `up` or `run` has for an option that `chaos` shares with it, and any
-/// other option unchanged. The released argument structs cannot share a flattened field.
+/// Returns the definition that `run` has for an option that `chaos` shares with it, and any other
+/// option unchanged. The released argument structs cannot share a flattened field.
 fn share_definition(option: Arg) -> Arg {
-    let owner = match option.get_id().as_str() {
-        "observers" | "set" | "version_of" => UpArgs::augment_args,
-        "junit" | "keep" | "fail_fast" | "inconclusive_as" | "accept" => RunArgs::augment_args,
-        _ => return option,
-    };
-    let owner = owner(Command::new("owner"));
+    const SHARED: [&str; 5] = ["junit", "keep", "fail_fast", "inconclusive_as", "accept"];
+    if !SHARED.contains(&option.get_id().as_str()) {
+        return option;
+    }
+
+    let owner = RunArgs::augment_args(Command::new("owner"));
     let shared = owner
         .get_arguments()
         .find(|other| other.get_id() == option.get_id());
-    let shared = shared.expect("`up` or `run` defines the option").clone();
+    let shared = shared.expect("`run` defines the option").clone();
     shared.display_order(option.get_display_order())
-}
-
-/// Parses a tick that a scenario can have, because a round is replayed from one.
-fn parse_tick(text: &str) -> Result<Duration, String> {
-    let tick = duration(text)?;
-    let is_valid = (1..=60_000).contains(&tick.as_millis()) && tick.subsec_nanos() % 1_000_000 == 0;
-    is_valid
-        .then_some(tick)
-        .ok_or_else(|| "expected whole milliseconds, from 1ms to 60s".to_owned())
 }
 
 fn parse_fraction(text: &str) -> Result<f64, String> {
@@ -117,7 +100,12 @@ fn parse_fraction(text: &str) -> Result<f64, String> {
 
 /// Arguments of `zklab replay`.
 #[derive(Debug, Args)]
+#[command(after_help = "The run directory describes the lab. Lab options override that.")]
+#[command(mut_args(for_scenarios))]
+#[command(mut_arg("server", default_text("the same as in the original run")))]
 pub struct ReplayArgs {
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
     /// Run directory of a case: runs/TIME_SEED, runs/TIME/CASE or runs/last
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
@@ -129,11 +117,11 @@ pub struct ReplayArgs {
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub tries: u32,
-    /// Server to run (default: the same as in the original run)
-    #[arg(long, value_name = "SERVER")]
+    /// The value of `--server`.
+    #[arg(from_global)]
     pub server: Option<String>,
-    /// Network type: tun, packet, proxy, loopback or auto
-    #[arg(long, default_value = "auto")]
+    /// The value of `--net`.
+    #[arg(from_global)]
     pub net: NetKind,
     /// Directory for the results
     #[arg(long, default_value = "runs", value_name = "DIR")]
@@ -147,7 +135,11 @@ pub struct ReplayArgs {
         RUN/bug-report always holds the smallest one so far: the release, the cause, the steps in \
         plain words, the scenario and the logs. A later `zklab shrink RUN` continues from there."
 )]
+#[command(mut_args(for_scenarios))]
+#[command(mut_arg("server", default_text("the same as in the original run")))]
 pub struct ShrinkArgs {
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
     /// Run directory of a failed case
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
@@ -158,8 +150,8 @@ pub struct ShrinkArgs {
     /// Total time budget
     #[arg(long, default_value = "10m", value_parser = duration, value_name = "DURATION")]
     pub budget: Duration,
-    /// Server to run (default: the same as in the original run)
-    #[arg(long, value_name = "SERVER")]
+    /// The value of `--server`.
+    #[arg(from_global)]
     pub server: Option<String>,
 }
 

@@ -1,11 +1,8 @@
 //! Options with which `run` targets the pods of a StatefulSet instead of a new lab.
 
-use std::time::Duration;
-
 use clap::Args;
 
 use super::export::kubernetes_name;
-use super::value::duration;
 
 /// Name of a StatefulSet, with its namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +26,6 @@ pub(crate) struct KubernetesArgs {
     /// REGISTRY/zkd:TAG: REGISTRY/zklab:TAG)
     #[arg(long, value_name = "IMAGE", requires = "stateful_set")]
     pub(crate) job_image: Option<String>,
-    /// tickTime of the servers, to which the scenario's times are scaled (default: from the pods'
-    /// zoo.cfg or ZOO_TICK_TIME, or 2s)
-    #[arg(long, value_name = "DURATION", value_parser = tick, requires = "stateful_set")]
-    pub(crate) tick: Option<Duration>,
     /// Plaintext client port of the pods (default: the port named `client`, or 2181)
     #[arg(long, value_name = "PORT", requires = "stateful_set")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
@@ -50,11 +43,4 @@ fn stateful_set(text: &str) -> Result<StatefulSetName, &'static str> {
         namespace: kubernetes_name(namespace)?,
         name: kubernetes_name(name)?,
     })
-}
-
-fn tick(text: &str) -> Result<Duration, String> {
-    let tick = duration(text)?;
-    let is_valid = (Duration::from_millis(1)..=Duration::from_secs(60)).contains(&tick);
-    let invalid = || "expected a tickTime between 1ms and 60s".to_owned();
-    is_valid.then_some(tick).ok_or_else(invalid)
 }

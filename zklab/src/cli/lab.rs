@@ -5,109 +5,35 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::value::{duration, parse_node_server};
+use super::lab_options::{LabArgs, remark};
+use super::value::duration;
 use crate::ensemble::apps::AppRequest;
 use crate::id::NodeId;
 use crate::net::NetKind;
-use crate::node::settings::{parse_setting, parse_variable};
 use crate::supervisor::protocol::HexSeed;
 
 /// Arguments of `zklab up`.
 #[derive(Debug, Args)]
+#[command(mut_arg("nodes", |option| option.default_value("5")))]
+#[command(mut_arg("observers", |option| option.default_value("0")))]
+#[command(mut_arg("tick", |option| option.default_value("2s")))]
+#[command(mut_arg(
+    "net",
+    remark(
+        " (default: auto; proxy with --relay, --env or --jvm, so that the \
+    servers stay in the host's network)"
+    )
+))]
 pub struct UpArgs {
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
     /// Name of the lab (default: the value of --lab)
     pub name: Option<String>,
-    /// Number of voting servers
-    #[arg(short, long, default_value_t = 5, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=250))]
-    pub nodes: u8,
-    /// Number of observers, in addition to the voting servers
-    #[arg(short, long, default_value_t = 0, value_name = "M")]
-    #[arg(value_parser = clap::value_parser!(u8).range(0..=249))]
-    pub observers: u8,
-    /// Server to run: a zkd binary, `apache`, `apache:VERSION` or `apache:DIR` (default: the zkd
-    /// next to zklab, or on the PATH)
-    #[arg(long, value_name = "PATH")]
-    pub server: Option<String>,
-    /// Run a different server on one node, for a mixed ensemble: n3=apache (repeatable)
-    #[arg(long, value_name = "NODE=PATH", value_parser = parse_node_server)]
-    #[arg(hide_short_help = true)]
-    pub version_of: Vec<(NodeId, String)>,
-    /// The servers' tickTime
-    #[arg(long, default_value = "2s", value_parser = duration, value_name = "DURATION")]
-    #[arg(hide_short_help = true)]
-    pub tick: Duration,
-    /// Network type. With `tun` or `packet` (which does not need /dev/net/tun), each node has its
-    /// own network namespace. With `proxy`, which needs no privilege, the lab carries the nodes'
-    /// connections. With `loopback`, nodes connect directly and network faults are unavailable.
-    /// `auto` picks the first of these that works (default: auto; proxy with --relay, --env or
-    /// --jvm, so that the servers stay in the host's network)
-    #[arg(long, value_name = "NET")]
-    #[arg(hide_short_help = true)]
-    pub net: Option<NetKind>,
-    /// Forward consecutive ports on 127.0.0.1 to the nodes, starting at this one (default: the
-    /// first free ports from 2181)
-    #[arg(long, value_name = "PORT")]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-    #[arg(hide_short_help = true)]
-    pub publish: Option<u16>,
-    /// Link profile: lan, wan3, lossy, or a TOML file
-    #[arg(long, value_name = "PROFILE")]
-    pub profile: Option<String>,
     /// Random seed for packet loss and jitter, and for disk faults such as `disk --bitflip`
     /// (default: random)
     #[arg(long, value_name = "SEED")]
     #[arg(hide_short_help = true)]
     pub seed: Option<HexSeed>,
-    /// Do not decode traffic between servers; this disables `drop` and `hold`, and
-    /// election timings come only from the servers
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub no_wire: bool,
-    /// Data location: `tmpfs`, `disk`, or a directory, which `down` does not delete (default:
-    /// tmpfs, or disk if /dev/shm is small)
-    #[arg(long, value_name = "LOCATION")]
-    pub data: Option<String>,
-    /// Run your application in the lab: a shell command that gets ZK_HOSTS, its own address in
-    /// ZKLAB_ADDR, and its own links to the servers and the other applications (repeatable)
-    #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
-    pub app: Vec<AppRequest>,
-    /// Restart an application this long after it exits on its own, as systemd or Kubernetes would
-    #[arg(long, value_parser = duration, value_name = "DELAY")]
-    #[arg(hide_short_help = true)]
-    pub(crate) restart_apps: Option<Duration>,
-    /// Start with the relay for request faults and `trace`, at addresses of its own that `env`,
-    /// `exec` and --app use. Otherwise the first such command adds it for clients outside the lab
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub relay: bool,
-    /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
-    #[arg(long, value_name = "DIR")]
-    pub from: Option<PathBuf>,
-    /// With --from: the server's dataLogDir, if it is separate
-    #[arg(long, value_name = "DIR", requires = "from")]
-    #[arg(hide_short_help = true)]
-    pub from_logs: Option<PathBuf>,
-    /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
-    pub set: Vec<(String, String)>,
-    /// Set an environment variable for every server (repeatable)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
-    #[arg(hide_short_help = true)]
-    pub env: Vec<(String, String)>,
-    /// JVM options for Apache ZooKeeper, appended to SERVER_JVMFLAGS: --jvm -Xmx1g (repeatable)
-    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
-    #[arg(hide_short_help = true)]
-    pub jvm: Vec<String>,
-    /// Intercept fsync calls from the start. Otherwise the first disk fault or power loss restarts
-    /// the servers
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub disk_faults: bool,
-    /// Also intercept writes, which enables `disk --full`; adds a few microseconds to each write
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub disk_writes: bool,
     /// Start the servers one at a time and print the election state after each
     #[arg(long)]
     #[arg(hide_short_help = true)]
@@ -123,6 +49,63 @@ pub struct UpArgs {
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     pub timeout: Option<Duration>,
+    /// The value of `--nodes`.
+    #[arg(from_global)]
+    pub nodes: u8,
+    /// The value of `--observers`.
+    #[arg(from_global)]
+    pub observers: u8,
+    /// The value of `--server`.
+    #[arg(from_global)]
+    pub server: Option<String>,
+    /// The value of `--version-of`.
+    #[arg(from_global)]
+    pub version_of: Vec<(NodeId, String)>,
+    /// The value of `--tick`.
+    #[arg(from_global)]
+    pub tick: Duration,
+    /// The value of `--net`.
+    #[arg(from_global)]
+    pub net: Option<NetKind>,
+    /// The value of `--publish`.
+    #[arg(from_global)]
+    pub publish: Option<u16>,
+    /// The value of `--profile`.
+    #[arg(from_global)]
+    pub profile: Option<String>,
+    /// The value of `--no-wire`.
+    #[arg(from_global)]
+    pub no_wire: bool,
+    /// The value of `--data`.
+    #[arg(from_global)]
+    pub data: Option<String>,
+    /// The value of `--app`.
+    #[arg(from_global)]
+    pub app: Vec<AppRequest>,
+    /// The value of `--relay`.
+    #[arg(from_global)]
+    pub relay: bool,
+    /// The value of `--from`.
+    #[arg(from_global)]
+    pub from: Option<PathBuf>,
+    /// The value of `--from-logs`.
+    #[arg(from_global)]
+    pub from_logs: Option<PathBuf>,
+    /// The value of `--set`.
+    #[arg(from_global)]
+    pub set: Vec<(String, String)>,
+    /// The value of `--env`.
+    #[arg(from_global)]
+    pub env: Vec<(String, String)>,
+    /// The value of `--jvm`.
+    #[arg(from_global)]
+    pub jvm: Vec<String>,
+    /// The value of `--disk-faults`.
+    #[arg(from_global)]
+    pub disk_faults: bool,
+    /// The value of `--disk-writes`.
+    #[arg(from_global)]
+    pub disk_writes: bool,
 }
 
 /// Arguments of `zklab down`.

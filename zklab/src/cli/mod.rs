@@ -12,6 +12,7 @@ pub(crate) mod guide;
 mod help;
 pub(crate) mod kubernetes;
 pub mod lab;
+pub(crate) mod lab_options;
 pub mod message;
 pub mod network;
 pub mod nodes;

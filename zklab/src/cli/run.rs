@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{ArgAction, Args, ValueEnum};
 
 use super::kubernetes::KubernetesArgs;
+use super::lab_options::{LabArgs, for_scenarios, remark};
 use super::value::duration;
 use crate::net::NetKind;
 use crate::supervisor::protocol::HexSeed;
@@ -18,13 +19,27 @@ pub use crate::compat::in_cli_run::*;
 #[command(
     after_help = "A case is one scenario run with one seed. The exit code is 0 if every case \
         passed. A case that this host cannot run is skipped. If a case is skipped or \
-        inconclusive, the exit code is 4 unless --inconclusive-as is given.\n\n\
+        inconclusive, the exit code is 4 unless --inconclusive-as is given. Lab options override \
+        the scenario's `lab` table.\n\n\
         Examples:\
         \n  zklab run leader-kill-loop\
+        \n  zklab run clean --nodes 3 --set snapCount=100\
         \n  zklab run all --count 20 --jobs 2 --junit junit.xml\
         \n  zklab run leader-kill-loop --kubernetes default/zkd"
 )]
+#[command(mut_args(for_scenarios))]
+#[command(mut_arg("server", |option| option.action(ArgAction::Append)))]
+#[command(mut_arg("server", remark("; repeat the option to compare servers")))]
+#[command(mut_arg(
+    "tick",
+    remark(
+        ". With --kubernetes, that of the pods, to which the scenario's \
+    times are scaled (default there: from their zoo.cfg or ZOO_TICK_TIME, or 2s)"
+    )
+))]
 pub struct RunArgs {
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
     /// Built-in scenarios (see `zklab scenario ls`) or `all`; TOML or JSON files; directories of
     /// such files; or - for standard input
     #[arg(required = true, value_name = "SCENARIO")]
@@ -46,12 +61,11 @@ pub struct RunArgs {
     /// Run only scenarios whose file name contains this text
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// Server to run: zkd, apache, mixed, or a path; repeat the option to compare servers
-    #[arg(long, value_name = "SERVER")]
+    /// The value of `--server`.
+    #[arg(from_global)]
     pub server: Vec<String>,
-    /// Network type: tun, packet, proxy, loopback, or auto (the scenario's setting, or the best
-    /// available)
-    #[arg(long, default_value = "auto", value_name = "NET")]
+    /// The value of `--net`.
+    #[arg(from_global)]
     pub net: NetKind,
     /// Write the results as JUnit XML
     #[arg(long, value_name = "FILE")]

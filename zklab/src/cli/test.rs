@@ -7,12 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use regex::Regex;
 
+use super::lab_options::{LabArgs, default_text, for_scenarios, remark};
 use super::run::{FirstSeed, KeepPolicy};
-use super::value::{duration, parse_node_server};
-use crate::ensemble::apps::AppRequest;
-use crate::id::NodeId;
+use super::value::duration;
 use crate::net::NetKind;
-use crate::node::settings::{parse_setting, parse_variable};
 use crate::sweep::Injection;
 
 /// Options that describe one run with its own faults or one lab, which a sweep does not have.
@@ -45,10 +43,18 @@ const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay
     \n  zklab test --app web=./serve --ready ./ping --verify ./check -- ./workload\
     \n  zklab test --calm -- sh -c 'echo $ZK_HOSTS'"
 )]
+#[command(mut_args(for_scenarios))]
+#[command(mut_arg("tick", |option| option.value_parser(duration)))]
+#[command(mut_arg("tick", default_text("2s, or the scenario's setting")))]
+#[command(mut_arg("nodes", default_text("3, the scenario's setting, or 1 in a sweep")))]
+#[command(mut_arg("net", default_text("whatever the faults need")))]
+#[command(mut_arg("publish", remark(". A sweep then runs one case at a time")))]
+#[command(mut_arg("publish", |option| option.hide_short_help(false)))]
 pub struct TestArgs {
-    /// Number of voting servers (default: 3, the scenario's setting, or 1 in a sweep)
-    #[arg(short, long, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=25))]
+    #[command(flatten)]
+    pub(crate) lab: LabArgs,
+    /// The value of `--nodes`.
+    #[arg(from_global)]
     pub nodes: Option<u8>,
     /// Repeat the faults of this scenario: a file, or a name from `zklab scenario ls`
     #[arg(long, value_name = "FILE")]
@@ -70,12 +76,11 @@ pub struct TestArgs {
     /// (default for those: 5m)
     #[arg(long, value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Option<Duration>,
-    /// Server to run: zkd, apache, mixed, or a path
-    #[arg(long, value_name = "SERVER")]
+    /// The value of `--server`.
+    #[arg(from_global)]
     pub server: Option<String>,
-    /// Network type: tun, packet, proxy, loopback, or auto (whatever the faults need)
-    #[arg(long, default_value = "auto", value_name = "NET")]
-    #[arg(hide_short_help = true)]
+    /// The value of `--net`.
+    #[arg(from_global)]
     pub net: NetKind,
     /// Seed for the fault schedule, such as 8f21c0, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
@@ -100,8 +105,6 @@ pub struct TestArgs {
     pub(crate) service: ServiceArgs,
     #[command(flatten)]
     pub(crate) sweep: SweepArgs,
-    #[command(flatten)]
-    pub(crate) lab: TestLabArgs,
     /// The command and its arguments
     #[arg(required = true, trailing_var_arg = true)]
     #[arg(value_name = "COMMAND", help_heading = None)]
@@ -196,106 +199,13 @@ fn parse_declaration(text: &str) -> Result<Regex, String> {
     Ok(pattern)
 }
 
-/// The options of `zklab up` that `zklab test` also accepts.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Lab options")]
-pub(crate) struct TestLabArgs {
-    /// Number of observers, in addition to the voting servers
-    #[arg(short, long, value_name = "M")]
-    #[arg(value_parser = clap::value_parser!(u8).range(0..=25))]
-    #[arg(hide_short_help = true)]
-    pub(crate) observers: Option<u8>,
-    /// Run a different server on one node: n3=apache (repeatable)
-    #[arg(long, value_name = "NODE=PATH", value_parser = parse_node_server)]
-    #[arg(hide_short_help = true)]
-    pub(crate) version_of: Vec<(NodeId, String)>,
-    /// The servers' tickTime (default: 2s, or the scenario's setting)
-    #[arg(long, value_parser = duration, value_name = "DURATION")]
-    #[arg(hide_short_help = true)]
-    pub(crate) tick: Option<Duration>,
-    /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
-    pub(crate) set: Vec<(String, String)>,
-    /// Set an environment variable for every server (repeatable)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
-    #[arg(hide_short_help = true)]
-    pub(crate) env: Vec<(String, String)>,
-    /// JVM options for Apache ZooKeeper: --jvm -Xmx1g (repeatable)
-    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
-    #[arg(hide_short_help = true)]
-    pub(crate) jvm: Vec<String>,
-    /// Also run this application in the lab (repeatable)
-    #[arg(long, value_name = "NAME=COMMAND", value_parser = AppRequest::parse)]
-    pub(crate) app: Vec<AppRequest>,
-    /// Restart an application this long after it exits on its own, as systemd or Kubernetes would
-    #[arg(long, value_parser = duration, value_name = "DELAY")]
-    #[arg(hide_short_help = true)]
-    pub(crate) restart_apps: Option<Duration>,
-    /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
-    #[arg(long, value_name = "DIR")]
-    pub(crate) from: Option<PathBuf>,
-    /// With --from: the server's dataLogDir, if it is separate
-    #[arg(long, value_name = "DIR", requires = "from")]
-    #[arg(hide_short_help = true)]
-    pub(crate) from_logs: Option<PathBuf>,
-    /// Data location: `tmpfs`, `disk`, or a directory
-    #[arg(long, value_name = "LOCATION")]
-    #[arg(hide_short_help = true)]
-    pub(crate) data: Option<String>,
-    /// Link profile: lan, wan3, lossy, or a TOML file
-    #[arg(long, value_name = "PROFILE")]
-    #[arg(hide_short_help = true)]
-    pub(crate) profile: Option<String>,
-    /// Serve on consecutive ports of 127.0.0.1, for an application with a fixed address:
-    /// --publish 2181. A sweep then runs one case at a time
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) publish: Option<u16>,
-    /// With --net tun: do not decode traffic between servers
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub(crate) no_wire: bool,
-    /// Intercept fsync calls, so that the command can inject disk faults
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub(crate) disk_faults: bool,
-    /// Also intercept writes, which enables `disk --full`
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub(crate) disk_writes: bool,
-    /// Connect the command directly to the servers. Only server faults can then be injected, and
-    /// the traffic is not recorded
-    #[arg(long)]
-    #[arg(hide_short_help = true)]
-    pub(crate) no_relay: bool,
-}
-
 impl TestArgs {
-    /// Returns the options that apply only to a new lab, and whether each was given.
-    pub(crate) fn new_lab_options(&self) -> [(&'static str, bool); 21] {
-        let lab = &self.lab;
-        [
-            ("--sweep", self.sweep.sweep),
-            ("--inject", !self.sweep.inject.is_empty()),
-            ("--nodes", self.nodes.is_some()),
-            ("--server", self.server.is_some()),
-            ("--net", self.net != NetKind::Auto),
-            ("--observers", lab.observers.is_some()),
-            ("--version-of", !lab.version_of.is_empty()),
-            ("--tick", lab.tick.is_some()),
-            ("--set", !lab.set.is_empty()),
-            ("--env", !lab.env.is_empty()),
-            ("--jvm", !lab.jvm.is_empty()),
-            ("--app", !lab.app.is_empty()),
-            ("--restart-apps", lab.restart_apps.is_some()),
-            ("--from", lab.from.is_some()),
-            ("--data", lab.data.is_some()),
-            ("--profile", lab.profile.is_some()),
-            ("--publish", lab.publish.is_some()),
-            ("--no-wire", lab.no_wire),
-            ("--disk-faults", lab.disk_faults),
-            ("--disk-writes", lab.disk_writes),
-            ("--no-relay", lab.no_relay),
-        ]
+    /// Returns the given options that apply only to a new lab.
+    pub(crate) fn new_lab_options(&self) -> Vec<&str> {
+        let mut flags = self.lab.flags(&[]);
+        flags.extend(self.sweep.sweep.then_some("--sweep"));
+        flags.extend(self.sweep.inject.first().map(|_| "--inject"));
+        flags
     }
 
     /// Returns true if each run has a new lab and faults at single requests.

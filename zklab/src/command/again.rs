@@ -1,9 +1,11 @@
 //! The `replay` and `shrink` commands, which build on `run`.
 
+mod saved_run;
 mod shrink;
 
 use std::path::{Path, PathBuf};
 
+use self::saved_run::SavedRun;
 pub(super) use self::shrink::shrink;
 use super::Context;
 use super::run::{FindLog, RunOptions, assign_run_dir, exit_status, network_for_plan, run_cases};
@@ -15,7 +17,7 @@ use crate::net::NetKind;
 use crate::report::terminal::cases as report;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::PlannedStep;
-use crate::scenario::{Case, Plan, RunDir, RunRecord, Scenario, ServerSelection};
+use crate::scenario::{Case, Plan, ServerSelection};
 
 /// A longer host stall can excuse a missed expectation.
 pub(super) const STALL_LIMIT_US: u64 = 100_000;
@@ -38,6 +40,7 @@ pub(super) fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result
     Ok(Case {
         on: None,
         subject: None,
+        lab_options: None,
         net: network_for_plan(net, &plan)?,
         plan,
         servers,
@@ -46,61 +49,31 @@ pub(super) fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result
     })
 }
 
-/// Reads the record and the plan of a finished run.
-fn read_run(dir: &Path) -> Result<(RunRecord, Plan), LabError> {
-    let folder = RunDir::open(dir)?;
-    let record = folder.record()?;
-    if record.programs.iter().any(|ran| ran.step.is_empty()) {
-        let cause = format!(
-            "{} is a run of `zklab test`, which cannot be repeated without its command",
-            dir.display()
-        );
-        return Err(LabError::usage(cause).hint(record.repro));
-    }
-    let scenario = Scenario::open(&folder.file("scenario.toml"))?;
-    let mut plan = Plan::from_scenario(&scenario, record.seed)?;
-    let original = Path::new(&record.file);
-    plan.file.clone_from(&record.file);
-    if let Some(stem) = original.file_stem() {
-        plan.stem = stem.to_string_lossy().into_owned();
-    }
-    Ok((record, plan))
-}
-
-fn servers_for_rerun(
-    record: &RunRecord,
-    wanted: Option<&str>,
-) -> Result<ServerSelection, LabError> {
-    let versions = record
-        .version_of
-        .clone()
-        .into_iter()
-        .filter(|_| wanted.is_none());
-    ServerSelection::find(Some(wanted.unwrap_or(&record.server_word)))?.with_versions(versions)
-}
-
 pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabError> {
-    let (record, mut plan) = read_run(&args.run)?;
+    let saved = SavedRun::read(&args.run, &args.lab)?;
+    let servers = saved.prepare(context, args.tries > 1)?;
+    let mut plan = saved.plan.clone();
     if args.as_it_happened {
-        plan.steps = recorded_steps(&args.run)?;
+        plan.steps = recorded_steps(&args.run, &plan)?;
     }
 
-    let servers = servers_for_rerun(&record, args.server.as_deref())?;
-    let attempt = case(plan, servers, args.net)?;
+    let attempt = case(plan, servers, saved.net)?;
     let mut cases = Vec::new();
+    let mut dirs = Vec::new();
     for _ in 0..args.tries {
-        cases.push(attempt.clone());
-    }
-    for (number, case) in cases.iter_mut().enumerate() {
-        assign_run_dir(case, &args.runs)?;
-        if number > 0 {
-            case.folder = case.folder.with_extension(format!("{}", number + 1));
-        }
+        let mut case = attempt.clone();
+        dirs.push(assign_run_dir(&mut case, &args.runs)?);
+        cases.push(case);
     }
 
     let options = run_options(KeepPolicy::All);
     let summary = run_cases(context, &cases, &options)?;
 
+    if let Some(attempt) = summary.cases.first() {
+        saved.warn_about_other_servers(context, attempt);
+    }
+
+    let record = &saved.record;
     let same = summary
         .cases
         .iter()
@@ -120,7 +93,7 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
 }
 
 /// Returns the steps that a run actually executed, at their recorded times.
-fn recorded_steps(dir: &Path) -> Result<Vec<PlannedStep>, LabError> {
+fn recorded_steps(dir: &Path, plan: &Plan) -> Result<Vec<PlannedStep>, LabError> {
     let file = dir.join("schedule.ndjson");
     let cannot = || format!("cannot read {}", file.display());
     let text = std::fs::read_to_string(&file).doing(cannot)?;
@@ -134,7 +107,10 @@ fn recorded_steps(dir: &Path) -> Result<Vec<PlannedStep>, LabError> {
         .enumerate()
         .map(|(index, line)| PlannedStep {
             id: format!("{}@{}", line.step, index + 1),
-            do_: line.resolved.clone(),
+            do_: match plan.steps.iter().find(|step| step.id == line.step) {
+                Some(step) => step.with_own_files(&line.resolved),
+                None => line.resolved.clone(),
+            },
             options: StepOptions::default(),
             // Give the clients 200 ms before the first step.
             at_us: Some(line.t_us - first + 200_000),

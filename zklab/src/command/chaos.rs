@@ -1,5 +1,6 @@
 //! `zklab chaos`: runs generated rounds until its time limit, and reports them like `zklab run`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use serde_json::json;
 
 use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
+use super::results_dir::ResultsDir;
 use super::run::{
     ChaosRound, FindLog, RunOptions, assign_run_dir, exit_status, report_entry, run_queue,
     save_summary,
@@ -18,17 +20,14 @@ use crate::cli::run::{FirstSeed, KeepPolicy};
 use crate::clock::{ms, now_us};
 use crate::error::{Exit, LabError};
 use crate::fault::amount::Unit;
-use crate::net::NetKind;
-use crate::node::Settings;
 use crate::report::run::{self as page, CaseEntry, RunIndex};
 use crate::report::terminal::cases as report;
 use crate::scenario::artifacts::record::{ScheduleLine, Summary};
 use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
-use crate::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection, shell_join};
+use crate::scenario::{
+    Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
+};
 use crate::supervisor::protocol::HexSeed;
-
-/// Maximum number of observers in a scenario, from which a round is replayed.
-const OBSERVERS_MAX: u8 = 25;
 
 /// Source of the scenarios of the rounds.
 enum RoundSource {
@@ -46,6 +45,9 @@ struct ChaosSearch<'a> {
     summary: Summary,
     /// The rounds, for the JUnit report and the HTML index.
     entries: Vec<CaseEntry>,
+    /// The round that `runs/last` names in the end, and whether it failed. That is the newest kept
+    /// one that failed, or else the newest kept one that finished. Otherwise it names the summary.
+    last_kept: Option<(ResultsDir, bool)>,
 }
 
 pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError> {
@@ -63,6 +65,7 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
             ..Summary::default()
         },
         entries: Vec::new(),
+        last_kept: None,
     };
     // An unwritable path must not be noticed only at the end.
     search.write_junit()?;
@@ -94,15 +97,7 @@ fn micros(duration: Duration) -> u64 {
 impl RoundSource {
     /// Validates the options, and selects the lab and the servers.
     fn new(context: &Context, args: &ChaosArgs, seed: HexSeed) -> Result<Self, LabError> {
-        let new_lab_options = [
-            ("--server", args.server.is_some()),
-            ("--net", args.net != NetKind::Auto),
-            ("--observers", args.observers > 0),
-            ("--set", !args.set.is_empty()),
-            ("--version-of", !args.version_of.is_empty()),
-            ("--tick", args.tick.is_some()),
-        ];
-        let existing = target_lab::select_existing_lab(context, &new_lab_options)?;
+        let existing = target_lab::select_existing_lab(context, &args.lab.flags(&[]))?;
 
         let spec = ChaosSpec {
             nodes: args.nodes,
@@ -116,38 +111,27 @@ impl RoundSource {
             return Ok(Self::RunningLab(Box::new(existing), Box::new(scenario)));
         }
 
-        if args.observers > OBSERVERS_MAX {
-            let cause = format!("--observers must be at most {OBSERVERS_MAX} for chaos");
-            return Err(LabError::usage(cause));
-        }
-        let total = args.nodes + args.observers;
-        if let Some((node, _)) = args.version_of.iter().find(|(node, _)| node.0 > total) {
-            return Err(LabError::usage(format!(
-                "--version-of names {node}, but the nodes are n1 to n{total}"
-            )));
+        let describe =
+            |tick_us| LabDescription::with_defaults(args.nodes, tick_us, |lab| args.lab.apply(lab));
+        let lab = describe(0);
+        if args.only_round.is_none() {
+            lab.check_several_labs(false)?;
         }
 
-        let servers = ServerSelection::find(args.server.as_deref())?
-            .with_versions(args.version_of.clone())?;
+        let servers = ServerSelection::of(&lab.setup)?;
         let have_feeds = !servers.has_apache();
-        let mut rounds = ChaosRounds::new(spec, args.observers, &args.set, have_feeds, seed.0)?;
-        if let Some(tick) = args.tick {
+        let mut rounds = ChaosRounds::new(spec, lab.observers, &args.lab.set, have_feeds, seed.0)?;
+        if let Some(tick) = args.lab.tick {
             rounds.set_tick(micros(tick));
         }
 
-        let mut overrides = servers.version_of.iter();
-        if servers.server.has_feed() || overrides.any(|(_, _, kind)| kind.has_feed()) {
-            let settings = Settings {
-                config: args.set.clone(),
-                ..Settings::default()
-            };
-            let mut warnings = std::collections::BTreeSet::new();
-            for tick_ms in rounds.ticks_ms() {
-                warnings.extend(settings.validate_with_tick(tick_ms.max(1))?);
-            }
-            for warning in warnings {
-                context.out.stderr_line(&format!("warning: {warning}"));
-            }
+        let mut warnings = BTreeSet::new();
+        for tick_ms in rounds.ticks_ms() {
+            let request = describe(tick_ms * 1000).request(String::new(), &servers)?;
+            warnings.extend(request.validate()?);
+        }
+        for warning in warnings {
+            context.out.warn(&warning);
         }
 
         if let Some(limits) = rounds.describe_limits() {
@@ -162,11 +146,15 @@ impl RoundSource {
         }
     }
 
-    fn next_case(&mut self, seed: HexSeed, net: NetKind) -> Result<Case, LabError> {
+    fn next_case(&mut self, seed: HexSeed, args: &ChaosArgs) -> Result<Case, LabError> {
         match self {
             Self::NewLabs(rounds, servers) => {
-                let plan = Plan::from_scenario(&rounds.next_scenario(), seed)?;
-                case(plan, servers.clone(), net)
+                let mut scenario = rounds.next_scenario();
+                args.lab.apply(&mut scenario.lab);
+                let plan = Plan::from_scenario(&scenario, seed)?;
+                // The user's settings have been validated, but not against this round's steps.
+                plan.validate_lab(servers)?;
+                case(plan, servers.clone(), args.net)
             }
             Self::RunningLab(lab, scenario) => {
                 lab.case(Plan::from_scenario(scenario, seed)?, STALL_LIMIT_US)
@@ -215,8 +203,8 @@ impl ChaosSearch<'_> {
     /// Runs a round and prints its result. The summary has no case if the round did not finish.
     fn run_round(&mut self, number: u32, options: &RunOptions) -> Result<Summary, LabError> {
         let seed = HexSeed(self.first_seed.0.wrapping_add(u64::from(number - 1)));
-        let mut cases = [self.source.next_case(seed, self.args.net)?];
-        assign_run_dir(&mut cases[0], &self.args.runs)?;
+        let mut cases = [self.source.next_case(seed, self.args)?];
+        let dir = assign_run_dir(&mut cases[0], &self.args.runs)?;
 
         let mut ineffective = Vec::new();
         let round = run_queue(
@@ -229,9 +217,15 @@ impl ChaosSearch<'_> {
             },
         )?;
 
+        let is_finished = !round.cases.is_empty();
+        let has_failed = round.failed > 0;
+        let has_earlier_failure = matches!(self.last_kept, Some((_, true)));
+        if is_finished && dir.path().exists() && (has_failed || !has_earlier_failure) {
+            self.last_kept = Some((dir, has_failed));
+        }
+
         let out = &self.context.out;
         let repeat = self.repeat_command(number);
-        let is_finished = !round.cases.is_empty();
         out.json(&json!({
             "v": 1, "kind": "round", "number": number, "seed": seed, "finished": is_finished,
             "no_effect": ineffective, "repro": repeat,
@@ -261,30 +255,12 @@ impl ChaosSearch<'_> {
             RoundSource::RunningLab(lab, _) => add("-L", lab.name.clone()),
             RoundSource::NewLabs(..) => add("-n", args.nodes.to_string()),
         }
-        if args.observers > 0 {
-            add("--observers", args.observers.to_string());
-        }
         add("--faults", args.faults.join(","));
         add("--intensity", args.intensity.to_string());
         add("--round", Unit::Time.render(micros(args.round)));
-        if let Some(server) = &args.server {
-            add("--server", server.clone());
-        }
-        for (node, server) in &args.version_of {
-            add("--version-of", format!("{node}={server}"));
-        }
-        if let Some(tick) = args.tick {
-            add("--tick", Unit::Time.render(micros(tick)));
-        }
-        if args.net != NetKind::Auto {
-            add("--net", args.net.to_string());
-        }
-        for (key, value) in &args.set {
-            add("--set", format!("{key}={value}"));
-        }
-
         add("--seed", self.first_seed.to_string());
         add("--only-round", number.to_string());
+        words.extend(args.lab.arguments(&["--nodes"]));
         shell_join(&words)
     }
 
@@ -303,7 +279,7 @@ impl ChaosSearch<'_> {
             interrupted: all.interrupted,
             ..RunIndex::default()
         };
-        let name = page::write_index(&save_summary(&self.args.runs, all)?, &index)?;
+        let name = page::write_index(save_summary(&self.args.runs, all)?.path(), &index)?;
         for line in index.coverage().describe() {
             out.line(&out.wrap(&line, 2));
         }

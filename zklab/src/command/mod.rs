@@ -31,6 +31,7 @@ mod pcap;
 mod queue;
 mod relay;
 mod report;
+mod results_dir;
 mod run;
 mod scenario;
 mod seed;

@@ -150,6 +150,7 @@ mod tests {
             stall_limit_us: 0,
             on: None,
             subject: None,
+            lab_options: None,
         }
     }
 

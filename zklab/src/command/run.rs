@@ -17,6 +17,7 @@ use self::cases::CaseGenerator;
 pub(super) use self::finds::FindLog;
 use self::workers::{SharedQueue, lock};
 use super::queue::{CaseQueue, QueuedCase};
+use super::results_dir::ResultsDir;
 use super::{Context, interrupt, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
 use crate::clock::{ms, now_us};
@@ -30,10 +31,8 @@ use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::record::Summary;
 use crate::scenario::runner::kubernetes::ClusterTarget;
 use crate::scenario::spec::discover;
-use crate::scenario::{
-    Case, HostMonitor, Plan, RunDir, RunRecord, ServerSelection, Verdict, utc_timestamp,
-};
-use crate::supervisor::client::best_network;
+use crate::scenario::{Case, HostMonitor, Plan, RunDir, RunRecord, Verdict};
+use crate::supervisor::client;
 use crate::supervisor::protocol::HexSeed;
 
 /// Interval at which the runner checks for Ctrl-C.
@@ -66,18 +65,20 @@ pub(super) struct ChaosRound {
 }
 
 pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
-    let new_lab_options = [
-        ("--server", !args.server.is_empty()),
-        ("--net", args.net != NetKind::Auto),
-        ("--jobs", args.jobs > 1),
-    ];
+    let mut new_lab_options = args.lab.flags(&[]);
+    new_lab_options.extend((args.jobs > 1).then_some("--jobs"));
     let cluster = kubernetes::select(context, args, &new_lab_options)?;
     let on = match cluster {
         Some(_) => None,
         None => target_lab::select_existing_lab(context, &new_lab_options)?,
     };
 
-    let mut scenarios = discover::scenarios(&args.files, args.filter.as_deref())?;
+    // On a cluster, `--tick` describes the pods, and the scenario keeps its own for scaling.
+    let mut scenarios = discover::scenarios_with(&args.files, args.filter.as_deref(), &|lab| {
+        if cluster.is_none() {
+            args.lab.apply(lab);
+        }
+    })?;
     if let Some(existing) = &on {
         for scenario in &mut scenarios {
             existing.adapt_scenario(scenario);
@@ -89,13 +90,10 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
         }
     }
 
-    let servers = match (&on, &cluster) {
-        (Some(existing), _) => vec![existing.servers()],
-        (None, Some(cluster)) => vec![cluster.servers()],
-        (None, None) => servers(&args.server)?,
-    };
-    let generators =
-        CaseGenerator::for_scenarios(&scenarios, &servers, on.as_ref(), cluster.as_ref(), args)?;
+    let generators = CaseGenerator::for_scenarios(&scenarios, on.as_ref(), cluster.as_ref(), args)?;
+    if on.is_none() && cluster.is_none() {
+        validate_labs(context, args, &generators)?;
+    }
 
     if args.dry_run {
         if let Some(cluster) = &cluster {
@@ -107,7 +105,25 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
         }
         return Ok(Exit::Ok);
     }
-    run_and_report_cases(context, args, generators, cluster, servers.len() > 1)
+    run_and_report_cases(context, args, generators, cluster, args.server.len() > 1)
+}
+
+/// Validates the labs that the cases start, and prints the warnings about them.
+fn validate_labs(
+    context: &Context,
+    args: &RunArgs,
+    generators: &[CaseGenerator],
+) -> Result<(), LabError> {
+    let has_several_labs = generators.len() > 1 || generators.iter().any(|one| one.count() > 1);
+    for generator in generators {
+        for plan in generator.first_plans().filter(|_| has_several_labs) {
+            plan?.lab().check_several_labs(args.jobs > 1)?;
+        }
+        for warning in generator.validate_labs()? {
+            context.out.warn(&warning);
+        }
+    }
+    Ok(())
 }
 
 /// Validates the first cases and, on a cluster, has the run confirmed. Fails if no case can run on
@@ -152,7 +168,8 @@ fn run_and_report_cases(
     };
 
     prepare(context, args, &generators, &options)?;
-    let home = create_invocation_dir(&args.runs, is_single.then(|| generators[0].first_seed))?;
+    let results = ResultsDir::create(&args.runs, is_single.then(|| generators[0].first_seed))?;
+    let home = results.path().to_owned();
     if let Some(dir) = &options.html {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
@@ -205,10 +222,7 @@ fn run_and_report_cases(
         write_index(context, pages, &index)?;
     }
 
-    // The directory is empty, and is removed, if the time budget allowed no case.
-    if std::fs::remove_dir(&home).is_err() {
-        update_last_symlink(&args.runs, &home);
-    }
+    drop(results);
 
     availability.print(&context.out);
     if !is_single {
@@ -252,17 +266,6 @@ fn write_index(context: &Context, dir: &Path, index: &page::RunIndex) -> Result<
     Ok(())
 }
 
-/// Resolves the `--server` values. The default is zkd.
-fn servers(names: &[String]) -> Result<Vec<ServerSelection>, LabError> {
-    if names.is_empty() {
-        return Ok(vec![ServerSelection::find(None)?]);
-    }
-    names
-        .iter()
-        .map(|word| ServerSelection::find(Some(word)))
-        .collect()
-}
-
 /// Fails because no case can run. Still writes the summary and the JUnit report if
 /// the cause is the host.
 fn fail_all_unsupported(
@@ -303,9 +306,9 @@ fn fail_all_unsupported(
 
 /// Saves a summary in a new directory under `runs`, where `zklab report` finds its cases.
 /// Returns that directory.
-pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<PathBuf, LabError> {
-    let dir = create_invocation_dir(runs, None)?;
-    RunDir::create(&dir)?.write_json("summary.json", summary)?;
+pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<ResultsDir, LabError> {
+    let dir = ResultsDir::create(runs, None)?;
+    RunDir::create(dir.path())?.write_json("summary.json", summary)?;
     Ok(dir)
 }
 
@@ -367,8 +370,11 @@ fn page_name(folder: &Path) -> String {
     format!("{}.html", case.to_string_lossy())
 }
 
-/// The best network type that this host supports, detected once.
-static BEST_NETWORK: OnceLock<NetKind> = OnceLock::new();
+/// Returns the best network type that this host supports, detected once.
+pub(super) fn best_network() -> NetKind {
+    static BEST: OnceLock<NetKind> = OnceLock::new();
+    *BEST.get_or_init(client::best_network)
+}
 
 /// Returns the network type for a plan, or an error that names the scenario if this host cannot run
 /// it.
@@ -397,7 +403,7 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
         given => given,
     };
     let kind = match requested {
-        NetKind::Auto => *BEST_NETWORK.get_or_init(best_network),
+        NetKind::Auto => best_network(),
         given => given,
     };
     if kind != NetKind::Loopback {
@@ -414,41 +420,10 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
 }
 
 /// Creates a run directory under `runs`, assigns it to the case and returns it.
-pub(super) fn assign_run_dir(case: &mut Case, runs: &Path) -> Result<PathBuf, LabError> {
-    let home = create_invocation_dir(runs, Some(case.plan.seed))?;
-    case.folder.clone_from(&home);
-    Ok(home)
-}
-
-/// Creates the directory of this invocation, named after the time and the seed of a single case.
-fn create_invocation_dir(runs: &Path, seed: Option<HexSeed>) -> Result<PathBuf, LabError> {
-    let time = utc_timestamp().replace(':', "-");
-    let time = time.trim_end_matches('Z');
-    let name = seed.map_or_else(|| time.to_owned(), |seed| format!("{time}_{seed}"));
-    let home = unused_path(runs, &name);
-    std::fs::create_dir_all(&home).doing(|| format!("cannot create {}", home.display()))?;
-    Ok(home)
-}
-
-/// Returns a path under `runs` that does not exist yet.
-fn unused_path(runs: &Path, name: &str) -> PathBuf {
-    let mut path = runs.join(name);
-    let mut number = 2;
-    while path.exists() {
-        path = runs.join(format!("{name}.{number}"));
-        number += 1;
-    }
-    path
-}
-
-/// Points the symlink `runs/last` at the newest run.
-pub(super) fn update_last_symlink(runs: &Path, home: &Path) {
-    let last = runs.join("last");
-    // The link is only a convenience, so errors are ignored.
-    let _ = std::fs::remove_file(&last);
-    if let Some(name) = home.file_name() {
-        let _ = std::os::unix::fs::symlink(name, &last);
-    }
+pub(super) fn assign_run_dir(case: &mut Case, runs: &Path) -> Result<ResultsDir, LabError> {
+    let dir = ResultsDir::create(runs, Some(case.plan.seed))?;
+    dir.path().clone_into(&mut case.folder);
+    Ok(dir)
 }
 
 /// The run directories of each plan, with the position of their server on the command line. The key

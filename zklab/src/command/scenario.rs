@@ -1,5 +1,6 @@
 //! `zklab scenario`: creates, validates and lists scenarios, without starting anything.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::node::ServerKind;
 use crate::scenario::from_lab::{self, RecordedScenario};
 use crate::scenario::spec::discover::{self, scenarios};
 use crate::scenario::spec::schema::{TEMPLATE, schema};
-use crate::scenario::{Plan, Scenario, shell_path};
+use crate::scenario::{Plan, Scenario, ServerSelection, shell_path};
 use crate::supervisor::command_log::CommandsReport;
 use crate::supervisor::protocol::{HexSeed, Request};
 
@@ -126,7 +127,7 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
             " --server {}",
             shell_path(server_argument(&report.up.server))
         );
-        notes.push("a scenario does not name its server, so keep --server".to_owned());
+        notes.push("the scenario does not name its server, so keep --server".to_owned());
     }
 
     let text = format!("# Run with: {}\n{text}", run.replace(char::is_control, "?"));
@@ -160,13 +161,19 @@ fn save_template(context: &Context, file: &Path) -> Result<Exit, LabError> {
 }
 
 fn check(context: &Context, scenario: &Scenario) -> Result<(), LabError> {
+    let mut warnings = BTreeSet::new();
     for seed in 0..SEEDS_TO_CHECK {
-        Plan::from_scenario(scenario, HexSeed(seed))?;
+        let plan = Plan::from_scenario(scenario, HexSeed(seed))?;
+        warnings.extend(validate_lab(&plan)?);
     }
+    for warning in &warnings {
+        context.out.warn(&format!("{}: {warning}", scenario.file));
+    }
+
     let plan = Plan::from_scenario(scenario, HexSeed(1))?;
     context.out.json(&json!({
         "v": 1, "cmd": "scenario check", "file": scenario.file, "name": scenario.name, "ok": true,
-        "needs_links": scenario.needs_links(), "steps": plan.steps.len(),
+        "needs_links": scenario.needs_links(), "steps": plan.steps.len(), "warnings": warnings,
     }));
     let paint = context.out.paint;
     context.out.line(&format!(
@@ -176,6 +183,25 @@ fn check(context: &Context, scenario: &Scenario) -> Result<(), LabError> {
         scenario.name
     ));
     Ok(())
+}
+
+/// Validates the lab of a plan, and returns the warnings. A scenario that names no server may be
+/// meant for `--server apache`, so an error that only zkd causes is a warning.
+fn validate_lab(plan: &Plan) -> Result<Vec<String>, LabError> {
+    let in_file = |error: LabError| LabError {
+        cause: format!("{}: {}", plan.file, error.cause),
+        ..error
+    };
+    let error = match plan.validate_lab(&ServerSelection::kinds_of(&plan.own)) {
+        Err(error) if plan.own.server.is_none() => error,
+        result => return result.map_err(in_file),
+    };
+
+    let mut setup = plan.own.clone();
+    setup.server = Some("apache".to_owned());
+    let mut warnings = (plan.validate_lab(&ServerSelection::kinds_of(&setup))).map_err(in_file)?;
+    warnings.push(format!("zkd cannot run this lab: {}", error.cause));
+    Ok(warnings)
 }
 
 fn list(context: &Context, scenarios: &[Scenario]) {

@@ -13,11 +13,11 @@ use crate::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
 /// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
 ///
 /// A lab named only by `ZKLAB_LAB` is not used, because the user may have forgotten an earlier
-/// `zklab env`; a note is printed instead. `new_lab_options` lists the options that conflict with
-/// `-L`, and whether each was given.
+/// `zklab env`; a note is printed instead. `new_lab_options` lists the given options that
+/// conflict with `-L`.
 pub(super) fn select_existing_lab(
     context: &Context,
-    new_lab_options: &[(&str, bool)],
+    new_lab_options: &[&str],
 ) -> Result<Option<ExistingLab>, LabError> {
     let name = &context.lab;
     if !context.is_lab_explicit {
@@ -28,7 +28,7 @@ pub(super) fn select_existing_lab(
         }
         return Ok(None);
     }
-    if let Some((option, _)) = new_lab_options.iter().find(|(_, is_given)| *is_given) {
+    if let Some(option) = new_lab_options.first() {
         let cause =
             format!("{option} applies only to a new lab, but -L {name} selects a running one");
         return Err(LabError::usage(cause).hint("remove one of the two options"));

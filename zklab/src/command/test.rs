@@ -6,7 +6,7 @@ mod setup;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::run::{assign_run_dir, network_for_plan, update_last_symlink};
+use super::run::{assign_run_dir, network_for_plan};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
@@ -35,20 +35,16 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
         run_once(context, &args, &case, &options)
     };
 
-    let is_empty = home
-        .read_dir()
-        .is_ok_and(|mut files| files.next().is_none());
     let should_keep = verdict
         .as_ref()
         .is_ok_and(|verdict| is_kept(&args, *verdict) || args.sweep.sweep);
-    if should_keep && !is_empty {
-        update_last_symlink(&args.runs, &home);
-    } else {
-        RunDir::create(&home)?.remove();
-        if !had_runs {
-            // This fails harmlessly if another process has written to the directory meanwhile.
-            let _ = std::fs::remove_dir(&args.runs);
-        }
+    if !should_keep {
+        RunDir::create(home.path())?.remove();
+    }
+    drop(home);
+    if !had_runs {
+        // This fails harmlessly if the directory has results.
+        let _ = std::fs::remove_dir(&args.runs);
     }
     Ok(verdict?.exit())
 }
@@ -81,7 +77,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
             .map(|()| (lab.net, lab.servers()))?,
         None => (
             network_for_plan(args.net, &plan)?,
-            ServerSelection::find(args.server.as_deref())?,
+            ServerSelection::of(&plan.own)?,
         ),
     };
 
@@ -100,7 +96,17 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
         stall_limit_us: STALL_LIMIT_US,
         on,
         subject: Some(command),
+        lab_options: None,
     };
+
+    if args.is_per_request() {
+        case.plan.lab().check_several_labs(false)?;
+    }
+    if case.on.is_none() {
+        for warning in case.validate_lab()? {
+            context.out.warn(&warning);
+        }
+    }
     Ok((case, options))
 }
 
@@ -162,7 +168,7 @@ fn run_sweep(
         },
         budget: wanted.budget,
         // Only one lab can have the fixed port.
-        jobs: (args.lab.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
+        jobs: (case.plan.own.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
         is_fail_fast: wanted.fail_fast,
         policy: FailurePolicy {
             is_strict: args.strict,

@@ -150,6 +150,13 @@ impl Printer {
         }
     }
 
+    /// Prints a warning to stderr, also in JSON mode, so that it reaches the log of a CI job.
+    pub(crate) fn warn(&self, text: &str) {
+        if !self.quiet {
+            let _ = writeln!(io::stderr().lock(), "warning: {text}");
+        }
+    }
+
     /// Returns the color setting for stderr.
     #[must_use]
     pub fn stderr_colorizer(&self) -> Colorizer {

@@ -96,7 +96,7 @@ fn invalid_options_start_nothing() {
     for (options, cause) in [
         ("--set tickTime=5", "managed by zklab"),
         ("--set initLimit=many", "initLimit=many"),
-        ("--observers 26", "at most 25"),
+        ("--observers 26", "0..=25"),
         ("--tick 2m", "60s"),
         ("--version-of n6=zkd", "n1 to n5"),
         ("--only-round 2", "--seed"),

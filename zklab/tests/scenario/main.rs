@@ -8,6 +8,7 @@ mod exit_codes;
 mod finds;
 #[path = "../fixture/mod.rs"]
 mod fixture;
+mod lab_options;
 mod late_status;
 mod recovery_steps;
 mod reports;

@@ -150,6 +150,20 @@ impl Settings {
         }
     }
 
+    /// Returns the warnings that also hold for Apache ZooKeeper: those about keys that neither
+    /// server knows. Each entry is parsed alone, so that one that zkd rejects hides no other.
+    pub(crate) fn warnings_for_apache(&self, tick_ms: u64) -> Vec<String> {
+        let warnings_of = |entry: &(String, String)| {
+            let alone = Self {
+                config: vec![entry.clone()],
+                ..Self::default()
+            };
+            alone.validate_with_tick(tick_ms).unwrap_or_default()
+        };
+        let warnings = self.config.iter().flat_map(warnings_of);
+        Vec::from_iter(warnings.filter(|warning| warning.starts_with("unknown key ")))
+    }
+
     /// Returns true if the servers may use addresses that the lab does not know, such as those of a
     /// KDC or a debugger, which network namespaces would cut off.
     pub fn may_need_host_network(&self) -> bool {

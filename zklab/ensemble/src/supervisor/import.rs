@@ -49,6 +49,14 @@ pub(super) struct ImportFiles {
 }
 
 impl ImportSource {
+    /// Copies the snapshots and transaction logs that a lab would import into the `dataDir` `dir`.
+    ///
+    /// # Errors
+    /// Fails if the data is not found or cannot be copied.
+    pub fn save_to(&self, dir: &Path) -> Result<(), LabError> {
+        copy_all(&self.find()?.files, &dir.join(VERSION_DIR))
+    }
+
     /// Locates the files to import.
     ///
     /// # Errors

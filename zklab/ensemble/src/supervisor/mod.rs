@@ -28,6 +28,7 @@ pub mod protocol;
 pub mod reaper;
 mod startup_logs;
 pub mod up;
+mod validation;
 mod znode_owners;
 
 use std::fs::{self, File};

@@ -10,6 +10,7 @@ use crate::id::NodeId;
 use crate::net::port_forward::{LocalhostPorts, PortRequest};
 use crate::net::proxy::ProxyNetwork;
 use crate::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
+use crate::node::ServerKind;
 
 /// Creates the best available network of the requested kind. If that has no links, also returns
 /// the reason.
@@ -59,10 +60,9 @@ pub(super) fn create(
 }
 
 fn check_proxy_support(request: &UpRequest) -> Result<(), LabError> {
-    let others = request.version_of.iter().map(|(_, server)| server);
-    others
-        .chain([&request.server])
-        .try_for_each(|server| server.check_proxy_support())
+    request
+        .servers()
+        .try_for_each(ServerKind::check_proxy_support)
 }
 
 /// Returns the addresses that the lab offers on the host, by purpose and in the order of the nodes.

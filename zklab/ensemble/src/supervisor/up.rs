@@ -20,7 +20,7 @@ use super::protocol::{
     HexSeed, ImportedData, NodeStateAfterStart, ProgressMessage, StateAfterNodeStart, UpNode,
     UpReport, UpRequest,
 };
-use super::{Lab, ProgressSink, import, network_setup};
+use super::{Lab, ProgressSink, network_setup};
 use crate::clock::{ms, now_us};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::ensemble::{Ensemble, LabSpec, apps};
@@ -54,25 +54,10 @@ pub type LabParts = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
 /// # Errors
 /// Fails if the request is invalid, or the network or the data directory is unavailable.
 pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, LabError> {
-    let total = usize::from(request.nodes) + usize::from(request.observers);
-    if request.nodes == 0 || total > usize::from(NodeId::MAX) {
-        return Err(LabError::usage(format!(
-            "cannot start {} voters and {} observers: a lab has between 1 and {} nodes",
-            request.nodes,
-            request.observers,
-            NodeId::MAX
-        )));
+    request.validate()?;
+    if request.disks != InterceptMode::No {
+        crate::disk::check_host_support()?;
     }
-    if let Some((unknown, _)) = request
-        .version_of
-        .iter()
-        .find(|(node, _)| usize::from(node.0) > total)
-    {
-        return Err(LabError::usage(format!(
-            "--version-of names {unknown}, but the nodes are n1 to n{total}"
-        )));
-    }
-    check_request(request)?;
 
     let data_dir = root.data_dir(&request.data, &request.name)?;
     if matches!(request.data, DataLocation::Tmpfs) {
@@ -128,54 +113,6 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
             .collect(),
     };
     Ok((spec, nodes, net))
-}
-
-/// Rejects invalid or unsupported options before anything is created.
-fn check_request(request: &UpRequest) -> Result<(), LabError> {
-    if request.disks != InterceptMode::No {
-        crate::disk::check_host_support()?;
-    }
-    check_settings(request)?;
-    apps::check(&request.apps)?;
-    if request.restart_apps_ms.is_some() && request.apps.is_empty() {
-        return Err(
-            LabError::usage("cannot restart applications: the lab has none")
-                .hint("add them with --app NAME=COMMAND, or in lab.apps"),
-        );
-    }
-    if let DataLocation::Dir(dir) = &request.data {
-        import::reject_server_data_dir(dir)?;
-    }
-    match &request.from {
-        Some(from) => from.find().map(drop),
-        None => Ok(()),
-    }
-}
-
-/// Rejects settings that a server would reject, or that apply to no server of this lab.
-fn check_settings(request: &UpRequest) -> Result<(), LabError> {
-    let settings = &request.settings;
-    let overrides = request.version_of.iter().map(|(_, server)| server);
-    let is_any_java = overrides
-        .chain([&request.server])
-        .any(|server| !server.has_feed());
-    if !settings.jvm.is_empty() && !is_any_java {
-        return Err(
-            LabError::usage("--jvm was given, but no server in this lab runs on a JVM")
-                .hint("use --server apache or --version-of n3=apache"),
-        );
-    }
-    setting_warnings(request).map(drop)
-}
-
-/// Validates the settings and returns zkd's warnings. Returns none if the lab's default server is
-/// not zkd.
-fn setting_warnings(request: &UpRequest) -> Result<Vec<String>, LabError> {
-    if request.server.has_feed() {
-        request.settings.validate_with_tick(request.tick_ms)
-    } else {
-        Ok(Vec::new())
-    }
 }
 
 fn server_of(request: &UpRequest, id: NodeId) -> ServerKind {
@@ -248,7 +185,7 @@ pub async fn run(
         report.phases.insert(1, ("data".to_owned(), from.ms));
     }
     report.from = from;
-    report.doubts = setting_warnings(request)?;
+    report.doubts = request.setting_warnings()?;
     Ok(report)
 }
 

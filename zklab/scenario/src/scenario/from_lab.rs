@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 
 use self::outcomes::LabOutcomes;
 use self::targets::TargetWriter;
+use super::spec::lab::LabDescription;
 use super::spec::setup::{LabSetup, quoted};
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::fault::amount::Unit;
@@ -17,7 +18,6 @@ use crate::fault::description::server_argument;
 use crate::fault::message::matched_fault_id;
 use crate::fault::registry::{self, ParsedStep, StepOptions};
 use crate::fault::syntax::has_wait;
-use crate::net::NetKind;
 use crate::supervisor::command_log::{CommandsReport, LoggedAction};
 use crate::supervisor::lab_dir::DataLocation;
 use crate::supervisor::protocol::{Fault, NetworkRequest, UpRequest};
@@ -78,7 +78,7 @@ pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario 
             "name = {}",
             quoted(&format!("recorded in lab {}", report.up.name))
         ),
-        lab_table(&report.up),
+        describe_lab(&report.up).to_toml(),
         comment("This workload replaces the lab's clients, such as `zklab cli` and `zklab load`."),
         "load = { clients = 4, rate = 400 }".to_owned(),
     ]);
@@ -106,60 +106,51 @@ fn comment(text: &str) -> String {
     format!("# {}", text.replace(char::is_control, "?"))
 }
 
-fn lab_table(up: &UpRequest) -> String {
-    let mut text = format!("lab = {{ nodes = {}", up.nodes);
-    if up.observers > 0 {
-        text += &format!(", observers = {}", up.observers);
+/// Returns the description of a running lab, without what a second lab cannot share with it.
+fn describe_lab(up: &UpRequest) -> LabDescription {
+    let versions = up.version_of.iter();
+    let versions = versions.map(|(node, server)| (*node, server_argument(server)));
+    LabDescription {
+        nodes: up.nodes,
+        observers: up.observers,
+        tick_us: up.tick_ms.saturating_mul(1000),
+        net: up.net,
+        data: match up.data {
+            DataLocation::Tmpfs => "auto".to_owned(),
+            DataLocation::Disk | DataLocation::Dir(_) => "disk".to_owned(),
+        },
+        profile: up.profile.as_ref().map(|profile| profile.name.clone()),
+        setup: LabSetup {
+            // The command that is printed with the scenario has `--server`.
+            server: None,
+            version_of: versions.collect(),
+            settings: up.settings.clone(),
+            apps: up.apps.clone(),
+            restart_apps_us: up.restart_apps_ms.map(|ms| ms.saturating_mul(1000)),
+            forces_relay: up.relay,
+            leader: None,
+            from: up.from.clone(),
+            publish: None,
+            no_wire: up.no_wire,
+            disks: up.disks,
+        },
     }
-    for (key, value) in [
-        (
-            "tick",
-            Some(Unit::Time.render(up.tick_ms.saturating_mul(1000))),
-        ),
-        ("net", (up.net != NetKind::Auto).then(|| up.net.to_string())),
-        (
-            "data",
-            (!matches!(up.data, DataLocation::Tmpfs)).then(|| "disk".to_owned()),
-        ),
-        (
-            "profile",
-            up.profile.as_ref().map(|profile| profile.name.clone()),
-        ),
-    ] {
-        text.extend(value.map(|value| format!(", {key} = {}", quoted(&value))));
-    }
-
-    let setup = LabSetup {
-        settings: up.settings.clone(),
-        apps: up.apps.clone(),
-        restart_apps_us: up.restart_apps_ms.map(|ms| ms.saturating_mul(1000)),
-        forces_relay: up.relay,
-        leader: None,
-    };
-    format!("{text}{} }}", setup.to_toml())
 }
 
-/// Returns a note for each option of `up` that a scenario has no key for.
+/// Returns a note for each option of `up` that the scenario does not repeat.
 fn omitted_options(up: &UpRequest) -> Vec<String> {
-    let versions = up.version_of.iter();
-    let versions =
-        versions.map(|(node, server)| format!("--version-of {node}={}", server_argument(server)));
-    let others = [
-        up.from
-            .as_ref()
-            .map(|from| format!("--from {}", from.dir.display())),
+    const IS_TAKEN: &str = "which this lab uses";
+    let options = [
         match &up.data {
-            DataLocation::Dir(dir) => Some(format!("--data {}", dir.display())),
+            DataLocation::Dir(dir) => Some(format!("--data {}, {IS_TAKEN}", dir.display())),
             DataLocation::Tmpfs | DataLocation::Disk => None,
         },
-        up.publish.map(|port| format!("--publish {port}")),
-        up.one_by_one.then(|| "--one-by-one".to_owned()),
-        up.no_wire.then(|| "--no-wire".to_owned()),
+        up.publish
+            .map(|port| format!("--publish {port}, {IS_TAKEN}")),
+        (up.one_by_one).then(|| "--one-by-one, which a scenario cannot set".to_owned()),
     ];
-    let options = versions.chain(others.into_iter().flatten());
-    Vec::from_iter(
-        options.map(|option| format!("not carried over: {option}, which a scenario cannot set")),
-    )
+    let options = options.into_iter().flatten();
+    Vec::from_iter(options.map(|option| format!("not carried over: {option}")))
 }
 
 /// Fault that a step of the scenario repeats.

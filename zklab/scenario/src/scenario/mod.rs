@@ -38,6 +38,7 @@ pub use self::runner::user_command::{UserCommand, shell_join};
 pub use self::runner::{Case, ServerSelection, run};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;
+pub use self::spec::lab::LabDescription;
 pub use self::verdict::exits::unexpected_exit;
 pub use self::verdict::recompute_verdict;
 

@@ -8,14 +8,15 @@ pub mod shrink;
 pub(crate) mod to_toml;
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 
 use zkd_proto::prng::Prng;
 
-use super::spec::action;
 use super::spec::condition::{AfterTrigger, WhenCondition};
 use super::spec::expect::{EnabledChecks, Expectations};
+use super::spec::lab::LabDescription;
 use super::spec::setup::LabSetup;
-use super::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep};
+use super::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep, action, paths};
 use crate::disk::InterceptMode;
 use crate::error::LabError;
 use crate::fault::Request;
@@ -55,11 +56,11 @@ pub struct Plan {
     pub tick_us: u64,
     /// The kind of network, or `auto`.
     pub net: String,
-    /// Location of the data: `auto`, `tmpfs` or `disk`.
+    /// Location of the data: `auto`, `tmpfs`, `disk` or a directory.
     pub data: String,
     /// Name or path of the link profile.
     pub profile: Option<String>,
-    /// Additional server settings and applications.
+    /// The options of the lab that the seed does not choose.
     pub own: LabSetup,
     /// Number of workload clients.
     pub clients: u32,
@@ -141,6 +142,16 @@ impl PlannedStep {
             hint: wrong.hint,
             ..LabError::usage(format!("step {:?}: {}", self.id, wrong.cause))
         })
+    }
+
+    /// Returns an action that this step has run, with the step's own files in place of the action's.
+    #[must_use]
+    pub fn with_own_files(&self, action: &str) -> String {
+        let Ok(action) = paths::map_step_files::<Infallible>(action, |option, recorded| {
+            let mut words = self.do_.split(' ').skip_while(|word| *word != option);
+            Ok(words.nth(1).unwrap_or(recorded).to_owned())
+        });
+        action
     }
 
     /// Returns the action and its options in command-line syntax.
@@ -230,6 +241,20 @@ impl Plan {
             })?;
         }
         Ok(plan)
+    }
+
+    /// Returns the description of the plan's lab.
+    #[must_use]
+    pub fn lab(&self) -> LabDescription {
+        LabDescription {
+            nodes: self.nodes,
+            observers: self.observers,
+            tick_us: self.tick_us,
+            net: self.net.parse().unwrap_or(NetKind::Auto),
+            data: self.data.clone(),
+            profile: self.profile.clone(),
+            setup: self.own.clone(),
+        }
     }
 
     /// Returns the number of voters and observers.

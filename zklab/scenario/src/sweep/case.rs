@@ -28,7 +28,6 @@ use crate::scenario::runner::lab::Lab;
 use crate::scenario::runner::program::{ProgramRunner, signal_group};
 use crate::scenario::runner::service::VERIFICATION;
 use crate::scenario::runner::test_options::TestOptions;
-use crate::scenario::runner::up_request;
 use crate::scenario::runner::user_command::{ScratchDir, UserCommand};
 use crate::supervisor::protocol::{LabInfo, Request};
 use crate::traffic::warnings::{self, TrafficWarning};
@@ -149,7 +148,7 @@ pub(super) fn run(template: &CaseTemplate, request: RunRequest) -> Result<CaseRu
         .enable_all()
         .build()
         .doing(|| "cannot start a case".to_owned())?;
-    let lab = Lab::up(template.options.apply(up_request(&template.case, now_us())))?;
+    let lab = Lab::up(template.case.lab_request(now_us())?)?;
     runtime.block_on(async {
         let run = run_on_lab(template, &lab, request).await;
         let stopped = lab.down().await;

@@ -9,11 +9,11 @@ use std::{fs, thread};
 
 use serde_json::json;
 
-use super::{case, read_run, servers_for_rerun};
+use super::case;
+use super::saved_run::SavedRun;
 use crate::cli::ShrinkArgs;
 use crate::command::{Context, interrupt};
 use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::net::NetKind;
 use crate::report::run::{self as page, RunData};
 use crate::report::terminal::progress::Progress;
 use crate::scenario::plan::shrink as smaller;
@@ -30,11 +30,11 @@ const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// State of one `zklab shrink` command.
 struct Shrinker<'a> {
+    context: &'a Context,
     args: &'a ShrinkArgs,
-    original: RunRecord,
+    original: SavedRun,
     /// The signature of the original's cause. A run with another cause is another failure.
     signature: Option<String>,
-    servers: ServerSelection,
     begun: Instant,
     attempts: u32,
     has_conclusive_attempt: bool,
@@ -44,7 +44,8 @@ struct Shrinker<'a> {
 
 pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result<Exit, LabError> {
     interrupt::install_signal_handler()?;
-    let (original, plan) = read_run(&args.run)?;
+    let saved = SavedRun::read(&args.run, &args.lab)?;
+    let original = &saved.record;
     if matches!(original.verdict, Verdict::Pass | Verdict::Inconclusive) {
         return Err(LabError::usage(format!(
             "{} did not fail ({}), so there is nothing to minimize",
@@ -53,7 +54,10 @@ pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result
         )));
     }
 
-    let mut shrinker = Shrinker::new(context, args, original, &plan)?;
+    saved.prepare(context, true)?;
+
+    let plan = saved.plan.clone();
+    let mut shrinker = Shrinker::new(context, args, saved)?;
     let start = shrinker.best.0.clone();
     let progress = Progress::start(&context.out, "reproducing the failure");
     if shrinker.fails(&start, args.tries)? != Some(true) && !interrupt::is_requested() {
@@ -92,36 +96,37 @@ pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result
 impl<'a> Shrinker<'a> {
     /// Starts with the result of an earlier `shrink`, or else saves the original run as the result.
     fn new(
-        context: &Context,
+        context: &'a Context,
         args: &'a ShrinkArgs,
-        mut original: RunRecord,
-        plan: &Plan,
+        mut saved: SavedRun,
     ) -> Result<Self, LabError> {
         // The run directory may have been moved.
-        original.folder = args.run.display().to_string();
+        saved.record.folder = args.run.display().to_string();
+        let original = saved.record.clone();
+        let plan = saved.plan.clone();
         let mut shrinker = Self {
+            context,
             args,
             signature: page::analyze(&original).signatures().into_iter().next(),
-            servers: servers_for_rerun(&original, args.server.as_deref())?,
             begun: Instant::now(),
             attempts: 0,
             has_conclusive_attempt: false,
             best: (plan.clone(), original.load.ops),
-            original: original.clone(),
+            original: saved,
         };
 
         let dir = shrinker.report_dir();
-        if let Ok((earlier, plan)) = read_run(&dir) {
+        if let Ok(earlier) = SavedRun::read(&dir, &args.lab) {
             let note = format!(
                 "note: continuing from {}; delete it to start again",
                 dir.display()
             );
             context.out.stderr_line(&note);
-            shrinker.best = (plan, earlier.load.ops);
+            shrinker.best = (earlier.plan, earlier.record.load.ops);
         } else {
             let copy = shrinker.next_attempt_dir();
             copy_run(&args.run, &copy).doing(|| format!("cannot write {}", copy.display()))?;
-            shrinker.save(&copy, original, plan)?;
+            shrinker.save(&copy, original, &plan)?;
         }
         Ok(shrinker)
     }
@@ -150,6 +155,9 @@ impl<'a> Shrinker<'a> {
             }
             let dir = self.next_attempt_dir();
             let record = self.run(plan, &dir);
+            if let Some(record) = record.as_ref().filter(|_| !self.has_conclusive_attempt) {
+                self.original.warn_about_other_servers(self.context, record);
+            }
             self.has_conclusive_attempt |= record.as_ref().is_some_and(|record| {
                 !matches!(record.verdict, Verdict::Inconclusive | Verdict::Environment)
             });
@@ -164,7 +172,8 @@ impl<'a> Shrinker<'a> {
 
     /// Runs a plan once. Returns `None` if it could not be run or was interrupted.
     fn run(&self, plan: &Plan, dir: &Path) -> Option<RunRecord> {
-        let mut case = case(plan.clone(), self.servers.clone(), NetKind::Auto).ok()?;
+        let servers = ServerSelection::of(&plan.own).ok()?;
+        let mut case = case(plan.clone(), servers, self.original.net).ok()?;
         dir.clone_into(&mut case.folder);
         let own = case.clone();
         let attempt = thread::Builder::new()
@@ -185,7 +194,7 @@ impl<'a> Shrinker<'a> {
     }
 
     fn is_same_failure(&self, record: &RunRecord) -> bool {
-        let original = &self.original;
+        let original = &self.original.record;
         let mut failed = record.checks.iter().filter(|check| check.has_failed());
         let has_same_harm = record.verdict == original.verdict
             && (original.rule.as_ref()).is_none_or(|rule| failed.any(|check| check.rule == *rule));
@@ -240,7 +249,7 @@ impl<'a> Shrinker<'a> {
         confirmations: Option<u32>,
     ) -> Result<(), LabError> {
         let small = &self.best.0;
-        let ops = [self.original.load.ops, self.best.1];
+        let ops = [self.original.record.load.ops, self.best.1];
         let steps = [plan.steps.len(), small.steps.len()];
         let nodes = [plan.nodes, small.nodes];
         let refails = match confirmations {

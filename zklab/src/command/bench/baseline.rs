@@ -8,10 +8,10 @@ use crate::bench::baseline::{RelayMode, Relays};
 use crate::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload};
 use crate::cli::bench::{BenchArgs, BenchMode};
 use crate::command::Context;
-use crate::command::up::data_location;
 use crate::error::{ErrorContext as _, LabError};
 use crate::report::bench::{BenchReport, ComparedServer, Metric, Round, Unit};
 use crate::report::terminal::progress::Progress;
+use crate::scenario::LabDescription;
 use crate::supervisor::lab_dir::RuntimeDir;
 
 /// Upper limits for the measurement and warm-up of each relay mode. A relay only has caches to warm
@@ -169,7 +169,8 @@ fn measure_all_modes(
 
 /// Returns a directory on the same file system as the servers' data.
 fn dir_on_data_file_system(args: &BenchArgs) -> Result<PathBuf, LabError> {
-    let data = RuntimeDir::open()?.data_dir(&data_location(Some(&args.data)), BASELINE_ROW_NAME)?;
+    let location = LabDescription::data_location(&args.data);
+    let data = RuntimeDir::open()?.data_dir(&location, BASELINE_ROW_NAME)?;
     // The two innermost directories belong to labs, and the last lab to stop removes them.
     let is_shared = matches!(args.data.as_str(), "tmpfs" | "disk");
     let mut lasting = data.ancestors().skip(if is_shared { 2 } else { 0 });

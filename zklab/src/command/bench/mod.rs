@@ -3,6 +3,7 @@
 mod baseline;
 mod catch_up;
 mod election;
+mod labs;
 mod load;
 mod processes;
 mod start;
@@ -29,6 +30,7 @@ const RESERVED_FDS: u64 = 512;
 
 pub(super) fn run(context: &mut Context, args: &BenchArgs) -> Result<Exit, LabError> {
     let origins = ServerSource::from_args(args)?;
+    labs::validate(context, args, &origins)?;
     if args.mode != BenchMode::Idle {
         raise_fd_limit(u64::from(args.clients))?;
     }
@@ -96,7 +98,6 @@ fn start_targets(
     for (number, origin) in origins.iter().enumerate() {
         into.push(BenchTarget::new(
             context,
-            args,
             origin,
             args.ensemble_size(),
             number,

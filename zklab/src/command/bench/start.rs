@@ -12,7 +12,7 @@ use crate::report::bench::{BenchReport, ComparedServer, Metric, Round, Unit};
 use crate::report::terminal::progress::Progress;
 
 /// Ensemble sizes to measure if `--nodes` is not given.
-const DEFAULT_SIZES: [u8; 3] = [1, 3, 5];
+pub(super) const DEFAULT_SIZES: [u8; 3] = [1, 3, 5];
 /// Idle time before the servers' memory is read.
 const IDLE_BEFORE_MEMORY_READ: Duration = Duration::from_secs(1);
 
@@ -36,7 +36,7 @@ pub(super) fn measure(
             let mut measured = Round::default();
             let meter = HostLoadMeter::start();
             for nodes in &sizes {
-                let target = BenchTarget::new(context, args, origin, *nodes, number)?;
+                let target = BenchTarget::new(context, origin, *nodes, number)?;
                 side.name.clone_from(&target.name);
                 measured.put(&format!("first_write_{nodes}"), target.first_write_ms * 1e3);
 

@@ -4,29 +4,24 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process;
 
+use super::labs::BenchLab;
 use crate::cli::bench::{BenchArgs, BenchMode};
-use crate::command::up::data_location;
 use crate::command::{Context, call_supervisor};
 use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
 use crate::id::NodeId;
-use crate::net::NetKind;
-use crate::node::ServerKind;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::client::Connection;
-use crate::supervisor::lab_dir::{DataLocation, RuntimeDir};
+use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{
-    ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport, UpRequest,
+    ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport,
 };
-
-/// Startup timeout of an ensemble.
-const STARTUP_TIMEOUT_MS: u64 = 120_000;
 
 /// Source of the servers to benchmark.
 #[derive(Clone, Debug)]
 pub(super) enum ServerSource {
-    /// A server program to start in a new lab.
-    Program(ServerKind),
+    /// A new lab to start.
+    Program(Box<BenchLab>),
     /// Addresses of servers that are already running.
     External(Vec<SocketAddr>),
 }
@@ -48,7 +43,7 @@ impl ServerSource {
         }
 
         let mut all = vec![match args.servers.is_empty() {
-            true => Self::Program(ServerKind::find(args.server.as_deref())?),
+            true => Self::Program(BenchLab::new(args, None)?.into()),
             false => Self::External(args.servers.clone()),
         }];
         if let Some(other) = &args.against {
@@ -58,8 +53,19 @@ impl ServerSource {
                 .collect();
             all.push(match addresses {
                 Ok(addresses) => Self::External(addresses),
-                Err(_) => Self::Program(ServerKind::find(Some(other))?),
+                Err(_) => Self::Program(BenchLab::new(args, Some(other))?.into()),
             });
+        }
+
+        // The JVM options of a comparison are for the side that has a JVM.
+        let has_jvm =
+            |origin: &Self| matches!(origin, Self::Program(lab) if lab.servers.has_apache());
+        if all.iter().any(has_jvm) {
+            for origin in all.iter_mut().filter(|origin| !has_jvm(origin)) {
+                if let Self::Program(lab) = origin {
+                    lab.description.setup.settings.jvm.clear();
+                }
+            }
         }
 
         let is_external = |origin: &Self| matches!(origin, Self::External(_));
@@ -76,7 +82,7 @@ impl ServerSource {
     /// Returns the name to show in reports.
     pub(super) fn name(&self) -> String {
         match self {
-            Self::Program(kind) => kind.name().to_owned(),
+            Self::Program(lab) => lab.servers.server.name().to_owned(),
             Self::External(addresses) => {
                 let names: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
                 names.join(",")
@@ -104,7 +110,6 @@ impl BenchTarget {
     /// Starts a lab, or refers to the external servers.
     pub(super) fn new(
         context: &Context,
-        args: &BenchArgs,
         origin: &ServerSource,
         nodes: u8,
         number: usize,
@@ -118,10 +123,10 @@ impl BenchTarget {
                 first_write_ms: f64::NAN,
                 lab_name_and_lease: None,
             }),
-            ServerSource::Program(kind) => {
-                let doing = format!("starting {nodes} × {}", kind.name());
+            ServerSource::Program(lab) => {
+                let doing = format!("starting {nodes} × {}", origin.name());
                 let _progress = Progress::start(&context.out, &doing);
-                start_lab(args, kind, nodes, number)
+                start_lab(lab, nodes, number)
             }
         }
     }
@@ -226,36 +231,12 @@ pub(super) fn version_2_dir(node: &NodeInfo) -> PathBuf {
     dir.join("data").join("version-2")
 }
 
-fn start_lab(
-    args: &BenchArgs,
-    kind: &ServerKind,
-    nodes: u8,
-    number: usize,
-) -> Result<BenchTarget, LabError> {
+fn start_lab(planned: &BenchLab, nodes: u8, number: usize) -> Result<BenchTarget, LabError> {
     let lab = format!("bench-{}-{number}", process::id());
-    let data = match data_location(Some(&args.data)) {
-        DataLocation::Dir(dir) if number > 0 => DataLocation::Dir(dir.join("against")),
-        data => data,
-    };
-    let mut request = UpRequest {
-        data,
-        timeout_ms: STARTUP_TIMEOUT_MS,
-        lease: true,
-        is_measured: true,
-        ..UpRequest::new(lab.clone(), nodes, kind.clone())
-    };
-
-    let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
-    let config = &mut request.settings.config;
-    config.extend(args.connections_on.map(threads));
-    // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server rewrite
-    // its `zoo.cfg` on first start.
-    config.push(("reconfigEnabled".to_owned(), "false".to_owned()));
-
-    let request = Request::Up(request);
-    let mut lease = Connection::launch_for_benchmark(NetKind::Loopback)?;
+    let request = planned.request(lab.clone(), nodes, number)?;
+    let mut lease = Connection::launch_for_benchmark(request.net)?;
     let report: UpReport = lease
-        .call(&request, |_| true)?
+        .call(&Request::Up(request), |_| true)?
         .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
 
     let info: LabInfo = call_supervisor(&lab, &Request::Info)?;
@@ -263,7 +244,7 @@ fn start_lab(
         name: report.server,
         servers: info.addresses()?,
         pids: Vec::new(),
-        is_zkd: matches!(kind, ServerKind::Zkd(_)),
+        is_zkd: !planned.servers.has_apache(),
         first_write_ms: report.first_write_ms,
         lab_name_and_lease: Some((lab, lease)),
     };

@@ -2,6 +2,8 @@
 //!
 //! The number of seeds has no limit, so a case is planned only when it is about to start.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -27,6 +29,8 @@ pub(super) struct CaseGenerator {
     existing_lab: Option<ExistingLab>,
     cluster: Option<Arc<ClusterTarget>>,
     net: NetKind,
+    /// The lab options of the command line, apart from `--server`.
+    lab_options: Vec<OsString>,
     stall_limit_us: u64,
     /// Number of earlier scenarios whose file has the same name in another directory.
     earlier_same_name_count: usize,
@@ -36,10 +40,9 @@ impl CaseGenerator {
     /// Creates a generator for each scenario.
     ///
     /// # Errors
-    /// Fails if no seed is requested.
+    /// Fails if no seed is requested, or a server is not found.
     pub(super) fn for_scenarios(
         scenarios: &[Scenario],
-        servers: &[ServerSelection],
         on: Option<&ExistingLab>,
         cluster: Option<&Arc<ClusterTarget>>,
         args: &RunArgs,
@@ -53,21 +56,29 @@ impl CaseGenerator {
             FirstSeed::Random => crate::command::seed::draw()?,
         };
         let stall_us = u64::try_from(args.stall_limit.as_micros()).unwrap_or(u64::MAX);
-        let generator = |(index, scenario): (usize, &Scenario)| Self {
-            scenario: scenario.clone(),
-            first_seed,
-            seeds: args.count.or(scenario.seeds).unwrap_or(1),
-            servers: servers.to_vec(),
-            existing_lab: on.cloned(),
-            cluster: cluster.cloned(),
-            net: args.net,
-            stall_limit_us: cluster.map_or(stall_us, |target| target.adapt_stall_limit(stall_us)),
-            earlier_same_name_count: scenarios[..index]
-                .iter()
-                .filter(|other| other.stem == scenario.stem)
-                .count(),
+        let generator = |(index, scenario): (usize, &Scenario)| {
+            Ok(Self {
+                scenario: scenario.clone(),
+                first_seed,
+                seeds: args.count.or(scenario.seeds).unwrap_or(1),
+                servers: match (on, cluster) {
+                    (Some(existing), _) => vec![existing.servers()],
+                    (None, Some(cluster)) => vec![cluster.servers()],
+                    (None, None) => find_servers(scenario, &args.server)?,
+                },
+                existing_lab: on.cloned(),
+                cluster: cluster.cloned(),
+                net: args.net,
+                lab_options: args.lab.arguments(&["--server"]),
+                stall_limit_us: cluster
+                    .map_or(stall_us, |target| target.adapt_stall_limit(stall_us)),
+                earlier_same_name_count: scenarios[..index]
+                    .iter()
+                    .filter(|other| other.stem == scenario.stem)
+                    .count(),
+            })
         };
-        Ok(scenarios.iter().enumerate().map(generator).collect())
+        scenarios.iter().enumerate().map(generator).collect()
     }
 
     /// Returns the number of cases.
@@ -94,10 +105,39 @@ impl CaseGenerator {
         Ok(plan)
     }
 
+    /// Returns the plan of a seed for one of the servers. The JVM options of a comparison are for
+    /// the side that has a JVM.
+    fn plan_for(&self, number: u64, servers: &ServerSelection) -> Result<Plan, LabError> {
+        let mut plan = self.plan(number)?;
+        if !servers.has_apache() && self.servers.iter().any(ServerSelection::has_apache) {
+            plan.own.settings.jvm.clear();
+        }
+        Ok(plan)
+    }
+
+    /// Validates the labs of the first seeds that this host can run, and returns the warnings.
+    pub(super) fn validate_labs(&self) -> Result<BTreeSet<String>, LabError> {
+        let file = &self.scenario.file;
+        let mut warnings = BTreeSet::new();
+        for number in 0..self.seeds.min(SEEDS_VALIDATED_UP_FRONT) {
+            for servers in &self.servers {
+                let plan = self.plan_for(number, servers)?;
+                if supported_network_for_plan(self.net, &plan).is_ok() {
+                    let found = plan.validate_lab(servers);
+                    warnings.extend(found.map_err(|why| nothing_started_error(file, &why))?);
+                }
+            }
+        }
+        Ok(warnings
+            .iter()
+            .map(|warning| format!("{file}: {warning}"))
+            .collect())
+    }
+
     /// Builds a case, without its run directory. A scenario that contradicts itself or the existing
     /// lab is an error.
     fn case(&self, number: u64, servers: &ServerSelection) -> Result<QueuedCase, LabError> {
-        let plan = self.plan(number)?;
+        let plan = self.plan_for(number, servers)?;
         if let Some(existing) = &self.existing_lab {
             let case = existing.case(plan, self.stall_limit_us)?;
             return Ok(QueuedCase {
@@ -126,6 +166,7 @@ impl CaseGenerator {
             stall_limit_us: self.stall_limit_us,
             on: None,
             subject: None,
+            lab_options: Some(self.lab_options.clone()),
         };
         Ok(QueuedCase { case, unsupported })
     }
@@ -177,6 +218,19 @@ impl CaseGenerator {
             earlier => format!("{name}.{}", earlier + 1),
         }
     }
+}
+
+/// Locates the servers of a scenario's lab, once for each `--server` value.
+fn find_servers(scenario: &Scenario, words: &[String]) -> Result<Vec<ServerSelection>, LabError> {
+    let mut setup = scenario.lab.own.clone();
+    if words.is_empty() {
+        return Ok(vec![ServerSelection::of(&setup)?]);
+    }
+    let find = |word: &String| {
+        setup.server = Some(word.clone());
+        ServerSelection::of(&setup)
+    };
+    words.iter().map(find).collect()
 }
 
 /// Converts a `--server` value to POSIX's portable file name characters. Windows and GitHub's

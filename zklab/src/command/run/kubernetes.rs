@@ -9,21 +9,22 @@ use crate::command::Context;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::scenario::runner::kubernetes::{ClusterTarget, TargetOptions};
 
-/// Inspects the StatefulSet that `--kubernetes` names, if any. `new_lab_options` lists the options
-/// that conflict with `--kubernetes`, and whether each was given.
+/// Inspects the StatefulSet that `--kubernetes` names, if any. `new_lab_options` lists the given
+/// options that describe a lab.
 pub(super) fn select(
     context: &Context,
     args: &RunArgs,
-    new_lab_options: &[(&str, bool)],
+    new_lab_options: &[&str],
 ) -> Result<Option<Arc<ClusterTarget>>, LabError> {
+    let tick = args.lab.tick;
     let args = &args.kubernetes;
     let Some(stateful_set) = &args.stateful_set else {
         return Ok(None);
     };
 
-    let lab = [("-L", context.is_lab_explicit)];
-    let mut options = new_lab_options.iter().chain(&lab);
-    if let Some((option, _)) = options.find(|(_, is_given)| *is_given) {
+    let lab = context.is_lab_explicit.then_some("-L");
+    let mut options = new_lab_options.iter().copied().chain(lab);
+    if let Some(option) = options.find(|option| *option != "--tick") {
         let cause = format!("{option} applies only to a lab, but --kubernetes selects a cluster");
         return Err(LabError::usage(cause).hint("remove one of the two options"));
     }
@@ -33,7 +34,7 @@ pub(super) fn select(
         stateful_set: stateful_set.name.clone(),
         context: args.context.clone(),
         job_image: args.job_image.clone(),
-        tick: args.tick,
+        tick,
         client_port: args.client_port,
     })?;
     Ok(Some(Arc::new(target)))

@@ -2,23 +2,17 @@
 
 use std::str::FromStr;
 
-use super::super::up::{absolute, data_location, intercept_mode, millis};
 use super::super::{Context, call_supervisor};
 use crate::cli::TestArgs;
-use crate::cli::test::TestLabArgs;
 use crate::error::LabError;
-use crate::fault::LinkProfile;
 use crate::fault::amount::{AmountDistribution, Unit};
 use crate::fault::client::ClientRequest;
-use crate::node::ServerKind;
 use crate::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
 use crate::scenario::runner::service::ServiceChecks;
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::spec::chaos::ChaosSpec;
-use crate::scenario::spec::discover;
+use crate::scenario::spec::{LabModel, discover};
 use crate::scenario::{ExistingLab, Scenario};
-use crate::supervisor::import::ImportSource;
-use crate::supervisor::lab_dir::DataLocation;
 use crate::supervisor::protocol::{Fault, Request};
 
 /// Default number of voters.
@@ -34,15 +28,6 @@ pub(super) fn options(
     args: &TestArgs,
     existing: Option<&ExistingLab>,
 ) -> Result<TestOptions, LabError> {
-    let lab = &args.lab;
-    let data = lab.data.as_deref().map(|data| data_location(Some(data)));
-    if args.is_per_request() && matches!(data, Some(DataLocation::Dir(_))) {
-        let error = LabError::usage("--data with a directory cannot be used for several labs");
-        return Err(error.hint("use --data disk, or --from DIR to start each lab from a copy"));
-    }
-
-    let versions = lab.version_of.iter();
-    let versions = versions.map(|(node, server)| Ok((*node, ServerKind::find(Some(server))?)));
     Ok(TestOptions {
         rotation: rotation(context, args, existing)?,
         service: ServiceChecks {
@@ -51,16 +36,6 @@ pub(super) fn options(
             timeout: args.timeout,
         },
         is_single_round: args.service.once,
-        server_by_node: versions.collect::<Result<_, LabError>>()?,
-        data,
-        host_base_port: lab.publish,
-        disables_packet_decoding: lab.no_wire,
-        no_relay: lab.no_relay,
-        disk_intercept_mode: intercept_mode(lab.disk_faults, lab.disk_writes),
-        from: lab.from.clone().map(|dir| ImportSource {
-            dir: absolute(dir),
-            logs: lab.from_logs.clone().map(absolute),
-        }),
     })
 }
 
@@ -128,9 +103,12 @@ fn start_relay(context: &Context, lab: &ExistingLab) -> bool {
 
 /// Returns the scenario that defines the lab and, unless there is a rotation, the faults.
 pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, LabError> {
+    let overrides = |lab: &mut LabModel| {
+        lab.own.forces_relay = true;
+        args.lab.apply(lab);
+    };
     let mut scenario = if let Some(file) = &args.scenario {
-        let apps = Vec::from_iter(args.lab.app.iter().map(|app| app.name.clone()));
-        discover::scenario_with_apps(file, &apps)?
+        discover::scenario_with(file, &overrides)?
     } else if let Some(kinds) = &args.chaos {
         let chaos = ChaosSpec {
             nodes: NODES,
@@ -143,15 +121,13 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
         };
         let mut scenario = chaos.scenario()?;
         scenario.lab.tick = AmountDistribution::fixed(TICK_US);
+        overrides(&mut scenario.lab);
         scenario
     } else {
-        Scenario::parse("test", &default_scenario(args, has_rotation))?
+        let mut scenario = Scenario::parse("test", &default_scenario(args, has_rotation))?;
+        overrides(&mut scenario.lab);
+        scenario
     };
-
-    if let Some(nodes) = args.nodes {
-        scenario.lab.nodes = AmountDistribution::fixed(u64::from(nodes));
-    }
-    apply_lab_options(&mut scenario, &args.lab)?;
 
     let lab = &mut scenario.lab;
     // In a namespace, the service's ports would not be on the test's 127.0.0.1.
@@ -168,37 +144,6 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
         expect = current.apache.as_deref_mut();
     }
     Ok(scenario)
-}
-
-/// Adds the lab options that a scenario has keys for.
-fn apply_lab_options(scenario: &mut Scenario, args: &TestLabArgs) -> Result<(), LabError> {
-    let lab = &mut scenario.lab;
-    if let Some(observers) = args.observers {
-        lab.observers = AmountDistribution::fixed(u64::from(observers));
-    }
-    if let Some(tick) = args.tick {
-        lab.tick = AmountDistribution::fixed(millis(tick).max(1).saturating_mul(1000));
-    }
-    if let Some(profile) = &args.profile {
-        LinkProfile::open(profile)?;
-        lab.profile = vec![profile.clone()];
-    }
-
-    let needs_links =
-        args.profile.is_some() || args.publish.is_some() && args.no_relay || !args.app.is_empty();
-    if needs_links && lab.net == "loopback" {
-        "auto".clone_into(&mut lab.net);
-    }
-
-    let settings = &mut lab.own.settings;
-    settings.config.extend_from_slice(&args.set);
-    settings.env.extend_from_slice(&args.env);
-    settings.jvm.extend_from_slice(&args.jvm);
-    lab.own.apps.extend_from_slice(&args.app);
-    if let Some(delay) = args.restart_apps {
-        lab.own.restart_apps_us = Some(millis(delay).saturating_mul(1000));
-    }
-    Ok(())
 }
 
 /// Returns the default scenario as TOML. Its only step, if any, kills and restarts the leader. A

@@ -146,6 +146,12 @@ fn parse_time_us(text: &str) -> Result<u64, String> {
 }
 
 impl LinkProfile {
+    /// Returns true if a built-in profile has this name.
+    #[must_use]
+    pub fn is_built_in(name: &str) -> bool {
+        BUILT_IN.iter().any(|(known, _)| *known == name)
+    }
+
     /// Loads the built-in profile with this name, or else the file at this path.
     ///
     /// # Errors

@@ -13,6 +13,7 @@ pub mod output;
 pub mod read;
 pub mod record;
 pub mod recovery;
+mod saved_plan;
 pub(crate) mod timestamp;
 
 use std::fs;

@@ -129,6 +129,7 @@ fn shrink_nodes(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> 
     if shrunk.plan.observers > 0 {
         let mut smaller = shrunk.plan.clone();
         smaller.observers = 0;
+        drop_versions_of_removed_nodes(&mut smaller);
         attempt(shrunk, smaller)?;
     }
     for count in [1, 3, 5, 7, 9] {
@@ -137,6 +138,7 @@ fn shrink_nodes(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> 
         }
         let mut smaller = shrunk.plan.clone();
         smaller.nodes = count;
+        drop_versions_of_removed_nodes(&mut smaller);
         if let FinalHeal::Core(_) = smaller.heal {
             let core = 1..=count / 2 + 1;
             smaller.heal = FinalHeal::Core(core.map(|number| format!("n{number}")).collect());
@@ -146,6 +148,11 @@ fn shrink_nodes(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> 
         }
     }
     Some(())
+}
+
+fn drop_versions_of_removed_nodes(plan: &mut Plan) {
+    let total = plan.total_nodes();
+    plan.own.version_of.retain(|(node, _)| node.0 <= total);
 }
 
 /// Halves the duration, the number of clients and the rate for as long as the plan still fails.

@@ -29,17 +29,7 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
     line(format!("name = {}", quoted(&plan.name)));
     line(format!("duration = {}", time(plan.duration_us)));
 
-    let profile = plan.profile.as_deref();
-    let profile = profile.map_or_else(String::new, |word| format!(", profile = {}", quoted(word)));
-    line(format!(
-        "lab = {{ nodes = {}, observers = {}, tick = {}, net = {}, data = {}{profile}{} }}",
-        plan.nodes,
-        plan.observers,
-        time(plan.tick_us),
-        quoted(&plan.net),
-        quoted(&plan.data),
-        plan.own.to_toml(),
-    ));
+    line(plan.lab().to_toml());
     line(format!(
         "load = {{ clients = {}, via = {}, rate = {}, mix = {}, session_timeout = {}{} }}",
         plan.clients,

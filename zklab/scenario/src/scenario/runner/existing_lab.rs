@@ -127,6 +127,7 @@ impl ExistingLab {
             stall_limit_us,
             on: Some(self.clone()),
             subject: None,
+            lab_options: Some(Vec::new()),
         })
     }
 

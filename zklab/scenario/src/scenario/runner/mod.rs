@@ -14,6 +14,7 @@ pub mod host_monitor;
 mod initial_leader;
 pub mod kubernetes;
 pub(crate) mod lab;
+mod lab_request;
 mod labels;
 mod log_comparison;
 pub(crate) mod message;
@@ -35,9 +36,9 @@ pub(crate) mod user_command;
 mod violation_trace;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::task::{AbortHandle, JoinHandle};
@@ -64,19 +65,13 @@ use crate::clock::{ms, now_us};
 use crate::disk::InterceptMode;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::fault::LinkProfile;
 use crate::id::NodeId;
 use crate::load::{self, LoadHandle, LoadSummary, OpMix};
 use crate::net::NetKind;
-use crate::supervisor::lab_dir::DataLocation;
-use crate::supervisor::protocol::{LabInfo, Request, UpRequest};
+use crate::supervisor::protocol::{LabInfo, Request};
 use crate::traffic::experience::FaultPeriods;
 use crate::traffic::summary::SUMMARY_FILE;
 
-/// Startup timeout for zkd servers, generous enough for a busy host.
-const ZKD_STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Startup timeout for Apache ZooKeeper servers.
-const APACHE_STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time to wait for the workload's first successful operation.
 const WARMUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of acknowledged writes after which the steps start.
@@ -107,6 +102,9 @@ pub struct Case {
     pub on: Option<ExistingLab>,
     /// If set, the steps repeat for as long as this user command runs.
     pub subject: Option<UserCommand>,
+    /// The lab options with which `zklab run` repeats the case from its scenario, apart from
+    /// `--server`. `None` if only the run directory describes the lab.
+    pub lab_options: Option<Vec<OsString>>,
 }
 
 impl Case {
@@ -133,14 +131,32 @@ impl Case {
         }
     }
 
-    /// Returns the command that reproduces the case. A scenario that is neither a file nor built in
-    /// can only be replayed from the run directory.
+    /// Saves the plan in the run directory, with the server that the case runs.
+    fn save_plan(&self, run_dir: &RunDir) -> Result<(), LabError> {
+        let mut plan = self.plan.clone();
+        plan.own.server = Some(self.servers.word.clone()).filter(|word| word != "zkd");
+        if self.on.is_some() {
+            plan.own.from = None;
+        }
+        run_dir.save_plan(&plan)
+    }
+
+    /// Returns the command that reproduces the case. That is `replay` if the scenario is neither a
+    /// file nor built in, or if the run directory has copies of files that may change.
     fn repro_command(&self) -> String {
         let plan = &self.plan;
-        if !Path::new(&plan.file).exists() && builtin::by_name(&plan.file).is_none() {
+        let has_scenario = Path::new(&plan.file).exists() || builtin::by_name(&plan.file).is_some();
+        let has_copies = RunDir::has_saved_files(&self.folder);
+        let Some(options) = self
+            .lab_options
+            .as_ref()
+            .filter(|_| has_scenario && !has_copies)
+        else {
             return format!("zklab replay {}", shell_path(&self.folder));
-        }
-        let server = if self.servers.word == "zkd" {
+        };
+
+        let is_default = self.servers.word == "zkd" && plan.own.server.is_none();
+        let server = if is_default || self.on.is_some() {
             String::new()
         } else {
             format!(" --server {}", shell_path(&self.servers.word))
@@ -148,7 +164,12 @@ impl Case {
         let on = self.on.as_ref();
         let on = on.map_or_else(String::new, |lab| format!(" -L {}", shell_path(&lab.name)));
         let file = shell_path(&plan.file);
-        format!("zklab{on} run {file} --seed {}{server}", plan.seed)
+        let options = shell_join(options);
+        let command = format!(
+            "zklab{on} run {file} --seed {}{server} {options}",
+            plan.seed
+        );
+        command.trim_end().to_owned()
     }
 }
 
@@ -196,7 +217,7 @@ fn run_within(
     round: &RoundOptions,
 ) -> Result<RunRecord, LabError> {
     let run_dir = RunDir::create(&case.folder)?;
-    run_dir.write("scenario.toml", &case.plan.to_toml())?;
+    case.save_plan(&run_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -208,7 +229,7 @@ fn run_within(
     let mut record = initial_record(case, start_us);
 
     let scratch = ScratchDir::create(&run_dir.file("scratch"))?;
-    let mut request = up_request(case, start_us);
+    let mut request = case.lab_request(start_us)?;
     scratch.pass_to_apps(&mut request);
     reconnects::configure(case, options, &mut request);
     full_disks::configure(case, &mut request);
@@ -216,10 +237,9 @@ fn run_within(
     request.defers_apps = case.plan.own.leader.is_some();
     round.apply(&mut record, &mut request);
 
-    let lab = match (&case.on, options) {
-        (Some(existing), _) => Lab::attach(existing),
-        (None, Some(options)) => Lab::up(options.apply(request)),
-        (None, None) => Lab::up(request),
+    let lab = match &case.on {
+        Some(existing) => Lab::attach(existing),
+        None => Lab::up(request),
     };
     match lab {
         Ok(lab) => {
@@ -246,7 +266,7 @@ fn run_within(
         Err(failure) if round.is_over() && failure.exit != Exit::NodeDied => {
             verdict::mark_unfinished(&mut record, round.early_end());
         }
-        // The supervisor validates the user's lab options.
+        // Only the supervisor detects some invalid options, such as corrupt data in `--from`.
         Err(failure) if failure.exit == Exit::Usage && options.is_some() => return Err(failure),
         Err(failure) => {
             (record.verdict, record.message) = match failure.exit {
@@ -261,70 +281,6 @@ fn run_within(
     record.ms = ms(now_us() - start_us);
     run_dir.write_json("run.json", &record)?;
     Ok(record)
-}
-
-/// Returns a lab name that is unique on this host.
-fn lab_name(case: &Case) -> String {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    format!("run-{}-{}-{number}", case.plan.seed, std::process::id())
-}
-
-/// Returns the request that starts the lab of a case.
-pub(crate) fn up_request(case: &Case, start_us: u64) -> UpRequest {
-    let plan = &case.plan;
-    let others = case.servers.other.iter().flat_map(|other| {
-        let even = (2..=plan.total_nodes()).step_by(2);
-        even.map(|number| (NodeId(number), other.clone()))
-    });
-    // `shrink` removes nodes.
-    let chosen = case
-        .servers
-        .version_of
-        .iter()
-        .filter(|(node, ..)| node.0 <= plan.total_nodes());
-    let others = others.chain(chosen.map(|(node, _, server)| (*node, server.clone())));
-
-    let startup_timeout = if case.servers.has_apache() {
-        APACHE_STARTUP_TIMEOUT
-    } else {
-        ZKD_STARTUP_TIMEOUT
-    };
-    let mut request = UpRequest {
-        observers: plan.observers,
-        version_of: others.collect(),
-        tick_ms: (plan.tick_us / 1000).max(1),
-        net: case.net,
-        data: match plan.data.as_str() {
-            "disk" => DataLocation::Disk,
-            "tmpfs" => DataLocation::Tmpfs,
-            _ => DataLocation::with_enough_space(),
-        },
-        seed: plan.seed.0,
-        timeout_ms: u64::try_from(startup_timeout.as_millis()).unwrap_or(u64::MAX),
-        disks: plan.intercept_mode(),
-        clocks: plan.first_step_skewing_clock().is_some(),
-        asked_us: start_us,
-        lease: true,
-        // The canaries provide the timing, and polling would load the servers that they measure.
-        polls_slowly: plan.canaries.is_some(),
-        relay: relay::is_needed(plan),
-        settings: plan.own.settings.clone(),
-        apps: plan.own.apps.clone(),
-        restart_apps_ms: plan.own.restart_apps_us.map(|us| us.div_ceil(1000)),
-        // The profile was validated when the scenario was parsed.
-        profile: plan
-            .profile
-            .as_deref()
-            .and_then(|word| LinkProfile::open(word).ok())
-            .map(Box::new),
-        ..UpRequest::new(lab_name(case), plan.nodes, case.servers.server.clone())
-    };
-
-    if !plan.own.apps.is_empty() || plan.steps.iter().any(|step| step.exec_command().is_some()) {
-        request.allow_long_sessions();
-    }
-    request
 }
 
 /// Returns the initial record of a case, before it runs.

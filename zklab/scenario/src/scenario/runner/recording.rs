@@ -12,7 +12,6 @@ use crate::check::Rule;
 use crate::clock::{ms, now_us};
 use crate::error::LabError;
 use crate::event::{LabEvent, LabEventKind};
-use crate::node::Settings;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
 use crate::scenario::artifacts::record::RunRecord;
@@ -36,7 +35,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
     };
 
     let mut notes = Vec::from_iter(full_disks::note(case));
-    if lab.existing.is_some() && plan.own.settings != Settings::default() {
+    if lab.existing.is_some() && plan.own.needs_new_servers() {
         notes.push("the scenario's server settings were not applied".to_owned());
     }
 

@@ -6,10 +6,10 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::Scenario;
 use super::ast::ValueKind;
 use super::builtin::{self, BuiltinScenario, SHIPPED};
 use super::reader::SourceFile;
+use super::{LabOverrides, Scenario};
 use crate::error::{ErrorContext, LabError, closest_match};
 
 #[doc(hidden)]
@@ -62,18 +62,19 @@ impl ScenarioOrigin {
 /// # Errors
 /// Fails if no scenario matches or one is invalid.
 pub fn scenarios(paths: &[PathBuf], filter: Option<&str>) -> Result<Vec<Scenario>, LabError> {
-    load(paths, filter, &[])
+    scenarios_with(paths, filter, &|_| ())
 }
 
-/// Like [`scenario`], for a lab with further applications that the steps may name.
-pub fn scenario_with_apps(path: &Path, apps: &[String]) -> Result<Scenario, LabError> {
-    only_one(path, load(&[path.to_owned()], None, apps)?)
+/// Like [`scenario`], with changes to the scenario's lab.
+pub fn scenario_with(path: &Path, overrides: LabOverrides<'_>) -> Result<Scenario, LabError> {
+    only_one(path, scenarios_with(&[path.to_owned()], None, overrides)?)
 }
 
-fn load(
+/// Like [`scenarios`], with changes to each scenario's lab.
+pub fn scenarios_with(
     paths: &[PathBuf],
     filter: Option<&str>,
-    apps: &[String],
+    overrides: LabOverrides<'_>,
 ) -> Result<Vec<Scenario>, LabError> {
     let (paths, selections): (Vec<_>, Vec<_>) =
         paths.iter().map(|path| split_selection(path)).unzip();
@@ -97,10 +98,10 @@ fn load(
         let name = origin.name();
         let text = origin.read()?;
         match selection {
-            Some(selection) => {
-                found.extend(Scenario::parse_variants(&name, &text, selection, apps)?)
-            }
-            None => found.push(Scenario::parse_with_apps(&name, &text, apps)?),
+            Some(selection) => found.extend(Scenario::parse_variants(
+                &name, &text, selection, overrides,
+            )?),
+            None => found.push(Scenario::parse_with(&name, &text, overrides)?),
         }
     }
     Ok(found)
@@ -120,7 +121,7 @@ fn split_selection(path: &Path) -> (PathBuf, Option<&str>) {
 /// # Errors
 /// Fails if the argument names no scenario or several, or the scenario is invalid.
 pub fn scenario(path: &Path) -> Result<Scenario, LabError> {
-    scenario_with_apps(path, &[])
+    scenario_with(path, &|_| ())
 }
 
 /// Returns the source text of a single scenario.

@@ -198,7 +198,7 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
 "#;
 
     fn select(text: &str, selection: &str) -> Result<Vec<Scenario>, String> {
-        Scenario::parse_variants("x.toml", text.as_bytes(), selection, &[])
+        Scenario::parse_variants("x.toml", text.as_bytes(), selection, &|_| ())
             .map_err(|error| error.cause)
     }
 

@@ -15,8 +15,10 @@ pub mod discover;
 pub mod expect;
 mod faults;
 mod final_table;
+pub(crate) mod lab;
 pub(crate) mod limits;
 pub mod matrix;
+pub(crate) mod paths;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;
@@ -31,7 +33,6 @@ use self::expect::{EnabledChecks, Expectations};
 use self::reader::{Section, SourceFile, Value};
 use self::setup::LabSetup;
 use crate::error::LabError;
-use crate::fault::LinkProfile;
 use crate::fault::amount::{AmountDistribution, Unit};
 use crate::fault::members::is_add_step;
 use crate::fault::registry as words;
@@ -86,13 +87,16 @@ pub struct LabModel {
     pub tick: AmountDistribution,
     /// The kind of network; `auto` by default.
     pub net: String,
-    /// Candidate locations of the data: `auto`, `tmpfs` or `disk`.
+    /// Candidate locations of the data: `auto`, `tmpfs`, `disk` or a directory.
     pub data: Vec<String>,
     /// Candidate link profiles; empty means no added latency.
     pub profile: Vec<String>,
-    /// Additional server settings and applications.
+    /// The options that the seed does not choose.
     pub own: LabSetup,
 }
+
+/// Function that changes a scenario's lab before its steps are validated against that lab.
+pub(crate) type LabOverrides<'a> = &'a dyn Fn(&mut LabModel);
 
 /// The `load` table of a scenario, which defines the workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -209,21 +213,6 @@ pub(super) const KEYS: [&str; 15] = [
     "$schema", "name", "about", "seeds", "duration", "pace", "lab", "load", "step", "fault",
     "final", "expect", "check", "matrix", "v",
 ];
-const LAB_KEYS: [&str; 13] = [
-    "nodes",
-    "observers",
-    "tick",
-    "net",
-    "data",
-    "profile",
-    setup::KEYS[0],
-    setup::KEYS[1],
-    setup::KEYS[2],
-    setup::KEYS[3],
-    setup::KEYS[4],
-    setup::KEYS[5],
-    setup::KEYS[6],
-];
 /// Keys of the `load` table.
 pub(super) const LOAD_KEYS: [&str; 7] = [
     "clients",
@@ -260,7 +249,6 @@ pub(super) const STEP_KEYS: [&str; 21] = [
 ];
 /// Maximum number of times that one step runs.
 const REPEAT_MAX: u64 = 10_000;
-const NETS: [&str; 5] = ["auto", "tun", "packet", "proxy", "loopback"];
 /// The default operation mix of the workload.
 pub const DEFAULT_MIX: &str =
     "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
@@ -283,12 +271,12 @@ impl Scenario {
     /// # Errors
     /// Fails if the scenario is invalid.
     pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, LabError> {
-        Self::parse_with_apps(name, text.as_ref(), &[])
+        Self::parse_with(name, text.as_ref(), &|_| ())
     }
 
-    fn parse_with_apps(name: &str, text: &[u8], apps: &[String]) -> Result<Self, LabError> {
+    fn parse_with(name: &str, text: &[u8], overrides: LabOverrides<'_>) -> Result<Self, LabError> {
         let source = &SourceFile::decode(name, text)?;
-        Self::from_table(source, &matrix::first_variant(source)?, apps)
+        Self::from_table(source, &matrix::first_variant(source)?, overrides)
     }
 
     /// Parses the variants of a scenario's matrix that `selection` names, such as `frozen,leader`.
@@ -296,12 +284,12 @@ impl Scenario {
         name: &str,
         text: &[u8],
         selection: &str,
-        apps: &[String],
+        overrides: LabOverrides<'_>,
     ) -> Result<Vec<Self>, LabError> {
         let source = &SourceFile::decode(name, text)?;
         let variants = matrix::select_variants(source, selection)?.into_iter();
         let parse = |(label, table): (String, Table)| {
-            let scenario = Self::from_table(source, &table, apps)?;
+            let scenario = Self::from_table(source, &table, overrides)?;
             Ok(Self {
                 name: format!("{} ({label})", scenario.name),
                 stem: format!("{}@{label}", scenario.stem),
@@ -312,17 +300,18 @@ impl Scenario {
         variants.map(parse).collect()
     }
 
-    fn from_table(source: &SourceFile, table: &Table, apps: &[String]) -> Result<Self, LabError> {
+    fn from_table(
+        source: &SourceFile,
+        table: &Table,
+        overrides: LabOverrides<'_>,
+    ) -> Result<Self, LabError> {
         let top = Section::new(source, table, 0, "a scenario", &KEYS)?;
-        let lab = parse_lab(&top)?;
+        let mut lab = LabModel::parse(&top)?;
+        overrides(&mut lab);
+
         let node_count =
             u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
-        let steps = parse_steps(
-            source,
-            &top,
-            node_count,
-            &[&lab.own.app_names(), apps].concat(),
-        )?;
+        let steps = parse_steps(source, &top, node_count, &lab.own.app_names())?;
         let faults = faults::parse_faults(&top, node_count)?;
 
         let duration = match top.get("duration") {
@@ -415,49 +404,6 @@ fn stem(name: &str) -> String {
         || "scenario".to_owned(),
         |stem| stem.to_string_lossy().into_owned(),
     )
-}
-
-fn parse_lab(top: &Section<'_>) -> Result<LabModel, LabError> {
-    let mut model = LabModel {
-        nodes: AmountDistribution::fixed(5),
-        observers: AmountDistribution::fixed(0),
-        tick: AmountDistribution::fixed(200_000),
-        net: "auto".to_owned(),
-        data: vec!["auto".to_owned()],
-        profile: Vec::new(),
-        own: LabSetup::default(),
-    };
-    let Some(value) = top.get("lab") else {
-        return Ok(model);
-    };
-
-    let lab = value.section("lab", &LAB_KEYS)?;
-    if let Some(nodes) = lab.get("nodes") {
-        model.nodes = bounded_choice(&nodes, Unit::Count, 1, 25)?;
-    }
-    model.own = LabSetup::parse(&lab, model.nodes.smallest())?;
-    if let Some(observers) = lab.get("observers") {
-        model.observers = bounded_choice(&observers, Unit::Count, 0, 25)?;
-    }
-    if let Some(tick) = lab.get("tick") {
-        model.tick = bounded_choice(&tick, Unit::Time, 1_000, 60_000_000)?;
-    }
-    if let Some(net) = lab.get("net") {
-        model.net = net.one_of(&NETS)?;
-    }
-    if let Some(data) = lab.get("data") {
-        model.data = data.each_one_of(&["auto", "tmpfs", "disk"])?;
-    }
-    if let Some(profile) = lab.get("profile") {
-        model.profile = profile.texts()?;
-        for (item, word) in profile.items().iter().zip(&model.profile) {
-            LinkProfile::open(word).map_err(|failure| LabError {
-                hint: failure.hint,
-                ..item.error(failure.cause)
-            })?;
-        }
-    }
-    Ok(model)
 }
 
 /// Parses a choice and checks that all its values are between `low` and `high`.

@@ -191,6 +191,11 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Returns the name of the file that contains the value.
+    pub(crate) fn file(&self) -> &'a str {
+        &self.source.name
+    }
+
     /// Returns the value as a string that must be one of `known`.
     ///
     /// # Errors
@@ -311,13 +316,19 @@ impl<'a> Value<'a> {
     }
 
     /// Returns the entries of a table with arbitrary keys, each as its value and as `KEY=VALUE`.
+    /// A list of such strings is accepted too, and keeps its order.
     ///
     /// # Errors
     /// Fails if the value is not a table, or an entry is not a string, number or boolean.
     pub(crate) fn key_value_entries(&self) -> Result<Vec<(Self, String)>, LabError> {
+        if let ValueKind::List(_) = &self.node.kind {
+            let items = self.items().into_iter();
+            return items.map(|item| Ok((item, item.text()?))).collect();
+        }
         let ValueKind::Table(table) = &self.node.kind else {
             return Err(self.type_error("a table { … }"));
         };
+
         let entries = table.iter().map(|(key, (_, node))| {
             let entry = Self { key, node, ..*self };
             let flag = entry.boolean().map(|flag| flag.to_string());

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::condition::AWAITABLE_EVENTS;
 use super::expect::check_keys;
-use super::{KEYS, LOAD_KEYS, STEP_KEYS};
+use super::{KEYS, LOAD_KEYS, STEP_KEYS, lab};
 use crate::fault::amount::Unit;
 use crate::fault::network::random_link_settings;
 use crate::fault::registry::random_kinds;
@@ -21,6 +21,8 @@ pub fn schema() -> Value {
     let count = json!({ "type": ["integer", "string", "array"], "description": "A number (5), or a range (\"2..5\") or list from which the seed picks a value" });
     let chance = json!({ "type": ["string", "number", "array"], "description": "A probability (\"1%\") or a range (\"0..5%\")" });
     let words = json!({ "type": ["string", "array"] });
+    let text = json!({ "type": "string" });
+    let flag = json!({ "type": "boolean" });
     let table = |properties: Value| json!({ "type": "object", "additionalProperties": false, "properties": properties });
 
     let mut step = table(json!({
@@ -73,6 +75,12 @@ pub fn schema() -> Value {
     }
     check["digest"] = json!({ "enum": [true, false, "every-zxid"] });
 
+    let lab = table(
+        json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "restart_apps": time, "jvm": words, "relay": flag, "leader": text,
+            "server": text, "version_of": any_table(), "from": text, "from_logs": text, "publish": { "type": "integer" },
+            "no_wire": flag, "disk_faults": flag, "disk_writes": flag }),
+    );
+
     let mut top = table(json!({
         "$schema": { "type": "string", "description": "Location of this schema, for editors" },
         "v": { "type": "integer" },
@@ -80,7 +88,7 @@ pub fn schema() -> Value {
         "about": { "type": "string", "description": "One-line description" },
         "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
-        "lab": table(json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "restart_apps": time, "jvm": words, "relay": { "type": "boolean" }, "leader": { "type": "string" } })),
+        "lab": lab,
         "load": table(json!({ "clients": count, "via": client_kind_schema(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time, "canaries": words, "burst": burst_schema() })),
         "step": { "type": "array", "items": step },
         "fault": { "type": "array", "items": fault },
@@ -102,6 +110,7 @@ fn has_all_keys(top: &Value) -> bool {
         && STEP_KEYS
             .iter()
             .all(|key| !top["properties"]["step"]["items"]["properties"][*key].is_null())
+        && (lab::KEYS.iter()).all(|key| !top["properties"]["lab"]["properties"][*key].is_null())
         && LOAD_KEYS
             .iter()
             .all(|key| !top["properties"]["load"]["properties"][*key].is_null())
@@ -124,9 +133,12 @@ fn client_kind_schema() -> Value {
     })
 }
 
-/// Returns the schema of a table with arbitrary keys.
+/// Returns the schema of a table with arbitrary keys, or of a list of `KEY=VALUE`.
 fn any_table() -> Value {
-    json!({ "type": "object", "additionalProperties": { "type": ["string", "number", "boolean"] } })
+    json!({
+        "type": ["object", "array"], "items": { "type": "string" },
+        "additionalProperties": { "type": ["string", "number", "boolean"] },
+    })
 }
 
 #[cfg(test)]

@@ -1,28 +1,25 @@
-//! The server settings and applications in a scenario's `lab` table. They are named like the
-//! options of `zklab up`.
+//! The options of a lab that a seed does not choose. Their keys in a scenario's `lab` table are
+//! named like the options of the commands.
 
-use super::reader::Section;
+use super::paths;
+use super::reader::{Section, Value};
+use crate::disk::InterceptMode;
 use crate::ensemble::apps::AppRequest;
+use crate::ensemble::select::expand_numbers;
 use crate::error::LabError;
 use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::node::Settings;
 use crate::node::settings::{parse_setting, parse_variable};
+use crate::supervisor::import::ImportSource;
 
-/// The keys of the `lab` table that this module parses.
-pub(crate) const KEYS: [&str; 7] = [
-    "set",
-    "env",
-    "jvm",
-    "apps",
-    "restart_apps",
-    "relay",
-    "leader",
-];
-
-/// Additional server settings and applications of a scenario's lab.
+/// The servers, settings, initial data and applications of a lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabSetup {
+    /// The `--server` value. The default is zkd.
+    pub server: Option<String>,
+    /// The nodes that run another server, each with its `--server` value.
+    pub version_of: Vec<(NodeId, String)>,
     /// Additional settings for all servers.
     pub settings: Settings,
     /// Applications to run in the lab.
@@ -33,30 +30,53 @@ pub struct LabSetup {
     pub forces_relay: bool,
     /// The node that must be the leader when the workload starts.
     pub leader: Option<NodeId>,
+    /// Existing data, of which every node gets a copy.
+    pub from: Option<ImportSource>,
+    /// The first client port on 127.0.0.1, if the user chose it.
+    pub publish: Option<u16>,
+    /// Whether the traffic between the servers is not decoded.
+    pub no_wire: bool,
+    /// The disk calls that are intercepted even if no step needs that.
+    pub disks: InterceptMode,
 }
 
 impl LabSetup {
     /// Parses the setup from the `lab` table.
     ///
     /// # Errors
-    /// Fails if a setting or an application is invalid.
+    /// Fails if a value is invalid.
     pub(crate) fn parse(lab: &Section<'_>, voters: u64) -> Result<Self, LabError> {
+        let flag = |key| lab.get(key).map_or(Ok(false), |value| value.boolean());
+        let server = lab.get("server").map(|value| {
+            let word = value.text()?;
+            Ok::<_, LabError>(paths::locate_server(value.file(), &word))
+        });
         let jvm = lab.get("jvm").map(|options| options.texts());
-        let relay = lab.get("relay").map(|value| value.boolean());
         let leader = lab.get("leader").map(|value| value.node(voters));
         let restart = lab
             .get("restart_apps")
             .map(|value| value.amount(Unit::Time));
+
         Ok(Self {
-            restart_apps_us: restart.transpose()?,
-            leader: leader.transpose()?,
-            forces_relay: relay.transpose()?.unwrap_or(false),
+            server: server.transpose()?,
+            version_of: parse_versions(lab)?,
             settings: Settings {
                 config: parse_pairs(lab, "set", parse_setting)?,
                 env: parse_pairs(lab, "env", parse_variable)?,
                 jvm: jvm.transpose()?.unwrap_or_default(),
             },
             apps: parse_pairs(lab, "apps", AppRequest::parse)?,
+            restart_apps_us: restart.transpose()?,
+            forces_relay: flag("relay")?,
+            leader: leader.transpose()?,
+            from: parse_import(lab)?,
+            publish: lab.get("publish").map(parse_port).transpose()?,
+            no_wire: flag("no_wire")?,
+            disks: match (flag("disk_writes")?, flag("disk_faults")?) {
+                (true, _) => InterceptMode::Writes,
+                (false, true) => InterceptMode::Syncs,
+                (false, false) => InterceptMode::No,
+            },
         })
     }
 
@@ -65,44 +85,117 @@ impl LabSetup {
         self.apps.iter().map(|app| app.name.clone()).collect()
     }
 
-    /// Renders the setup as TOML entries to append to the inline `lab` table.
-    pub(crate) fn to_toml(&self) -> String {
-        let pairs = |all: &[(String, String)]| -> Vec<String> {
-            let each = all.iter();
-            each.map(|(key, value)| format!("{} = {}", quoted(key), quoted(value)))
-                .collect()
-        };
-        let apps = self.apps.iter();
-        let apps: Vec<_> = apps
-            .map(|app| (app.name.clone(), app.command.clone()))
-            .collect();
-
-        let mut text = String::new();
-        for (key, all) in [
-            ("set", pairs(&self.settings.config)),
-            ("env", pairs(&self.settings.env)),
-            ("apps", pairs(&apps)),
-        ] {
-            if !all.is_empty() {
-                text.push_str(&format!(", {key} = {{ {} }}", all.join(", ")));
-            }
-        }
-
-        if let Some(us) = self.restart_apps_us {
-            text.push_str(&format!(", restart_apps = \"{}\"", Unit::Time.render(us)));
-        }
-        if let Some(leader) = self.leader {
-            text.push_str(&format!(", leader = \"{leader}\""));
-        }
-        if self.forces_relay {
-            text.push_str(", relay = true");
-        }
-        if !self.settings.jvm.is_empty() {
-            let options: Vec<String> = self.settings.jvm.iter().map(|text| quoted(text)).collect();
-            text.push_str(&format!(", jvm = [{}]", options.join(", ")));
-        }
-        text
+    /// Returns true if an option cannot be applied to servers that are already running.
+    pub(crate) fn needs_new_servers(&self) -> bool {
+        self.settings != Settings::default()
+            || self.server.is_some()
+            || !self.version_of.is_empty()
+            || self.from.is_some()
+            || self.publish.is_some()
     }
+
+    /// Renders the options that differ from the defaults as entries of the `lab` table.
+    pub(super) fn toml_entries(&self) -> Vec<String> {
+        let Self {
+            server,
+            version_of,
+            settings: Settings { config, env, jvm },
+            apps,
+            restart_apps_us,
+            forces_relay,
+            leader,
+            from,
+            publish,
+            no_wire,
+            disks,
+        } = self;
+        let versions = version_of
+            .iter()
+            .map(|(node, server)| (node.to_string(), server.clone()));
+        let apps = apps
+            .iter()
+            .map(|app| (app.name.clone(), app.command.clone()));
+        let path = |path: &std::path::PathBuf| quoted(&path.to_string_lossy());
+        let flag = |is_set: bool| is_set.then(|| "true".to_owned());
+
+        let entries = [
+            ("server", server.as_deref().map(quoted)),
+            ("version_of", render_pairs(&Vec::from_iter(versions))),
+            ("set", render_pairs(config)),
+            ("env", render_pairs(env)),
+            ("apps", render_pairs(&Vec::from_iter(apps))),
+            (
+                "restart_apps",
+                restart_apps_us.map(|us| quoted(&Unit::Time.render(us))),
+            ),
+            ("leader", leader.map(|node| quoted(&node.to_string()))),
+            ("relay", flag(*forces_relay)),
+            ("jvm", render_list(jvm)),
+            ("from", from.as_ref().map(|from| path(&from.dir))),
+            (
+                "from_logs",
+                from.as_ref().and_then(|from| from.logs.as_ref()).map(path),
+            ),
+            ("publish", publish.map(|port| port.to_string())),
+            ("no_wire", flag(*no_wire)),
+            ("disk_faults", flag(*disks == InterceptMode::Syncs)),
+            ("disk_writes", flag(*disks == InterceptMode::Writes)),
+        ];
+        let render = |(key, value): (&str, Option<String>)| Some(format!("{key} = {}", value?));
+        entries.into_iter().filter_map(render).collect()
+    }
+}
+
+/// Renders pairs as a table. A table is read in the order of its keys, so pairs in another order
+/// become a list.
+fn render_pairs(pairs: &[(String, String)]) -> Option<String> {
+    if pairs.is_empty() || !pairs.is_sorted_by(|one, next| one.0 < next.0) {
+        let texts = pairs.iter().map(|(key, value)| format!("{key}={value}"));
+        return render_list(&Vec::from_iter(texts));
+    }
+    let render = |(key, value): &(String, String)| format!("{} = {}", quoted(key), quoted(value));
+    Some(format!(
+        "{{ {} }}",
+        Vec::from_iter(pairs.iter().map(render)).join(", ")
+    ))
+}
+
+fn render_list(texts: &[String]) -> Option<String> {
+    let items = Vec::from_iter(texts.iter().map(|text| quoted(text)));
+    (!items.is_empty()).then(|| format!("[{}]", items.join(", ")))
+}
+
+fn parse_versions(lab: &Section<'_>) -> Result<Vec<(NodeId, String)>, LabError> {
+    let Some(table) = lab.get("version_of") else {
+        return Ok(Vec::new());
+    };
+    parse_pairs(lab, "version_of", |text| {
+        let (node, server) = (text.split_once('='))
+            .ok_or_else(|| format!("{text:?} is not of the form n3=SERVER"))?;
+        Ok((
+            expand_numbers(node).parse()?,
+            paths::locate_server(table.file(), server),
+        ))
+    })
+}
+
+fn parse_import(lab: &Section<'_>) -> Result<Option<ImportSource>, LabError> {
+    let path =
+        |value: Value<'_>| Ok::<_, LabError>(paths::locate(value.file(), &value.text()?).into());
+    match (lab.get("from"), lab.get("from_logs")) {
+        (Some(dir), logs) => Ok(Some(ImportSource {
+            dir: path(dir)?,
+            logs: logs.map(path).transpose()?,
+        })),
+        (None, Some(logs)) => Err(logs.error("\"from_logs\" needs \"from\"")),
+        (None, None) => Ok(None),
+    }
+}
+
+fn parse_port(value: Value<'_>) -> Result<u16, LabError> {
+    let port = u16::try_from(value.amount(Unit::Count)?).ok();
+    port.filter(|port| *port > 0)
+        .ok_or_else(|| value.error(format!("{} must be between 1 and 65535", value.key())))
 }
 
 /// Returns the text as a quoted TOML string.
@@ -114,15 +207,13 @@ pub(crate) fn quoted(text: &str) -> String {
 fn parse_pairs<T>(
     lab: &Section<'_>,
     key: &'static str,
-    read: fn(&str) -> Result<T, String>,
+    read: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, LabError> {
     let Some(table) = lab.get(key) else {
         return Ok(Vec::new());
     };
     let entries = table.key_value_entries()?;
-    let read = |(value, text): &(super::reader::Value<'_>, String)| {
-        read(text).map_err(|why| value.error(why))
-    };
+    let read = |(value, text): &(Value<'_>, String)| read(text).map_err(|why| value.error(why));
     entries.iter().map(read).collect()
 }
 

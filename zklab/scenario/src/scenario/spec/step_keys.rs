@@ -3,7 +3,7 @@
 //! Invariant: a key either has an effect on every action that the step may run, or is rejected.
 
 use super::reader::{Section, SourceFile, Value};
-use super::{UnresolvedStep, action, error_at};
+use super::{UnresolvedStep, action, error_at, paths};
 use crate::error::LabError;
 use crate::fault::Request;
 use crate::fault::heal::is_heal_target;
@@ -37,6 +37,7 @@ pub(super) fn normalize_action(
     apps: &[String],
 ) -> Result<Option<(u64, u64)>, LabError> {
     *text = to_step(text, apps).map_err(|wrong| error_at(item, wrong))?;
+    *text = paths::locate_in_step(item.file(), text);
     let mut repetition = None;
     if let ("kill-leader", options) = text.split_once(' ').unwrap_or((text, "")) {
         let kills = action::expand_kill_leader(options).map_err(|why| item.error(why))?;

@@ -20,7 +20,6 @@ use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::LabEvent;
 use crate::fault::amount::Unit;
 use crate::load::session_log::SessionLog;
-use crate::node::Settings;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts};
 use crate::scenario::artifacts::record::{
@@ -62,7 +61,7 @@ impl ClusterTarget {
     /// Fails if the run directory cannot be written. Failures of the cluster are in the verdict.
     pub fn run(self: &Arc<Self>, case: &Case) -> Result<RunRecord, LabError> {
         let run_dir = RunDir::create(&case.folder)?;
-        run_dir.write("scenario.toml", &case.plan.to_toml())?;
+        case.save_plan(&run_dir)?;
 
         let start_us = now_us();
         let scope = RunScope::new(self);
@@ -182,7 +181,7 @@ async fn execute_plan(
     if let Some(note) = lab.target.size_note(&case.plan) {
         lab.update(|state| state.note_difference(note));
     }
-    if case.plan.own.settings != Settings::default() {
+    if case.plan.own.needs_new_servers() {
         let note = "the scenario's server settings were not applied";
         lab.update(|state| state.note_difference(note.to_owned()));
     }

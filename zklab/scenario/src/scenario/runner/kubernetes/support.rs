@@ -138,6 +138,9 @@ impl ClusterTarget {
         if (expect.iter().flatten()).any(|expect| !expect.takeover_max.is_empty()) {
             return Err(unsupported("takeover_max works only in a lab"));
         }
+        if plan.own.from.is_some() {
+            return Err(unsupported("lab.from works only in a lab"));
+        }
         if plan.canaries.is_some() || plan.own.leader.is_some() {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }

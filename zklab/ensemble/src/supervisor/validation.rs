@@ -1,0 +1,94 @@
+//! Validates the request for a new lab, before anything is created.
+//!
+//! The commands call this to show the warnings and to fail early. The supervisor calls it too,
+//! because any program can send it a request.
+
+use super::import;
+use super::lab_dir::DataLocation;
+use super::protocol::UpRequest;
+use crate::ensemble::apps;
+use crate::error::LabError;
+use crate::id::NodeId;
+use crate::net::NetKind;
+use crate::node::ServerKind;
+
+impl UpRequest {
+    /// Validates the options, and returns the warnings about the settings.
+    ///
+    /// # Errors
+    /// Fails if an option is invalid, or cannot apply to this lab.
+    pub fn validate(&self) -> Result<Vec<String>, LabError> {
+        self.check_nodes()?;
+        if !self.settings.jvm.is_empty() && self.servers().all(ServerKind::has_feed) {
+            return Err(LabError::usage(
+                "--jvm was given, but no server in this lab runs on a JVM",
+            )
+            .hint("use --server apache or --version-of n3=apache"));
+        }
+        self.check_network()?;
+
+        apps::check(&self.apps)?;
+        if self.restart_apps_ms.is_some() && self.apps.is_empty() {
+            return Err(
+                LabError::usage("cannot restart applications: the lab has none")
+                    .hint("add them with --app NAME=COMMAND, or in lab.apps"),
+            );
+        }
+
+        if let DataLocation::Dir(dir) = &self.data {
+            import::reject_server_data_dir(dir)?;
+        }
+        if let Some(from) = &self.from {
+            from.find()?;
+        }
+        self.setting_warnings()
+    }
+
+    /// Returns the warnings about the settings. Fails if a zkd server of the lab would reject one.
+    pub(super) fn setting_warnings(&self) -> Result<Vec<String>, LabError> {
+        if self.servers().any(ServerKind::has_feed) {
+            self.settings.validate_with_tick(self.tick_ms)
+        } else {
+            Ok(self.settings.warnings_for_apache(self.tick_ms))
+        }
+    }
+
+    fn check_nodes(&self) -> Result<(), LabError> {
+        let total = usize::from(self.nodes) + usize::from(self.observers);
+        if self.nodes == 0 || total > usize::from(NodeId::MAX) {
+            return Err(LabError::usage(format!(
+                "cannot start {} voters and {} observers: a lab has between 1 and {} nodes",
+                self.nodes,
+                self.observers,
+                NodeId::MAX
+            )));
+        }
+
+        let mut nodes = self.version_of.iter().map(|(node, _)| node);
+        match nodes.find(|node| usize::from(node.0) > total) {
+            Some(unknown) => Err(LabError::usage(format!(
+                "--version-of names {unknown}, but the nodes are n1 to n{total}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_network(&self) -> Result<(), LabError> {
+        let cause = match self.net {
+            NetKind::Loopback if self.profile.is_some() => {
+                "link profiles are unavailable on a loopback network"
+            }
+            NetKind::Loopback if self.publish.is_some() && !self.relay => {
+                "--publish needs --relay on a loopback network, which forwards no ports"
+            }
+            _ => return Ok(()),
+        };
+        Err(LabError::usage(cause).hint("remove --net loopback"))
+    }
+
+    /// Returns the default server, and those of single nodes.
+    pub(super) fn servers(&self) -> impl Iterator<Item = &ServerKind> {
+        let others = self.version_of.iter().map(|(_, server)| server);
+        others.chain([&self.server])
+    }
+}

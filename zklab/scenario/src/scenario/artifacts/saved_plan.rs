@@ -1,0 +1,104 @@
+//! Saves a plan in its run directory, with copies of the files that it names.
+//!
+//! Invariant: the directory repeats the run wherever it is moved, and whatever happens to the
+//! original files. Programs are not copied: a server keeps its path, and an application its command.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use super::RunDir;
+use crate::error::{ErrorContext, LabError};
+use crate::fault::LinkProfile;
+use crate::scenario::plan::Plan;
+use crate::scenario::spec::lab::is_directory;
+use crate::scenario::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
+use crate::supervisor::import::ImportSource;
+
+impl RunDir {
+    /// Writes `scenario.toml`, and copies the files that the plan names.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or written.
+    pub fn save_plan(&self, plan: &Plan) -> Result<(), LabError> {
+        let mut saved = plan.clone();
+        let setup = &mut saved.own;
+        let versions = setup.version_of.iter_mut().map(|(_, server)| server);
+        for server in versions.chain(&mut setup.server) {
+            *server = map_server_path(server, absolute_if_present);
+        }
+        if is_directory(&plan.data) {
+            saved.data = absolute(&plan.data);
+        }
+
+        if let Some(from) = &mut setup.from {
+            let dir = Path::new(SAVED_FILES_DIR).join("data");
+            from.save_to(&self.path().join(&dir))?;
+            *from = ImportSource { dir, logs: None };
+        }
+        if let Some(profile) = saved
+            .profile
+            .as_mut()
+            .filter(|name| !LinkProfile::is_built_in(name))
+        {
+            *profile = self.save_file(profile, "profile.toml")?;
+        }
+        self.save_step_files(&mut saved)?;
+
+        self.write("scenario.toml", &saved.to_toml())
+    }
+
+    /// Returns true if a run directory has copies of files that its scenario names.
+    #[must_use]
+    pub fn has_saved_files(dir: &Path) -> bool {
+        dir.join(SAVED_FILES_DIR).is_dir()
+    }
+
+    /// Copies each file that the steps name once, and makes the steps name the copies.
+    fn save_step_files(&self, plan: &mut Plan) -> Result<(), LabError> {
+        let mut copies = BTreeMap::<String, String>::new();
+        for step in &mut plan.steps {
+            step.do_ = map_step_files(&step.do_, |option, path| {
+                if option == "server" {
+                    return Ok(map_server_path(path, absolute_if_present));
+                }
+                // An application can have the name of an option.
+                if !Path::new(path).is_file() {
+                    return Ok(path.to_owned());
+                }
+
+                if !copies.contains_key(path) {
+                    let name = match path.rsplit_once(&format!("{SAVED_FILES_DIR}/")) {
+                        // A copy keeps its name, because `shrink` replaces the directory it reads.
+                        Some((_, name)) => name.replace('/', "-"),
+                        None => format!("{option}-{}", copies.len() + 1),
+                    };
+                    copies.insert(path.to_owned(), self.save_file(path, &name)?);
+                }
+                Ok::<_, LabError>(copies[path].clone())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Copies a file, and returns the path of the copy inside the run directory.
+    fn save_file(&self, path: &str, name: &str) -> Result<String, LabError> {
+        let copy = format!("{SAVED_FILES_DIR}/{name}");
+        fs::create_dir_all(self.file(SAVED_FILES_DIR))
+            .and_then(|()| fs::write(self.file(&copy), fs::read(path)?))
+            .doing(|| format!("cannot copy {path} to {}", self.path().display()))?;
+        Ok(copy)
+    }
+}
+
+fn absolute(path: &str) -> String {
+    std::path::absolute(path).map_or_else(|_| path.to_owned(), |path| path.display().to_string())
+}
+
+/// Makes a path absolute, but not the version in `apache:3.9.4`.
+fn absolute_if_present(path: &str) -> String {
+    if Path::new(path).exists() {
+        return absolute(path);
+    }
+    path.to_owned()
+}
