@@ -109,6 +109,8 @@ bugs! {
     ReadOnlyStays = "read-only-stays",
     /// A leader with a silent quorum resigns for a voter in a later epoch that never followed it.
     YieldsToAnyEpoch = "yields-to-any-epoch",
+    /// A catch-up scans the transaction log from its first byte, however long that takes.
+    IndexIgnored = "index-ignored",
 
     // Released variants whose bugs are patches now. They cannot be planted.
     [retired]

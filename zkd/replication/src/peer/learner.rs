@@ -35,6 +35,10 @@ use self::pending_requests::{PendingRenewal, Requester};
 use super::looking::NextRole;
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role};
 
+/// A TRUNC may replay a log of up to 1/3 of the tree's size, which is also the default limit of a
+/// DIFF from the log. With a longer one, the learner requests a SNAP.
+const TREE_BYTES_PER_REPLAYED_BYTE: u64 = 3;
+
 /// State of a follower or observer.
 pub(super) struct LearnerRole {
     pub(super) state: ServerState,
@@ -133,6 +137,9 @@ impl LearnerRole {
         zab.diff_bytes_left = core.limits.held_diff_max;
         let tree_bytes = core.server.tree().read().approximate_data_size();
         zab.snap_bytes = tree_bytes.unsigned_abs();
+        let replay_bytes_max = zab.snap_bytes / TREE_BYTES_PER_REPLAYED_BYTE;
+        zab.prefers_snap_to_reload =
+            core.replayed_log_bytes > replay_bytes_max.max(core.limits.link_window as u64);
         let mut observers = ObserverMaster::default();
         observers.limits = core.limits;
         if let Some(epoch) = core.epoch_requiring_snap {
@@ -528,6 +535,10 @@ impl LearnerRole {
 
         let must_reload = zab.must_reload();
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
+        if core.epoch_requiring_snap.is_some() {
+            // If that SNAP fails too, the next TRUNC uses the files.
+            core.replayed_log_bytes = 0;
+        }
         if !self.connected && core.record_failed_attempt() {
             let now = core.now.instant;
             core.election

@@ -370,6 +370,9 @@ struct PeerCore {
     /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
     /// history.
     epoch_requiring_snap: Option<Epoch>,
+    /// See [`QuorumPeer::with_replayed_log_bytes`]. It is 0 once this server has served, because
+    /// its tree then has only committed transactions.
+    replayed_log_bytes: u64,
     /// The known defect of this server's history. A leader's snapshot clears it.
     defect: HistoryDefect,
     /// The epoch in which a digest mismatch made this server copy the leader's tree. A second
@@ -414,6 +417,7 @@ impl PeerCore {
             lists: PeerMemberLists::default(),
             conflicts: Conflicts::default(),
             epoch_requiring_snap: None,
+            replayed_log_bytes: 0,
             defect: HistoryDefect::None,
             digest_repair_epoch: None,
             restore: None,
@@ -463,6 +467,14 @@ impl QuorumPeer {
     /// Replaces the default limits of the leader's flow control.
     pub fn with_flow_limits(mut self, limits: FlowLimits) -> Self {
         self.core.limits = limits;
+        self
+    }
+
+    /// Sets the bytes of transaction log that recovery has read. A TRUNC that removes a transaction
+    /// from the tree would read them again.
+    #[must_use]
+    pub fn with_replayed_log_bytes(mut self, bytes: u64) -> Self {
+        self.core.replayed_log_bytes = bytes;
         self
     }
 

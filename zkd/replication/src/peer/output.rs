@@ -64,6 +64,7 @@ impl PeerCore {
             .iter_mut()
             .for_each(|it| it.set_peer_epoch(epoch));
         self.awaits_first_commit = true;
+        self.replayed_log_bytes = 0;
         self.out.serve = Some(StartServing { state, zxid });
         let (epoch, zxid) = (epoch.0, zxid.0);
         self.out

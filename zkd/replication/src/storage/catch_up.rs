@@ -7,38 +7,38 @@
 //! recovery also creates markers, after a crash and for the logs of Apache ZooKeeper, which can
 //! continue a log after a SNAP. So no snapshot may ever have lain between the two zxids either.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 
 use super::recover::continues_history;
-use super::{Disk, LogReader, StorageError, TXN_OVERHEAD, snapshot};
+use super::txn_log::LogIndex;
+use super::{Disk, LogReader, Storage, StorageError, TXN_OVERHEAD, snapshot};
 use crate::ids::Zxid;
 
-/// Number of chunk ends that are remembered. Each learner that is behind needs one.
-const RESUME_POINTS_MAX: usize = 64;
-
-/// The record at which a chunk ended, so that the next read need not scan its file from the start.
-#[derive(Clone, Debug)]
-struct ResumePoint {
-    zxid: Zxid,
-    file: String,
-    offset: u64,
-}
+/// Bytes of log after which a read checks again whether its result is still wanted.
+const CANCEL_CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Reader of consecutive chunks of the transaction log.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CatchUpReader {
     chunk_bytes: u64,
-    resume_points: VecDeque<ResumePoint>,
+    index: LogIndex,
 }
 
 impl CatchUpReader {
-    /// Creates a reader that returns about `chunk_bytes` at a time.
-    pub fn new(chunk_bytes: usize) -> Self {
+    /// Creates a reader of the logs of `storage` that returns about `chunk_bytes` at a time.
+    pub fn for_storage<D: Disk>(storage: &Storage<D>, chunk_bytes: usize) -> Self {
         Self {
             chunk_bytes: chunk_bytes as u64,
-            resume_points: VecDeque::new(),
+            index: storage.log.index.clone(),
+        }
+    }
+
+    /// Creates a reader of logs that nothing has indexed yet.
+    #[cfg(test)]
+    pub(super) fn new(chunk_bytes: usize) -> Self {
+        Self {
+            chunk_bytes: chunk_bytes as u64,
+            index: LogIndex::default(),
         }
     }
 
@@ -46,30 +46,42 @@ impl CatchUpReader {
     /// which must have been written. Returns `None` if one of them is missing.
     ///
     /// Unless `bytes_max` is `u64::MAX`, the rest of the range is checked too, and `None` is also
-    /// returned if the range is larger. A DIFF therefore starts only if it can finish.
+    /// returned if the range is larger. A DIFF therefore starts only if it can finish. The same
+    /// limit applies to the search for `after` in a log that this process has not indexed.
     pub fn read<D: Disk>(
-        &mut self,
+        &self,
+        disk: &D,
+        range: (Zxid, Zxid),
+        bytes_max: u64,
+    ) -> Result<Option<Vec<(Zxid, Bytes)>>, StorageError> {
+        self.read_while(disk, range, bytes_max, || true)
+    }
+
+    /// Works like [`Self::read`], but returns `None` soon after `is_wanted` has become false.
+    pub fn read_while<D: Disk>(
+        &self,
         disk: &D,
         (after, until): (Zxid, Zxid),
         bytes_max: u64,
+        is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Vec<(Zxid, Bytes)>>, StorageError> {
-        let mut logs = LogReader::new(disk, after)?;
-        if let Some(index) = self
-            .resume_points
-            .iter()
-            .position(|point| point.zxid == after)
-        {
-            let point = self.resume_points.remove(index).expect("it was found");
-            logs.skip_to(&point.file, point.offset)?;
-        }
-
+        let mut logs = LogReader::with_index(disk, after, &self.index)?;
         let mut chunk = Vec::new();
         let mut bytes = 0;
+        let mut skipped_bytes = 0;
+        let mut cancel_check_at_bytes = 0;
         let mut last = after;
         // The file that holds `last`; `None` if `after` was not found.
         let mut file_of_last = None::<String>;
         while last < until && (bytes < self.chunk_bytes || bytes_max < u64::MAX) {
-            let Some(record) = logs.next_record()? else {
+            if bytes + skipped_bytes >= cancel_check_at_bytes {
+                if !is_wanted() {
+                    return Ok(None);
+                }
+                cancel_check_at_bytes = bytes + skipped_bytes + CANCEL_CHECK_INTERVAL_BYTES;
+            }
+
+            let Some(record) = logs.next_scanned_record()? else {
                 // An observer master may not have logged the end of the range yet.
                 return Ok(Some(chunk).filter(|chunk| bytes_max == u64::MAX && !chunk.is_empty()));
             };
@@ -80,7 +92,11 @@ impl CatchUpReader {
             if zxid == last && !is_same_file {
                 file_of_last = Some(file.to_owned());
             }
+            if zxid < after && skipped_bytes > bytes_max {
+                return Ok(None);
+            }
             if zxid <= last {
+                skipped_bytes += record.txn.len() as u64;
                 continue;
             }
 
@@ -103,18 +119,9 @@ impl CatchUpReader {
             }
             if is_in_chunk {
                 chunk.push((zxid, record.txn));
-                if bytes >= self.chunk_bytes || zxid == until {
-                    self.remember(zxid, file, record.offset);
-                }
             }
         }
         Ok(Some(chunk))
-    }
-
-    fn remember(&mut self, zxid: Zxid, file: &str, offset: u64) {
-        self.resume_points.truncate(RESUME_POINTS_MAX - 1);
-        let file = file.to_owned();
-        (self.resume_points).push_front(ResumePoint { zxid, file, offset });
     }
 }
 

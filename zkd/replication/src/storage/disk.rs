@@ -131,6 +131,11 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Any I/O error.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
 
+    /// Returns the number of bytes that a sequential reader should request at a time.
+    fn read_chunk_bytes(&self) -> usize {
+        1024 * 1024
+    }
+
     /// Writes all of `bytes` at `offset`, extending the file if necessary.
     ///
     /// # Errors

@@ -60,6 +60,8 @@ struct DiskState {
     /// copy-on-write file system.
     overwrites_in_place: bool,
     syncs: u64,
+    /// See [`FaultyDisk::bytes_read`].
+    bytes_read: u64,
     /// Number of mutating calls so far.
     mutating_call_count: u64,
     /// Number of the first mutating call that fails, and the generator that decides how much of it
@@ -258,6 +260,12 @@ impl FaultyDisk {
     /// Makes the disk full after `bytes` more have been written.
     pub fn fill_up_after(&self, bytes: usize) {
         self.state.lock().free_bytes = Some(bytes);
+    }
+
+    /// Returns the number of bytes read so far, except for sectors of zeros: padding is sparse.
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
     }
 
     /// Returns the number of file fsyncs so far.
@@ -498,15 +506,25 @@ impl DiskFile for FaultyFile {
         Ok(self.disk.state.lock().device << 32 | self.inode)
     }
 
+    /// Small, so that the short logs of a simulation span many reads.
+    fn read_chunk_bytes(&self) -> usize {
+        4 * SECTOR
+    }
+
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.with_inode(|inode| {
+        let count = self.with_inode(|inode| -> io::Result<usize> {
             let from = usize::try_from(offset)
                 .map_err(io::Error::other)?
                 .min(inode.visible.len());
             let count = into.len().min(inode.visible.len() - from);
             into[..count].copy_from_slice(&inode.visible[from..from + count]);
             Ok(count)
-        })
+        })?;
+
+        let sectors = into[..count].chunks(SECTOR);
+        let stored = sectors.filter(|sector| **sector != [0; SECTOR][..sector.len()]);
+        self.disk.state.lock().bytes_read += stored.map(<[u8]>::len).sum::<usize>() as u64;
+        Ok(count)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -46,6 +46,11 @@ impl<D: Disk> Storage<D> {
         std::mem::take(&mut self.replayed_log_count)
     }
 
+    /// Returns the bytes of transaction log that startup has read, and a reload would read again.
+    pub fn replayed_log_bytes(&self) -> u64 {
+        self.replayed_log_bytes
+    }
+
     /// Resets the counters that make a snapshot due.
     pub fn restart_schedule(&mut self) {
         self.schedule.restart(&self.options);

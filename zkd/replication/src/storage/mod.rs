@@ -175,6 +175,8 @@ pub struct Storage<D: Disk> {
     installed_snapshot_zxid: Zxid,
     /// Number of logs that startup replayed, unless an installed snapshot has replaced them.
     replayed_log_count: usize,
+    /// Bytes of the logs that startup read, including the records before the snapshot.
+    replayed_log_bytes: u64,
     /// True while the files are unreadable, and count as no database.
     ignores_files: bool,
     failed: bool,
@@ -271,6 +273,8 @@ impl<D: Disk> Storage<D> {
         let mut storage = Self::new(disk, options, last, (accepted, current));
         storage.accepts_damaged_history = trust_damaged;
         storage.replayed_log_count = history.replayed_log_count();
+        storage.replayed_log_bytes = history.scanned_logs.iter().map(|log| log.records_end).sum();
+        storage.log.index = history.index.clone();
         let recovered = storage.finish_recovery(history, last, notes);
         Ok((storage, recovered))
     }
@@ -291,6 +295,7 @@ impl<D: Disk> Storage<D> {
             accepts_damaged_history: false,
             installed_snapshot_zxid: Zxid::NONE,
             replayed_log_count: 0,
+            replayed_log_bytes: 0,
             ignores_files: false,
             failed: false,
         }
@@ -447,7 +452,9 @@ impl<D: Disk> Storage<D> {
         point: Option<&recover::TruncatePoint>,
     ) -> Result<(), StorageError> {
         recover::discard_after(&self.disk, base, last, point, self.force_sync())?;
+        let index = self.log.index.clone();
         self.log = log_writer(&self.disk, &self.options, last);
+        self.log.index = index;
         self.installed_snapshot_zxid = Zxid::NONE;
         Ok(())
     }
@@ -523,7 +530,7 @@ impl<D: Disk> Storage<D> {
     /// Makes the snapshot at `zxid` the base of the history, and discards everything after it.
     fn rebase_on_snapshot(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         self.on_snapshot_started();
-        let point = recover::truncate_point_after(&self.disk, zxid)?;
+        let point = recover::truncate_point_after(&self.disk, &self.log.index, zxid)?;
         self.discard_after(zxid, zxid, point.as_ref())?;
         self.installed_snapshot_zxid = zxid;
         self.replayed_log_count = 0;

@@ -25,7 +25,7 @@ use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::integrity::{self, HistoryTrust, IntegrityError};
 use super::snapshot::{self, LoadedSnapshot};
 use super::sync_marker::{self, SyncMarker};
-use super::txn_log::{self, LogEnding, LogReader, LogRecord, ScannedLog};
+use super::txn_log::{self, LogEnding, LogIndex, LogReader, LogRecord, ScannedLog};
 use super::{RecoveryNote, StorageError, StorageOptions};
 use crate::ids::{Epoch, Zxid};
 use crate::jute::DecodeError;
@@ -65,6 +65,8 @@ pub(super) struct ReplayedHistory {
     pub replayed_bytes: u64,
     /// The logs that were read to their end.
     pub scanned_logs: Vec<ScannedLog>,
+    /// The index of the records that were read.
+    pub index: LogIndex,
     /// The integrity problem, if one was found.
     pub integrity_error: Option<IntegrityError>,
     /// Position of the first transaction after `until`, if there is one.
@@ -97,6 +99,7 @@ impl ReplayedHistory {
             replayed: 0,
             replayed_bytes: 0,
             scanned_logs: Vec::new(),
+            index: LogIndex::default(),
             integrity_error: None,
             truncate_at: None,
             damage: None,
@@ -291,7 +294,9 @@ impl Replay {
         base: Option<Zxid>,
         notes: &mut Vec<RecoveryNote>,
     ) -> Result<ReplayedHistory, StorageError> {
-        let mut logs = LogReader::new(disk, Zxid(self.last.0 + 1))?;
+        // With an empty index, every record is validated.
+        let index = LogIndex::default();
+        let mut logs = LogReader::with_index(disk, Zxid(self.last.0 + 1), &index)?;
         let truncate_at = match self.apply_records(disk, &mut logs, options, until) {
             Err(error) if self.mode != ReadMode::Strict && error.is_damage() => {
                 self.damage.get_or_insert(error);
@@ -324,6 +329,7 @@ impl Replay {
             replayed: self.replayed,
             replayed_bytes: self.replayed_bytes,
             scanned_logs,
+            index,
             integrity_error: self
                 .integrity_error
                 .filter(|_| !planted::is(Planted::HoleBehindEpoch)),
@@ -672,9 +678,10 @@ pub(super) fn truncate_file<D: Disk>(
 /// Returns `None` if there is neither.
 pub(super) fn truncate_point_after<D: Disk>(
     disk: &D,
+    index: &LogIndex,
     zxid: Zxid,
 ) -> Result<Option<TruncatePoint>, StorageError> {
-    let mut logs = LogReader::new(disk, Zxid(zxid.0 + 1))?;
+    let mut logs = LogReader::with_index(disk, Zxid(zxid.0 + 1), index)?;
     let offset = match logs.next_record() {
         Ok(None) => return Ok(None),
         Ok(Some(record)) => record.offset,

@@ -7,6 +7,7 @@ mod files;
 mod inspect;
 pub(super) mod large_snapshots;
 mod learner_catch_up;
+mod log_index;
 mod restored;
 mod salvaging;
 mod snapshotting;

@@ -41,14 +41,17 @@
 //! The log does not use `O_DIRECT`, because it is also read through the page cache. Preallocating
 //! outside the commit path gained at most 4 %, and evicting old logs from the page cache nothing.
 
+mod index;
 mod reader;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub(super) use index::LogIndex;
 pub(super) use reader::{FileReader, HeaderStatus, LogEnding, ReadOutcome, ScannedLog};
 pub use reader::{LogReader, LogRecord};
 
+use self::index::IndexCursor;
 use super::StorageError;
 use super::corruption;
 use super::disk::{Dir, Disk, DiskFile};
@@ -141,6 +144,8 @@ pub(super) struct LogWriter<D: Disk> {
     pub(super) last: Zxid,
     /// The files that were started since the last snapshot did.
     pub(super) chain: LogChain,
+    /// The index of the files that this server has written or read.
+    pub(super) index: LogIndex,
     /// Whether zkd computed the digest of the next transaction. True unless the worker changes it.
     pub(super) is_digest_from_zkd: bool,
     /// Newest epoch in `batch` whose digests zkd computed.
@@ -151,6 +156,7 @@ pub(super) struct LogWriter<D: Disk> {
 struct OpenLog<F> {
     file: F,
     path: PathBuf,
+    index: IndexCursor,
     /// The sync marker's file and contents; `None` if `forceSync` is off.
     marker: Option<(F, SyncMarker)>,
     /// True until the first fsync.
@@ -176,6 +182,7 @@ impl<D: Disk> LogWriter<D> {
             last_record_offset: 0,
             last,
             chain: LogChain::after(last),
+            index: LogIndex::default(),
             is_digest_from_zkd: true,
             batch_zkd_epoch: None,
         }
@@ -199,6 +206,10 @@ impl<D: Disk> LogWriter<D> {
         }
         self.last_record_offset = self.batch.len();
         self.last = zxid;
+        if let Some(log) = &mut self.file {
+            let offset = log.position + self.last_record_offset as u64;
+            log.index.on_record(zxid, offset);
+        }
         if self.is_digest_from_zkd {
             self.batch_zkd_epoch = Some(zxid.epoch());
         }
@@ -292,9 +303,14 @@ impl<D: Disk> LogWriter<D> {
             .disk
             .create(Dir::Log, &name)
             .map_err(|e| StorageError::io("create", &path, e))?;
+        let index = self
+            .index
+            .create(first, &file)
+            .map_err(|e| StorageError::io("stat", &path, e))?;
         let mut log = OpenLog {
             file,
             path,
+            index,
             marker: None,
             is_new: true,
             position: 0,

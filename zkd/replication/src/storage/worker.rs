@@ -23,8 +23,9 @@ use parking_lot::RwLock;
 
 pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 
+use super::recover::TruncatePoint;
 use super::snapshot::UNSYNCED_MAX_NOT_SERVING;
-use super::{Disk, LogReader, RecoveredData, Storage, StorageError, recover};
+use super::{Disk, LogReader, RecoveredData, Storage, StorageError};
 use crate::ids::{Epoch, Zxid};
 use crate::planted::{self, Planted};
 use crate::tree::DataTree;
@@ -220,14 +221,19 @@ impl<D: Disk> Worker<D> {
     fn try_truncate_log(&mut self, to: Zxid) -> Result<bool, StorageError> {
         self.storage.unless_failed(|storage| {
             storage.log.sync()?;
-            let first = LogReader::new(&storage.disk, Zxid(to.0 + 1))
-                .and_then(|mut logs| logs.next_record());
-            if !matches!(first, Ok(Some(record)) if record.zxid.is_valid_successor_of(to)) {
+            let mut logs =
+                LogReader::with_index(&storage.disk, Zxid(to.0 + 1), &storage.log.index)?;
+            let first = logs.next_record().ok().flatten();
+            let Some(first) = first.filter(|record| record.zxid.is_valid_successor_of(to)) else {
                 return Ok(false);
-            }
-            let point = recover::truncate_point_after(&storage.disk, to)?;
+            };
+
+            let point = TruncatePoint {
+                name: logs.file().to_owned(),
+                offset: first.offset,
+            };
             // Every snapshot stays. One after `to` is named after the start of an epoch.
-            storage.discard_after(Zxid(i64::MAX), to, point.as_ref())?;
+            storage.discard_after(Zxid(i64::MAX), to, Some(&point))?;
             Ok(true)
         })
     }

@@ -632,8 +632,7 @@ impl Leader {
     fn enter(&mut self, phase: LeaderPhase) {
         assert!(phase >= self.phase, "a leader's phase only advances");
         self.phase = phase;
-        let limit = self.init_limit_ms();
-        self.timers.set(LeaderTimer::InitLimit, self.now + limit);
+        self.restart_phase_timer();
     }
 
     /// Fixes and proposes the epoch once this server and the voters that have sent FOLLOWERINFO
@@ -697,6 +696,8 @@ impl Leader {
     /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
         self.is_epoch_stored = true;
+        // As in Apache, the learners get a whole `initLimit` for their own fsync.
+        self.restart_phase_timer();
         for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingEpoch) {
             self.send_leader_info(id);
         }

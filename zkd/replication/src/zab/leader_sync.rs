@@ -41,6 +41,13 @@ impl Leader {
                 false => after,
             };
             self.out.read.push(ReadTxns { link, after, until });
+
+            let deadline = self.now + self.first_read_limit_ms();
+            if let Some(learner) = self.links.get_mut(&link)
+                && !planted::is(Planted::IndexIgnored)
+            {
+                learner.silence_deadline.get_or_insert(deadline);
+            }
         } else {
             self.sync_or_throttle_learner(link, None);
         }
@@ -66,12 +73,54 @@ impl Leader {
     /// while the disk is stalled: the quorum may need them in its place. No history may be sent
     /// during discovery.
     pub(crate) fn sync_waiting_learners_from_memory(&mut self) {
-        for id in self.link_ids(|it| it.phase == LinkPhase::AwaitingSync && it.feed.is_none()) {
-            self.sync_or_throttle_learner(id, None);
-            if let Some(link) = self.links.get_mut(&id) {
-                link.has_obsolete_read = true;
-            }
+        for id in self.link_ids(LearnerLink::awaits_history) {
+            self.sync_without_log(id);
         }
+    }
+
+    /// Returns how long a learner may wait for the first read of the transaction log, in ms. The
+    /// learner waits for at most `initLimit`, and the DIFF would read the same range again.
+    fn first_read_limit_ms(&self) -> u64 {
+        self.init_limit_ms() / 4
+    }
+
+    /// Sends a SNAP to a learner for which the transaction log could not be read in time.
+    pub(super) fn on_first_read_timeout(&mut self, id: LinkId) {
+        self.out.warnings.push(format!(
+            "reading the transaction log for server {} has taken {} ms; sending a SNAP instead of \
+             a DIFF; check the volume of dataLogDir",
+            self.links[&id].sid,
+            self.first_read_limit_ms()
+        ));
+        self.sync_without_log(id);
+    }
+
+    /// Synchronizes a learner from memory, and ignores the result of its pending read.
+    fn sync_without_log(&mut self, id: LinkId) {
+        self.sync_or_throttle_learner(id, None);
+        if let Some(link) = self.links.get_mut(&id) {
+            link.has_obsolete_read = true;
+        }
+    }
+
+    /// Restarts `initLimit` if the epoch waits for the learner `id`, which has just received more
+    /// of the history. Otherwise a transfer that takes longer would start again forever.
+    fn on_sync_progress(&mut self, id: LinkId) {
+        let link = self.links.get(&id);
+        if self.phase == LeaderPhase::Synchronizing && link.is_some_and(|link| self.votes(link)) {
+            self.restart_phase_timer();
+        }
+    }
+
+    /// Returns true if the epoch waits for a voter whose SNAP is still being sent. A transfer that
+    /// makes no progress ends with its connection.
+    pub(super) fn is_sending_snapshot_to_voter(&self) -> bool {
+        let mut links = self.links.values();
+        links.any(|link| link.is_receiving_snapshot() && self.votes(link))
+    }
+
+    fn votes(&self, link: &LearnerLink) -> bool {
+        link.kind == LearnerKind::Participant && self.rule.is_voter(link.sid)
     }
 
     /// Returns true if the followers are a quorum only with one that waits for this server's
@@ -132,6 +181,8 @@ impl Leader {
 
     /// Opens a learner's window. Until a PING has reached it, that progress shows that it is alive.
     pub(super) fn on_flushed(&mut self, id: LinkId) {
+        self.on_sync_progress(id);
+
         let until = self.now + self.init_limit_ms();
         let Some(link) = self.links.get_mut(&id) else {
             return;
@@ -270,6 +321,7 @@ impl Leader {
 
         if let Some(link) = self.links.get_mut(&id) {
             link.feed = from_log.or_else(|| Some(Feed::new(id, kind, cursor)));
+            link.silence_deadline = None;
         }
         self.advance_feeds();
 
@@ -293,6 +345,7 @@ impl Leader {
             .get(&id)
             .is_some_and(LearnerLink::is_receiving_snapshot)
         {
+            self.on_sync_progress(id);
             self.send_new_leader(id);
         }
     }
@@ -310,6 +363,11 @@ impl Leader {
 }
 
 impl LearnerLink {
+    /// Returns whether the learner has sent ACKEPOCH, and was not sent a DIFF, TRUNC or SNAP yet.
+    pub(super) fn awaits_history(&self) -> bool {
+        self.phase == LinkPhase::AwaitingSync && self.feed.is_none()
+    }
+
     /// Returns whether a SNAP is being sent. Meanwhile the learner has no deadline.
     pub(super) fn is_receiving_snapshot(&self) -> bool {
         self.phase == LinkPhase::AwaitingSync && self.uses_snap

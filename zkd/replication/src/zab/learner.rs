@@ -156,6 +156,8 @@ pub struct Learner {
     pub(super) force_snap_epoch: Option<Epoch>,
     /// True if this server's tree has diverged, so that only a SNAP is acceptable.
     pub(super) requires_snap: bool,
+    /// True if a SNAP costs less than a TRUNC that rebuilds the tree from this server's files.
+    pub(crate) prefers_snap_to_reload: bool,
     /// True if the role ended in order to reconnect to the same leader for a SNAP.
     should_reconnect: bool,
     /// See [`Self::set_holds_clients`].
@@ -211,6 +213,7 @@ impl Learner {
             last_committed: history.last_zxid,
             force_snap_epoch: None,
             requires_snap: false,
+            prefers_snap_to_reload: false,
             should_reconnect: false,
             holds_clients: false,
             oversized_diff: None,
@@ -294,9 +297,13 @@ impl Learner {
             LearnerInput::Timeout => {
                 if self.poll_timeout().is_some_and(|at| at <= now) {
                     let limit_ms = self.leader_silence_limit_ms();
-                    self.end_role(format!(
-                        "timed out: the leader was silent for {limit_ms} ms"
-                    ));
+                    self.end_role(match self.state {
+                        LearnerState::Connecting => format!(
+                            "timed out: the connection to the leader, or its TLS or SASL \
+                             handshake, was pending for {limit_ms} ms"
+                        ),
+                        _ => format!("timed out: the leader was silent for {limit_ms} ms"),
+                    });
                 }
             }
         }

@@ -46,7 +46,7 @@ pub(super) struct LearnerLink {
     pub(super) kind: LearnerKind,
     pub(super) phase: LinkPhase,
     /// The connection is closed if nothing arrives by this time. `None` while the learner waits for
-    /// the leader.
+    /// the leader, except that it also limits the first read of the transaction log.
     pub(super) silence_deadline: Option<Instant>,
     /// Until this time, the learner counts as alive even without PING replies.
     pub(super) assumed_alive_until: Instant,

@@ -75,6 +75,17 @@ impl Learner {
                 self.record_sync_mode(SyncMode::Diff, packet.zxid);
                 self.begin_diff();
             }
+            // A leader without transactions might not respond to the request with a SNAP.
+            packet::TRUNC
+                if self.prefers_snap_to_reload
+                    && packet.zxid.counter() != 0
+                    && !self.is_unapplied_after(packet.zxid) =>
+            {
+                self.leave_for_snapshot(format!(
+                    "a TRUNC to {} would replay a long transaction log again; requesting a snapshot",
+                    packet.zxid
+                ));
+            }
             packet::TRUNC => {
                 self.warn_of_discarded_txns(packet.zxid);
                 let too_many = i64::from(planted::is(Planted::TruncOffByOne));

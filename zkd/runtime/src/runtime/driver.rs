@@ -484,7 +484,10 @@ impl Driver for RuntimeDriver {
                 after,
                 until,
                 bytes_max,
-            } => self.storage.read_txns(link, after, until, bytes_max),
+            } => {
+                let is_wanted = self.links.watch_read(link, bytes_max < u64::MAX);
+                (self.storage).read_txns(link, (after, until), bytes_max, is_wanted);
+            }
         }
     }
 

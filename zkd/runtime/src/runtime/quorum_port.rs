@@ -155,6 +155,20 @@ impl QuorumLinks {
         }
     }
 
+    /// Returns a check of whether a read of the transaction log for `link` is still wanted: the
+    /// link is open and, if the read would start a DIFF, no SNAP has been sent instead.
+    pub(super) fn watch_read(
+        &self,
+        link: LinkId,
+        starts_diff: bool,
+    ) -> impl Fn() -> bool + Clone + Send + use<> {
+        let outboxes = Arc::clone(&self.outboxes);
+        move || {
+            let outbox = outboxes.lock().get(&link).cloned();
+            outbox.is_some_and(|outbox| !(starts_diff && outbox.has_queued_snapshot()))
+        }
+    }
+
     /// Closes a link after its queued packets have been written.
     pub(super) fn close(&self, link: LinkId) {
         if let Some(outbox) = self.outboxes.lock().remove(&link) {

@@ -183,7 +183,7 @@ struct BackgroundContext {
 pub(super) struct StorageThread {
     pub(super) queue: JobQueue,
     thread: std::thread::JoinHandle<()>,
-    catch_up: Arc<Mutex<CatchUpReader>>,
+    catch_up: CatchUpReader,
     background: BackgroundContext,
     durable_zxid: Arc<AtomicI64>,
 }
@@ -204,6 +204,7 @@ impl StorageThread {
             ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
         };
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
+        let catch_up = CatchUpReader::for_storage(worker.batch_executor.storage(), chunk_bytes);
         let host = &worker.host;
         let disk = worker.batch_executor.storage().disk().clone();
         let background = BackgroundContext {
@@ -218,24 +219,28 @@ impl StorageThread {
         Ok(Self {
             queue,
             thread,
-            catch_up: Arc::new(Mutex::new(CatchUpReader::new(chunk_bytes))),
+            catch_up,
             background,
             durable_zxid,
         })
     }
 
-    /// Reads transactions for a learner ([`CatchUpReader::read`]), and reports them as
+    /// Reads transactions for a learner ([`CatchUpReader::read_while`]), and reports them as
     /// [`Input::TxnsRead`]. Only those that are not durable yet wait for the queued jobs.
-    pub(super) fn read_txns(&self, link: LinkId, after: Zxid, until: Zxid, bytes_max: u64) {
-        let reader = Arc::clone(&self.catch_up);
+    pub(super) fn read_txns(
+        &self,
+        link: LinkId,
+        (after, until): (Zxid, Zxid),
+        bytes_max: u64,
+        is_wanted: impl Fn() -> bool + Clone + Send + 'static,
+    ) {
+        let reader = self.catch_up.clone();
         let durable = Zxid(self.durable_zxid.load(Ordering::Acquire));
         let end = durable_end((after, until), bytes_max, durable);
 
         let read = move |disk: &RealDisk, driver: &DriverSender, old_files: &Mutex<()>| {
             let _old_files = old_files.lock();
-            let txns = reader
-                .lock()
-                .read(disk, (after, end.unwrap_or(until)), bytes_max);
+            let txns = reader.read_while(disk, (after, end.unwrap_or(until)), bytes_max, is_wanted);
             let txns = txns.unwrap_or_else(|error| {
                 log::warn!(
                     %error,

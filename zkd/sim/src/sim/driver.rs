@@ -137,6 +137,9 @@ impl World {
                     self.read_txns(id, link, range, bytes_max);
                 }
             }
+            Event::TxnsRead(id, incarnation, link, txns) => {
+                self.finish_slow_read(id, incarnation, link, txns);
+            }
             Event::CheckFiles(id, incarnation) => self.check_files(id, incarnation),
             Event::RecordIdentity(id, incarnation) => self.record_identity(id, incarnation),
             Event::Stop(id, incarnation) => self.finish_stop(id, incarnation),
@@ -224,8 +227,8 @@ impl World {
             .expect("the process is current");
         process.is_storage_run_scheduled = false;
 
-        match process.run_storage(mutation, now_us) {
-            Ok(stored) => {
+        match process.run_storage_at_read_rate(mutation, now_us) {
+            Ok((stored, read_us)) => {
                 if process.has_storage_work() {
                     process.is_storage_run_scheduled = true;
                     let pause_us = if mutation == Mutation::EpochBeforeHistory {
@@ -233,6 +236,7 @@ impl World {
                     } else {
                         2_000
                     };
+                    let pause_us = read_us.max(pause_us);
                     self.schedule(pause_us, Event::RunStorage(id, incarnation));
                 }
 
@@ -497,16 +501,19 @@ impl World {
         range: (Zxid, Zxid),
         bytes_max: u64,
     ) {
+        let now_us = self.now_us;
         let server = self.server(id);
+        let incarnation = server.incarnation;
         let process = server.process.as_mut().expect("the server is running");
         // Every run of the storage ends with an fsync.
         let durable = process.worker.storage().last_logged_zxid();
         match durable_end(range, bytes_max, durable).filter(|_| !server.paused) {
             Some(end) => {
-                let txns = process
-                    .catch_up
-                    .read(&server.disk, (range.0, end), bytes_max);
-                self.step(id, Input::TxnsRead(link, txns.unwrap_or(None)));
+                let txns = process.reads.read(&server.disk, (range.0, end), bytes_max);
+                match process.reads.take_duration_us(now_us) {
+                    0 => self.step(id, Input::TxnsRead(link, txns)),
+                    read_us => self.schedule(read_us, Event::TxnsRead(id, incarnation, link, txns)),
+                }
             }
             None => self.queue_job(id, Job::ReadTxns(link, range.0, range.1, bytes_max)),
         }

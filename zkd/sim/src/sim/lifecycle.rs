@@ -288,6 +288,7 @@ impl World {
         let (mutation, now_us) = (self.plan.mutation, self.now_us);
         let server = self.server(id);
         let process = server.process.as_mut().expect("the server is stopping");
+        process.reads.held_results.clear();
         while process.has_storage_work() {
             for result in process.run_storage(mutation, now_us)? {
                 if let JobResult::ViewsStored(views) = result {

@@ -161,6 +161,11 @@ impl World {
             self.liveness.able_to_serve_since_us = self.now_us + self.raised_attempt_limit_us();
         }
 
+        let since_us = &mut self.liveness.able_to_serve_since_us;
+        for process in self.servers.iter().flat_map(|server| &server.process) {
+            *since_us = process.reads.needed_until_us.max(*since_us);
+        }
+
         let within_us = self.plan.serves_within_ms * 1_000 + self.network.extra_election_time_us();
         let idle_us = self.now_us - self.liveness.waiting_since_us;
         let unexcused_us = (self.now_us).saturating_sub(self.liveness.able_to_serve_since_us);

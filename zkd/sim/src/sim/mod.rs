@@ -33,6 +33,7 @@ mod round_trips;
 mod scripted;
 mod server;
 mod sessions;
+mod slow_reads;
 mod storage;
 mod transient;
 mod world;

@@ -49,6 +49,8 @@ pub(super) struct RunProfile {
     pub(super) log_place: LogPlace,
     /// Whether the only server runs without a member list.
     pub(super) is_standalone: bool,
+    /// Whether snapshots are rare, and the disks read slowly (`slow_reads`).
+    pub(super) has_slow_reads: bool,
 }
 
 /// Location of a server's transaction logs.
@@ -123,6 +125,7 @@ impl RunProfile {
                 LogPlace::DisposableVolume,
             ]),
             is_standalone: false,
+            has_slow_reads: false,
         }
     }
 
@@ -140,6 +143,7 @@ impl RunProfile {
         };
 
         self.invalid_writes = seed % 16 == 15;
+        self.has_slow_reads = seed % 8 == 5;
         self.keeper = (seed % 8 == 4).then_some(KeeperRun {
             seed,
             is_mixed: seed % 16 == 12,
@@ -188,6 +192,7 @@ impl RunProfile {
             keeper: None,
             log_place: LogPlace::DataDir,
             is_standalone: false,
+            has_slow_reads: false,
         }
     }
 

@@ -13,6 +13,7 @@ use super::lifecycle::Expectation;
 use super::operator::Settings;
 use super::profile::{LogPlace, NoQuorumFeature, RunProfile};
 use super::quorum_port::SnapshotTransfer;
+use super::slow_reads::LogReads;
 use super::storage::{DroppedFiles, Job, Snapshots};
 use super::world::Event;
 use crate::auth::AuthConfig;
@@ -25,7 +26,6 @@ use crate::peer::dispatch::BatchesAwaitingFsync;
 use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use crate::quorum::{CommittedAndNextViews, QuorumVerifier, ReconfigRules, View};
-use crate::storage::catch_up::CatchUpReader;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::worker::Worker;
 use crate::storage::{RecoveryNote, Storage, StorageOptions};
@@ -36,7 +36,7 @@ use crate::zab::FlowLimits;
 pub(super) const TICK_MS: u64 = 1_000;
 
 /// Limits that a few transactions reach, so that flow control is at work in half of the processes.
-const TIGHT_LIMITS: FlowLimits = FlowLimits {
+pub(super) const TIGHT_LIMITS: FlowLimits = FlowLimits {
     link_window: 2_000,
     unsettled_max: 4_000,
     held_diff_max: 3_000,
@@ -127,7 +127,7 @@ pub(super) struct Process {
     pub(super) identity_files: IdentityFiles,
     pub(super) dirs: DataDirs<FaultyDisk>,
     pub(super) jobs: VecDeque<Job>,
-    pub(super) catch_up: CatchUpReader,
+    pub(super) reads: LogReads,
     /// Whether two trees exceed the memory limit, so that the old one is freed before a load.
     pub(super) frees_old_tree_before_load: bool,
     /// The last link on which a SNAP made the server free its tree.
@@ -271,7 +271,7 @@ impl SimServer {
             storage: StorageOptions {
                 prealloc_bytes: 16 << 10,
                 commit_log_count: 20,
-                snap_count: 60,
+                snap_count: if profile.has_slow_reads { 6_000 } else { 60 },
                 distributed: !profile.is_standalone,
                 seed,
                 ..StorageOptions::default()
@@ -299,10 +299,12 @@ impl SimServer {
             torn_tail: recovered.notes.iter().any(torn),
         };
 
+        let reads = LogReads::new(&database.storage, recovered.snapshot_zxid, profile);
         let (tree, state) = RecoveredState::split(recovered);
         zk.replace_tree(tree);
         let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state)
-            .with_data_state(recovery.report.reason, database.protected);
+            .with_data_state(recovery.report.reason, database.protected)
+            .with_replayed_log_bytes(database.storage.replayed_log_bytes());
         if seed.is_multiple_of(2) && profile.has_eager_clients {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
         }
@@ -311,7 +313,14 @@ impl SimServer {
         self.paused = false;
         self.is_powered_off = false;
         let files = (database.storage, database.upkeep, database.files);
-        self.process = Some(Process::new(peer, zk, files, dirs, seed.is_multiple_of(4)));
+        self.process = Some(Process::new(
+            peer,
+            zk,
+            files,
+            dirs,
+            reads,
+            seed.is_multiple_of(4),
+        ));
         Ok(recovery)
     }
 
@@ -381,6 +390,7 @@ impl Process {
         zk: Arc<ZkServer>,
         (storage, upkeep, identity_files): (Storage<FaultyDisk>, Upkeep, IdentityFiles),
         dirs: DataDirs<FaultyDisk>,
+        reads: LogReads,
         is_memory_tight: bool,
     ) -> Self {
         let identity = IdentityExchange::new(SharedIdentity {
@@ -396,7 +406,7 @@ impl Process {
             zk,
             worker: Worker::new(storage),
             jobs: VecDeque::new(),
-            catch_up: CatchUpReader::new(TIGHT_LIMITS.link_window),
+            reads,
             frees_old_tree_before_load: is_memory_tight,
             tree_freed_for_link: None,
             is_storage_run_scheduled: false,

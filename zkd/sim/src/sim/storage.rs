@@ -206,7 +206,7 @@ impl Host<FaultyDisk> for SimHost<'_> {
 impl Process {
     /// Returns whether the storage needs another run.
     pub(super) fn has_storage_work(&self) -> bool {
-        !self.jobs.is_empty() || self.worker.is_suspended()
+        !self.jobs.is_empty() || self.worker.is_suspended() || !self.reads.held_results.is_empty()
     }
 
     /// Executes queued jobs and ends with one fsync. After an error the server must stop.
@@ -258,10 +258,9 @@ impl Process {
                 Job::Reload(mark) => worker.reload(mark, host)?,
                 Job::ReadTxns(link, after, until, bytes_max) => {
                     worker.flush(host)?;
-                    // A read error does not stop the server: it sends a SNAP instead.
                     let disk = worker.storage().disk();
-                    let txns = self.catch_up.read(disk, (after, until), bytes_max);
-                    let read = Input::TxnsRead(link, txns.unwrap_or(None));
+                    let txns = self.reads.read(disk, (after, until), bytes_max);
+                    let read = Input::TxnsRead(link, txns);
                     host.results.push(JobResult::Input(read));
                 }
                 Job::Restore(_, epoch) if worker.storage_mut().accepted_epoch() != epoch => {}

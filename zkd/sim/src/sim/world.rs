@@ -88,6 +88,8 @@ pub(super) enum Event {
     ContinueSnapshot(ServerId, u64),
     /// A thread reads this range of the transaction log for a learner, within a byte limit.
     ReadTxns(ServerId, u64, LinkId, (Zxid, Zxid), u64),
+    /// A slow disk has finished such a read.
+    TxnsRead(ServerId, u64, LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
     /// The periodic check of the snapshots, logs and `identity` files is due.
     CheckFiles(ServerId, u64),
     /// The `identity` files are updated ahead of that check.

@@ -223,8 +223,8 @@ fn catching_up_crosses_an_epoch_only_where_no_snap_can_lie_between() {
             writer.append(Zxid(zxid), &txn(zxid)).unwrap();
         }
         writer.sync().unwrap();
-        let mut reader = catch_up::CatchUpReader::new(1);
-        let mut next = |after, bytes_max| {
+        let reader = catch_up::CatchUpReader::new(1);
+        let next = |after, bytes_max| {
             let chunk = reader.read(&disk, (Zxid(after), Zxid(new + 1)), bytes_max);
             let zxids = chunk.unwrap()?.into_iter().map(|(zxid, _)| zxid.0);
             Some(zxids.collect::<Vec<_>>())

@@ -25,7 +25,7 @@ fn disk_with_logs(logs: &[&[i64]]) -> FaultyDisk {
 }
 
 fn read_zxids(
-    reader: &mut CatchUpReader,
+    reader: &CatchUpReader,
     disk: &FaultyDisk,
     (after, until): (i64, i64),
     bytes_max: u64,
@@ -47,7 +47,7 @@ fn a_diff_starts_only_if_it_can_finish_and_never_skips_a_txn() {
         ((5, 7), LARGE_CHUNK_BYTES, None, Some(vec![6])),
         ((6, 7), LARGE_CHUNK_BYTES, None, None),
     ] {
-        let read = |max| read_zxids(&mut CatchUpReader::new(chunk_bytes), &disk, range, max);
+        let read = |max| read_zxids(&CatchUpReader::new(chunk_bytes), &disk, range, max);
         assert_eq!(read(1 << 20), first, "first chunk of {range:?}");
         assert_eq!(read(UNLIMITED), later, "later chunk of {range:?}");
     }
@@ -62,8 +62,8 @@ fn an_epoch_change_within_a_log_is_read_only_for_a_range_of_this_history() {
         ((3, NEXT_EPOCH), None),
         ((1, 3), None),
     ] {
-        let mut reader = CatchUpReader::new(LARGE_CHUNK_BYTES);
-        let zxids = read_zxids(&mut reader, &disk, range, UNLIMITED);
+        let reader = CatchUpReader::new(LARGE_CHUNK_BYTES);
+        let zxids = read_zxids(&reader, &disk, range, UNLIMITED);
         assert_eq!(zxids, expected, "{range:x?}");
     }
 }
@@ -74,8 +74,8 @@ fn a_snapshot_at_a_logged_txn_does_not_prevent_a_diff_across_epochs() {
     for zxid in [1, 2, NEXT_EPOCH, NEXT_EPOCH + 1] {
         disk.put(Dir::Snap, &format!("snapshot.{zxid:x}"), b"");
     }
-    let mut reader = CatchUpReader::new(1);
-    let zxids = read_zxids(&mut reader, &disk, (2, NEXT_EPOCH), UNLIMITED);
+    let reader = CatchUpReader::new(1);
+    let zxids = read_zxids(&reader, &disk, (2, NEXT_EPOCH), UNLIMITED);
     assert_eq!(zxids, Some(vec![NEXT_EPOCH]));
 }
 
@@ -84,11 +84,11 @@ fn a_snapshot_at_a_logged_txn_does_not_prevent_a_diff_across_epochs() {
 fn each_learner_resumes_without_scanning_the_log_again() {
     // A chunk ends because it is full, or because the range ends.
     for (chunk_bytes, range_len) in [(1, 2), (LARGE_CHUNK_BYTES, 1)] {
-        let disk = disk_with_logs(&[&[1, 2, 3, 4, 5, 6, 7, 8]]);
-        let mut reader = CatchUpReader::new(chunk_bytes);
-        for learners in [[2, 5], [3, 6]] {
+        let disk = disk_with_logs(&[&(1..=80).collect::<Vec<_>>()]);
+        let reader = CatchUpReader::new(chunk_bytes);
+        for learners in [[20, 50], [21, 51]] {
             for after in learners {
-                let zxids = read_zxids(&mut reader, &disk, (after, after + range_len), UNLIMITED);
+                let zxids = read_zxids(&reader, &disk, (after, after + range_len), UNLIMITED);
                 assert_eq!(zxids, Some(vec![after + 1]));
             }
             disk.edit(Dir::Log, "log.1", |bytes| bytes[40] = 0xff);
@@ -105,11 +105,8 @@ fn an_older_duplicate_txn_does_not_hide_a_snap_between_two_logs() {
         writer.append(Zxid(zxid), &txn(zxid)).unwrap();
     }
     writer.close().unwrap();
-    let mut reader = CatchUpReader::new(LARGE_CHUNK_BYTES);
-    assert_eq!(
-        read_zxids(&mut reader, &disk, (1, NEXT_EPOCH), UNLIMITED),
-        None
-    );
+    let reader = CatchUpReader::new(LARGE_CHUNK_BYTES);
+    assert_eq!(read_zxids(&reader, &disk, (1, NEXT_EPOCH), UNLIMITED), None);
 }
 
 #[test]
@@ -129,7 +126,7 @@ fn a_log_that_apache_continued_after_a_snap_gives_no_diff_across_it() {
             write_database(&disk, &tree).unwrap();
         }
         recover_clean(&disk);
-        let diff = read_zxids(&mut CatchUpReader::new(1 << 20), &disk, (old, new), 1 << 20);
+        let diff = read_zxids(&CatchUpReader::new(1 << 20), &disk, (old, new), 1 << 20);
         assert_eq!(
             diff,
             is_gapless.then(|| vec![old + 1, new]),

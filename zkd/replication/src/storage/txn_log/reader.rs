@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
+use super::index::{IndexCursor, LogIndex};
 use super::{END_OF_RECORD, RECORD_FRAMING_LEN, TXN_MIN, list};
 use crate::ids::Zxid;
 use crate::jute::Record;
@@ -14,9 +15,6 @@ use crate::storage::StorageError;
 use crate::storage::corruption::{self, TailKind};
 use crate::storage::disk::{Dir, Disk, DiskFile, read_full};
 use crate::storage::sync_marker::{self, SyncMarker};
-
-/// Size in bytes of one read.
-const CHUNK: usize = 1024 * 1024;
 
 /// Result of reading a log's 16-byte header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +141,24 @@ impl<F: DiskFile> FileReader<F> {
         Ok(next)
     }
 
+    /// Moves forward to the last indexed record whose zxid is at most `zxid`, and that is intact.
+    fn seek(&mut self, index: &IndexCursor, mut zxid: Zxid) -> Result<(), StorageError> {
+        while let Some(entry) = index.at_or_before(zxid)
+            && entry.offset > self.offset()
+        {
+            let found = LogRecord::read_at(&self.file, self.size, entry.offset)
+                .map_err(|e| StorageError::io("read", &self.path, e))?;
+            if found.is_some_and(|(record, _)| record.zxid == entry.zxid) {
+                self.chunk = Bytes::new();
+                self.taken = 0;
+                self.chunk_end = entry.offset;
+                break;
+            }
+            zxid = Zxid(entry.zxid.0 - 1);
+        }
+        Ok(())
+    }
+
     /// Returns the offset of the next record.
     fn offset(&self) -> u64 {
         self.chunk_end - (self.chunk.len() - self.taken) as u64
@@ -155,7 +171,8 @@ impl<F: DiskFile> FileReader<F> {
             return Ok(buffered);
         }
         let left = usize::try_from(self.size - self.chunk_end).unwrap_or(usize::MAX);
-        let mut next = vec![0; buffered + left.min(CHUNK.max(count - buffered))];
+        let wanted = self.file.read_chunk_bytes().max(count - buffered);
+        let mut next = vec![0; buffered + left.min(wanted)];
         next[..buffered].copy_from_slice(&self.chunk[self.taken..]);
         let read = read_full(&self.file, self.chunk_end, &mut next[buffered..])
             .map_err(|e| StorageError::io("read", &self.path, e))?;
@@ -329,6 +346,9 @@ pub struct LogReader<D: Disk> {
     unopened_files: VecDeque<(Zxid, String)>,
     current: Option<(String, FileReader<D::File>)>,
     scanned: Vec<ScannedLog>,
+    index: Option<LogIndex>,
+    /// The position in `index` of the current file's reader.
+    index_cursor: Option<IndexCursor>,
 }
 
 impl<D: Disk> LogReader<D> {
@@ -347,7 +367,21 @@ impl<D: Disk> LogReader<D> {
             unopened_files: files,
             current: None,
             scanned: Vec::new(),
+            index: None,
+            index_cursor: None,
         })
+    }
+
+    /// Works like [`Self::new`], but skips most of the records before `from` that `index` covers,
+    /// without validating them. Adds the records that it reads to `index`.
+    pub(in crate::storage) fn with_index(
+        disk: &D,
+        from: Zxid,
+        index: &LogIndex,
+    ) -> Result<Self, StorageError> {
+        let mut reader = Self::new(disk, from)?;
+        reader.index = Some(index.clone());
+        Ok(reader)
     }
 
     /// Returns the next record, or `None` after the last.
@@ -355,6 +389,20 @@ impl<D: Disk> LogReader<D> {
     /// # Errors
     /// If a file cannot be read or is corrupt.
     pub fn next_record(&mut self) -> Result<Option<LogRecord>, StorageError> {
+        loop {
+            match self.next_scanned_record()? {
+                Some(record) if record.zxid < self.from => {}
+                next => return Ok(next),
+            }
+        }
+    }
+
+    /// Works like [`Self::next_record`], but also returns the records that are read only to reach
+    /// `from`.
+    #[inline]
+    pub(in crate::storage) fn next_scanned_record(
+        &mut self,
+    ) -> Result<Option<LogRecord>, StorageError> {
         loop {
             if self.current.is_none() && !self.open_next()? {
                 return Ok(None);
@@ -364,9 +412,10 @@ impl<D: Disk> LogReader<D> {
             };
             match reader.next()? {
                 ReadOutcome::Record(record) => {
-                    if record.zxid >= self.from {
-                        return Ok(Some(record));
+                    if let Some(cursor) = &mut self.index_cursor {
+                        cursor.on_record(record.zxid, record.offset);
                     }
+                    return Ok(Some(record));
                 }
                 ReadOutcome::End(end, ending) => self.finish_file(end, ending),
             }
@@ -382,21 +431,6 @@ impl<D: Disk> LogReader<D> {
             rest = after.get(1..)?;
             Some(txn)
         })
-    }
-
-    /// Starts at the record at `offset` if the first file is `name` and has that record there.
-    pub(in crate::storage) fn skip_to(
-        &mut self,
-        name: &str,
-        offset: u64,
-    ) -> Result<(), StorageError> {
-        if self.open_next()?
-            && let Some((_, reader)) = self.current.as_mut().filter(|(open, _)| open == name)
-            && matches!(reader.new_size_if_record_appeared(offset), Ok(Some(_)))
-        {
-            (reader.chunk, reader.taken, reader.chunk_end) = (Bytes::new(), 0, offset);
-        }
-        Ok(())
     }
 
     /// Returns the name of the file that the last record came from.
@@ -430,13 +464,22 @@ impl<D: Disk> LogReader<D> {
 
     /// Opens the next file and reads its header. Returns false if no file is left.
     fn open_next(&mut self) -> Result<bool, StorageError> {
-        let Some((_, name)) = self.unopened_files.pop_front() else {
+        let Some((first, name)) = self.unopened_files.pop_front() else {
             return Ok(false);
         };
         let reader = FileReader::open(&self.disk, &name)?;
         let (_, reader) = self.current.insert((name, reader));
         if reader.read_header()? == HeaderStatus::Torn {
             self.finish_file(0, LogEnding::Torn);
+            return Ok(true);
+        }
+
+        if let Some(index) = &self.index {
+            let cursor = index
+                .open(first, &reader.file)
+                .map_err(|e| StorageError::io("stat", &reader.path, e))?;
+            reader.seek(&cursor, self.from)?;
+            self.index_cursor = Some(cursor);
         }
         Ok(true)
     }

@@ -1,6 +1,6 @@
 //! The leader's timers: the limit on each phase, PINGs, and the periodic quorum check.
 
-use super::{Leader, LeaderPhase, LeaderTimer};
+use super::{Leader, LeaderPhase, LeaderTimer, LearnerLink};
 
 impl Leader {
     pub(super) fn on_timeout(&mut self) {
@@ -8,6 +8,8 @@ impl Leader {
         for id in self.link_ids(|link| link.silence_deadline.is_some_and(|at| at <= now)) {
             if self.has_claim(id) {
                 self.resolve_claim(id);
+            } else if self.links.get(&id).is_some_and(LearnerLink::awaits_history) {
+                self.on_first_read_timeout(id);
             } else {
                 self.close(id, "timed out waiting for a packet");
             }
@@ -24,13 +26,28 @@ impl Leader {
         }
     }
 
+    /// Gives the current phase `initLimit` from now.
+    pub(in crate::zab) fn restart_phase_timer(&mut self) {
+        let deadline = self.now + self.init_limit_ms();
+        self.timers.set(LeaderTimer::InitLimit, deadline);
+    }
+
     fn on_phase_timeout(&mut self) {
+        let limit = self.init_limit_ms();
+        if self.is_sending_snapshot_to_voter() {
+            self.out.warnings.push(format!(
+                "the new epoch has waited another {limit} ms for the transfer of a SNAP; check the \
+                 network between the servers"
+            ));
+            return self.restart_phase_timer();
+        }
+
         let waited_for = match self.phase {
             LeaderPhase::AwaitingInfo => "epoch from quorum",
+            _ if !self.is_epoch_stored => "this server's fsync of acceptedEpoch",
             LeaderPhase::AwaitingAckEpoch => "epoch to be acked by quorum",
             _ => "NEWLEADER to be acked by quorum",
         };
-        let limit = self.init_limit_ms();
         self.end_role(format!(
             "Timeout while waiting for {waited_for} ({limit} ms)"
         ));

@@ -68,6 +68,82 @@ fn a_follower_gets_a_snap_instead_of_waiting_for_the_leaders_stalled_disk() {
     assert!(ready.send.is_empty() && ready.close.is_empty());
 }
 
+/// Returns a new leader whose only follower waits for a read of the transaction log.
+fn leader_that_reads_for_its_quorum() -> Leader {
+    let short = History {
+        last_zxid: z(1, 9),
+        ..history(1, 1, &[z(1, 8), z(1, 9)])
+    };
+    let mut leader = Leader::new(leader_config(1, 3), short, BatchId(1), NOW);
+    let _ = connect(&mut leader, 2, info(2, 1));
+    assert_eq!(send_to_leader(&mut leader, 2, ack_epoch()).read.len(), 1);
+    leader
+}
+
+#[test]
+fn a_slow_read_is_replaced_by_a_snap_that_may_outlast_init_limit() {
+    let mut leader = leader_that_reads_for_its_quorum();
+    let limit_ms = leader.init_limit_ms();
+    assert_eq!(leader.poll_timeout(), Some(NOW + limit_ms / 4));
+    leader.step(NOW + limit_ms / 4, LeaderInput::Timeout);
+    let ready = leader.ready();
+    assert_eq!(sent(&ready.send, 2), [(SNAP, z(1, 9))]);
+    assert!(ready.warnings[0].contains("reading the transaction log"));
+
+    let late = NOW + (2 * limit_ms - 1);
+    leader.step(NOW + limit_ms, LeaderInput::Timeout);
+    leader.step(late, LeaderInput::TxnsRead(LinkId(2), None));
+    leader.step(late, LeaderInput::SnapshotSent(LinkId(2)));
+    assert_eq!(leader.poll_timeout(), Some(late + limit_ms));
+    leader.step(late, LeaderInput::Packet(LinkId(2), ack(z(2, 0))));
+    assert!(leader.ready().established);
+}
+
+#[test]
+fn a_diff_restarts_init_limit_while_it_makes_progress() {
+    let mut leader = leader_that_reads_for_its_quorum();
+    let limit_ms = leader.init_limit_ms();
+    let read = (2..=9).map(|counter| txn(z(1, counter))).collect();
+    leader.step(NOW, LeaderInput::TxnsRead(LinkId(2), Some(read)));
+    assert_eq!(leader.poll_timeout(), Some(NOW + limit_ms));
+
+    let late = NOW + (limit_ms - 1);
+    leader.step(late, LeaderInput::Flushed(LinkId(2)));
+    assert_eq!(leader.poll_timeout(), Some(late + limit_ms));
+    leader.step(late + limit_ms, LeaderInput::Timeout);
+    assert!(leader.ready().failed.is_some());
+}
+
+#[test]
+fn the_followers_fsync_of_the_epoch_gets_a_whole_init_limit() {
+    let mut leader = leader(3);
+    let limit_ms = leader.init_limit_ms();
+    leader.step(NOW, LeaderInput::Connected(LinkId(2)));
+    leader.step(NOW, LeaderInput::Packet(LinkId(2), info(2, 1)));
+    let batch = leader.ready().mark.unwrap();
+
+    let late = NOW + (limit_ms - 1);
+    leader.step(late, LeaderInput::Wrote(batch));
+    assert_eq!(leader.poll_timeout(), Some(late + limit_ms));
+}
+
+#[test]
+fn a_trunc_that_would_replay_a_long_log_is_replaced_by_a_snap() {
+    // A leader without transactions gets no such request.
+    for (is_long, to, requests_snap) in [
+        (true, z(0, 7), true),
+        (false, z(0, 7), false),
+        (true, Zxid::ZERO, false),
+    ] {
+        let mut learner = accepted_learner();
+        learner.prefers_snap_to_reload = is_long;
+        let ready = send_to_learner(&mut learner, bare(packet::TRUNC, to));
+        assert_eq!(learner.epoch_requiring_snap().is_some(), requests_snap);
+        assert_eq!(ready.write.is_empty(), requests_snap);
+        assert_eq!(learner.must_reload(), !requests_snap);
+    }
+}
+
 #[test]
 fn a_request_confirms_the_leader_only_if_the_two_servers_are_a_quorum() {
     for (voters, needs_ping) in [(3, false), (4, true)] {

@@ -231,6 +231,7 @@ async fn start_services(
     let ports = open_ensemble_ports(config, my_id, handshake, fd_budget, &links, &sender, events);
     let (election, quorum_port) = ports.await?;
 
+    let replayed_log_bytes = database.storage.replayed_log_bytes();
     let storage = StorageThread::start(
         database.storage,
         (database.upkeep, clean_stop),
@@ -244,6 +245,7 @@ async fn start_services(
 
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
     let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
+    let peer = peer.with_replayed_log_bytes(replayed_log_bytes);
     let peer = peer.with_data_state(database.report.reason, database.protected);
     let status = Arc::new(StatusSource::new(
         &server, config, &metrics, &sender, &dirs.disk,

@@ -53,6 +53,7 @@ struct Queue {
     segments: VecDeque<Segment>,
     /// True between a queued SNAP and its NEWLEADER.
     is_between_snap_and_newleader: bool,
+    has_queued_snapshot: bool,
     is_closed: bool,
 }
 
@@ -86,6 +87,11 @@ impl Outbox {
         self.closing.notify_one();
     }
 
+    /// Returns true if a SNAP was ever queued.
+    pub(super) fn has_queued_snapshot(&self) -> bool {
+        self.queue.lock().has_queued_snapshot
+    }
+
     pub(super) fn is_closed(&self) -> bool {
         self.queue.lock().is_closed
     }
@@ -111,6 +117,7 @@ impl OutboxWriter<'_> {
             Outgoing::Packet(sent) => queue.push_packet(sent),
             Outgoing::Snapshot(zxid) => {
                 queue.is_between_snap_and_newleader = true;
+                queue.has_queued_snapshot = true;
                 queue.segments.push_back(Segment::Snapshot(*zxid));
             }
             Outgoing::Flush => queue.segments.push_back(Segment::Flush),
