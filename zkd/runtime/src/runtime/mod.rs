@@ -18,6 +18,7 @@ mod logging;
 mod net;
 pub(crate) mod os;
 mod quorum_port;
+mod resolver;
 mod status_source;
 mod storage;
 mod tls;

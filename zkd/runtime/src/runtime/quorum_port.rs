@@ -47,6 +47,7 @@ use super::net::{
 };
 use super::os::malloc_trim;
 use super::os::memory_budget::MemoryBudget;
+use super::resolver::Resolver;
 use super::storage::backlog::DiskBacklog;
 
 /// The read buffer grows by `READ_BUFFER_GROWTH_BYTES` bytes whenever fewer than
@@ -245,9 +246,7 @@ impl QuorumLinks {
                 if !delay.is_zero() {
                     tokio::time::sleep(delay).await;
                 }
-                let recent = &links.handshake.recent;
-                let dialed =
-                    dial_until(&addresses, recent, timeout, &links.leader_announced).await?;
+                let dialed = dial_until(&addresses, timeout, &links.leader_announced).await?;
                 let address = dialed.address;
                 let host = dialed.host();
                 let mut stream = links.handshake.connect_tls_if_enabled(dialed).await?;
@@ -268,7 +267,9 @@ impl QuorumLinks {
                 Err(error) => {
                     links.outboxes.lock().remove(&link);
                     let reason = format!("Failed connect to server {leader}: {error}");
-                    if error.kind() != ErrorKind::ConnectionRefused {
+                    if net::is_lookup_failure(&error) {
+                        log::warn!("{reason}; check its server line and the name servers");
+                    } else if error.kind() != ErrorKind::ConnectionRefused {
                         log::warn!("{reason}; check that its quorum port is open");
                     }
                     links.driver.send_input(Input::LeaderClosed(link, reason));
@@ -284,8 +285,9 @@ impl QuorumLinks {
         let election = net::endpoints::of_server(spec, |at| at.election_port);
         let quorum = net::endpoints::of_server(spec, |at| at.quorum_port);
         tokio::spawn(async move {
+            let resolver = Resolver::default();
             let try_port = async |addresses| {
-                let connected = net::connect_any(addresses, &links.handshake.recent, PROBE_TIMEOUT);
+                let connected = net::connect_any(addresses, &resolver, PROBE_TIMEOUT);
                 connected.await.err()
             };
             let (election, quorum) = tokio::join!(try_port(&election), try_port(&quorum));
@@ -555,7 +557,6 @@ fn with_free_space(buffer: &mut BytesMut) -> &mut BytesMut {
 
 async fn dial_until(
     addresses: &[HostPort],
-    recent: &net::RecentAddresses,
     timeout: Duration,
     leader_announced: &Notify,
 ) -> std::io::Result<DialedConnection> {
@@ -565,7 +566,7 @@ async fn dial_until(
     let mut refused_since = None;
     loop {
         let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-        let error = match net::connect_any(addresses, recent, left).await {
+        let error = match net::connect_any(addresses, &Resolver::default(), left).await {
             Ok(reached) => return Ok(reached),
             Err(error) => error,
         };

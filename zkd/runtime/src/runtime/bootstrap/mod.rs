@@ -317,7 +317,6 @@ fn peer_handshake(
     metrics: &Metrics,
 ) -> Result<(PeerHandshake, (IdentityWriter, Option<SharedIdentityFiles>)), ServeError> {
     let mut handshake = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
-    handshake.recent = pod.map(Pod::addresses).unwrap_or_default();
     handshake.identity = SharedIdentity {
         status: Arc::clone(&metrics.data),
         stateful_set: pod.map(Pod::stateful_set),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 
 use super::super::net::Stream;
+use super::super::resolver::Resolver;
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsLoadError, TlsMode};
 use crate::auth;
 use crate::config::Config;
@@ -69,7 +70,13 @@ impl ClientAcceptor {
         let reject = |reason: String| io::Error::new(ErrorKind::PermissionDenied, reason);
         if let Some(certificate) = tls::peer_certificate(&stream) {
             self.name_rules
-                .verify_client(certificate, peer.ip(), Vec::new(), tls.settings())
+                .verify_client(
+                    certificate,
+                    peer.ip(),
+                    Vec::new(),
+                    tls.settings(),
+                    &Resolver::default(),
+                )
                 .await
                 .map_err(reject)?;
             let subject = tls::subject(certificate).ok_or_else(|| {

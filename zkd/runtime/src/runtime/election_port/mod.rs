@@ -5,7 +5,7 @@
 //! - Of two servers, the one with the larger id dials the connection that is kept. The other one
 //!   dials only to request a dial-back.
 //! - A peer is dialed when there is something to send and no connection. At most one dial per peer
-//!   is in progress, and each dial resolves the host name again.
+//!   is in progress. The peers' names are resolved in advance, and again by each dial.
 //! - A newer notification replaces an unsent one. The last one sent is resent on a new connection.
 //! - A peer whose connection times out may have missed the last notification, and is redialed at
 //!   once. While this server is LOOKING, every other failure causes a redial with a back-off.
@@ -48,6 +48,7 @@ use self::connection::{ConnectionSignals, serve_connection};
 use self::initial_message::InitialMessage;
 pub use super::net::BindError;
 use super::net::{self, HostPort, PeerHandshake, PortListener, Stream};
+use super::resolver::Resolver;
 use crate::config::Config;
 use crate::election::Notification;
 use crate::event::ServerState;
@@ -65,6 +66,8 @@ const UNREACHABLE_WARN_DELAY: Duration = Duration::from_secs(2);
 const UNREACHABLE_WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between warnings with different reasons. Some networks alternate between two.
 const NEW_REASON_WARN_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which the peers' names are resolved, so that an election needs no name server.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum time for which a replaced connection is still read, until its peer closes it.
 const REPLACED_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between unanswered TCP keepalive probes.
@@ -277,6 +280,7 @@ impl ElectionPort {
             next_anonymous_id: AtomicI64::new(-1),
         });
 
+        tokio::spawn(resolve_peers_periodically(Arc::clone(&shared)));
         let accept_task = tokio::spawn(run_accept_loop(Arc::clone(&shared), port));
         let port = Self {
             shared,
@@ -341,6 +345,7 @@ impl ElectionPort {
         }
         for (host, _) in &addresses {
             self.shared.handshake.add_member_host(host);
+            Resolver::default().refresh(host);
         }
         let mut peers = self.shared.peers.lock();
         peers.by_id.entry(sid).or_default().addresses = addresses;
@@ -478,6 +483,15 @@ impl PortState {
         }
     }
 
+    /// Starts a lookup of each host of the peers that `is_wanted` selects.
+    fn resolve_peers(&self, is_wanted: impl Fn(ServerId) -> bool) {
+        let peers = self.peers.lock();
+        let wanted = peers.by_id.iter().filter(|(sid, _)| is_wanted(**sid));
+        for (host, _) in wanted.flat_map(|(_, peer)| &peer.addresses) {
+            Resolver::default().refresh(host);
+        }
+    }
+
     fn is_connected(&self, sid: ServerId) -> bool {
         let peers = self.peers.lock();
         peers.by_id.get(&sid).is_some_and(|it| it.link.is_some())
@@ -514,6 +528,17 @@ impl PeerTable {
         self.by_id.retain(|&id, it| {
             id != sid || !it.addresses.is_empty() || it.link.is_some() || it.pending_dial.is_some()
         });
+    }
+}
+
+async fn resolve_peers_periodically(shared: Arc<PortState>) {
+    let mut closing = shared.closing.subscribe();
+    loop {
+        shared.resolve_peers(|_| true);
+        let closed = closing.wait_for(|closing| *closing);
+        if timeout(RESOLVE_INTERVAL, closed).await.is_ok() {
+            return;
+        }
     }
 }
 
@@ -560,7 +585,10 @@ async fn handle_incoming(shared: &Arc<PortState>, stream: TcpStream, peer: Socke
         let error = io::Error::new(io::ErrorKind::PermissionDenied, error);
         return net::log_rejected("election", peer, &error);
     }
-    shared.handshake.recent.request_refresh();
+
+    // The peer may have restarted at another address, while a dial still waits for the old one.
+    Resolver::default().request_pod_refresh();
+    shared.resolve_peers(|sid| sid == initial.sid);
 
     let sid = match initial.sid {
         initial_message::ANONYMOUS => {
@@ -634,8 +662,8 @@ async fn connect_peer(
     sid: ServerId,
     addresses: &[HostPort],
 ) -> io::Result<()> {
-    let (recent, limit) = (&shared.handshake.recent, shared.options.connect_timeout);
-    let dialed = net::connect_any(addresses, recent, limit).await?;
+    let limit = shared.options.connect_timeout;
+    let dialed = net::connect_any(addresses, &Resolver::default(), limit).await?;
     let host = dialed.host();
     let stream = shared.handshake.connect_tls_if_enabled(dialed).await?;
     let dial_back = send_initial_message(shared, sid, stream, &host).await?;

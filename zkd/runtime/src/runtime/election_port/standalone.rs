@@ -15,6 +15,7 @@ use crate::election::{Notification, Vote};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::runtime::net::{self, HostPort};
+use crate::runtime::resolver::Resolver;
 
 /// Must be shorter than the time for which a quorum of empty servers waits for a member.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
@@ -66,8 +67,7 @@ pub(super) async fn report_if_standalone(shared: &PortState, sid: ServerId) {
 }
 
 async fn is_standalone(addresses: &[HostPort]) -> io::Result<bool> {
-    let recent = net::RecentAddresses::default();
-    let mut stream = net::connect_any(addresses, &recent, PROBE_TIMEOUT)
+    let mut stream = net::connect_any(addresses, &Resolver::default(), PROBE_TIMEOUT)
         .await?
         .stream;
     stream.write_all(b"srvr").await?;

@@ -1,9 +1,8 @@
 //! The service principals of servers. Counterparts: `SecurityUtils`, `SaslServerPrincipal`.
 
-use std::net::ToSocketAddrs;
-
 use crate::auth::sasl::kerberos::{Identity, split_principal};
 use crate::config::Config;
+use crate::runtime::resolver::Resolver;
 
 /// Placeholder in the service principal for the host of the target server.
 const HOST_PLACEHOLDER: &str = "_HOST";
@@ -33,14 +32,26 @@ pub(in crate::runtime) fn principal_for_host(service: &str, host: &str) -> Strin
 }
 
 /// Returns the name that the address of `host` resolves to, if that name resolves to the address
-/// too. Blocks on the name service. Counterpart: `InetAddress.getCanonicalHostName`.
-pub(in crate::runtime) fn canonical_host_name(host: &str) -> Option<String> {
-    let addresses = |name: &str| (name, 0).to_socket_addrs().ok();
+/// too. Counterpart: `InetAddress.getCanonicalHostName`.
+pub(in crate::runtime) async fn look_up_canonical_name(host: &str) -> Option<String> {
+    let resolver = Resolver::default();
+    let addresses = resolver.look_up(host).await.value?;
     // Java prefers IPv4.
-    let address = addresses(host)?.min_by_key(|it| it.is_ipv6())?;
-    let name = dns_lookup::lookup_addr(&address.ip()).ok()?;
-    let is_confirmed = addresses(&name)?.any(|it| it == address);
-    is_confirmed.then_some(name)
+    let address = addresses.into_iter().min_by_key(|it| it.is_ipv6())?;
+    let (name, confirmed) = resolver.look_up_reverse(address.ip()).await?;
+    confirmed.contains(&address).then_some(name)
+}
+
+/// Works like [`look_up_canonical_name`] for commands, and blocks on the name service.
+pub(in crate::runtime) fn canonical_host_name(host: &str) -> Option<String> {
+    let look_up = || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build();
+        runtime.ok()?.block_on(look_up_canonical_name(host))
+    };
+    // The caller's thread may already belong to a runtime.
+    std::thread::scope(|scope| scope.spawn(look_up).join().ok()?)
 }
 
 /// Checks that `identity` is a member's principal and has no different authorization id.

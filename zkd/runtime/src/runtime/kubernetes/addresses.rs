@@ -10,6 +10,7 @@ use super::api::ApiError;
 use super::{POLL_INTERVAL, PodContext};
 use crate::ids::ServerId;
 use crate::runtime::inbox::DriverSender;
+use crate::runtime::resolver::Resolver;
 
 /// Interval between two rounds of requests while this server does not serve.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(1500);
@@ -17,6 +18,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(1500);
 /// Runs until the server stops. A serving server reads the addresses only after an incoming
 /// election connection.
 pub(super) async fn run(context: Arc<PodContext>, driver: DriverSender) {
+    let resolver = Resolver::default();
     let mut is_requested = false;
     while let Some(status) = driver.member_status().await {
         let mut ids = context.other_ids();
@@ -29,7 +31,7 @@ pub(super) async fn run(context: Arc<PodContext>, driver: DriverSender) {
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        let requested = context.addresses.refresh_requested();
+        let requested = resolver.pod_refresh_requested();
         is_requested = tokio::time::timeout(REFRESH_INTERVAL, requested)
             .await
             .is_ok();
@@ -39,7 +41,7 @@ pub(super) async fn run(context: Arc<PodContext>, driver: DriverSender) {
 async fn refresh(context: &PodContext, id: ServerId) -> Result<(), ApiError> {
     let ip = context.api.pod(id).await?.and_then(|pod| pod.ip);
     if let Some((server, ip)) = context.candidates.server(id).zip(ip) {
-        context.addresses.record(&server.first_address().host, ip);
+        Resolver::default().record_pod_address(&server.first_address().host, ip);
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ use super::data_layout::reject_database_elsewhere;
 use super::driver::dynamic_config;
 use super::error::ServeError;
 use super::inbox::DriverSender;
-use super::net::{PortListener, RecentAddresses};
+use super::net::PortListener;
 use crate::config::{Config, Membership};
 use crate::ids::ServerId;
 
@@ -61,7 +61,6 @@ struct PodContext {
     my_id: ServerId,
     /// The lines of all servers that may be members.
     candidates: Membership,
-    addresses: RecentAddresses,
     probe_port: u16,
     /// This pod's grace period, once it has been read.
     default_grace: OnceLock<Duration>,
@@ -112,7 +111,6 @@ impl Pod {
             api: StatefulSetApi::new(options).map_err(ServeError::invalid_config)?,
             my_id,
             candidates,
-            addresses: RecentAddresses::default(),
             probe_port: options.probe_port,
             default_grace: OnceLock::new(),
         });
@@ -132,11 +130,6 @@ impl Pod {
             probe_port: probes::bind(&config, options.probe_port).await?,
         };
         Ok(Some((pod, config)))
-    }
-
-    /// Returns the table in which this pod records the other servers' addresses.
-    pub(super) fn addresses(&self) -> RecentAddresses {
-        self.context.addresses.clone()
     }
 
     /// Returns `NAMESPACE/NAME` of this pod's StatefulSet.

@@ -3,7 +3,8 @@
 //! The attempts are staggered: the next address is tried when the earlier ones have failed or have
 //! not responded for a short time. An address that refuses is retried while another is still
 //! pending, because its server may be about to start. Names are resolved again while the dial
-//! lasts, because the address that does not respond may be an old one.
+//! lasts, because the address that does not respond may be an old one. The dial only watches those
+//! lookups, so its end discards none of them.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,8 +16,9 @@ use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::{DialedConnection, HostPort, RecentAddresses};
+use super::{DialedConnection, HostPort};
 use crate::config::bracket_host;
+use crate::runtime::resolver::{Resolver, with_port};
 
 /// Delay before the next address is tried in parallel. It exceeds the round-trip time within a
 /// region, so that normally only one connection is made.
@@ -40,23 +42,29 @@ const ADDRESSES_MAX: usize = 32;
 /// [`ErrorKind::TimedOut`] or the network's error.
 pub(in crate::runtime) async fn connect_any(
     endpoints: &[HostPort],
-    recent: &RecentAddresses,
+    resolver: &Resolver,
     timeout: Duration,
 ) -> io::Result<DialedConnection> {
     let mut dial = Dial::new();
-    dial.resolve(endpoints, recent);
+    let mut changes = resolver.subscribe();
+    let start_lookups = || {
+        endpoints
+            .iter()
+            .for_each(|(host, _)| resolver.refresh(host))
+    };
+    start_lookups();
     let mut resolve_at = Instant::now() + RESOLVE_INTERVAL;
     let deadline = Instant::now() + timeout;
 
     loop {
+        let wait_until = dial.update_targets(endpoints, resolver);
         dial.start_due_attempts();
         if dial.have_all_attempts_failed() {
             return Err(dial.into_error());
         }
 
-        let next = dial
-            .next_attempt_at()
-            .map_or(deadline, |next| next.min(deadline));
+        let events = [dial.next_attempt_at(), wait_until].into_iter().flatten();
+        let next = events.fold(deadline, Instant::min);
         tokio::select! {
             biased;
             Some(ended) = dial.attempts.join_next() => {
@@ -71,11 +79,7 @@ pub(in crate::runtime) async fn connect_any(
                     });
                 }
             }
-            Some(found) = dial.lookups.join_next() => {
-                if let Ok((place, found)) = found {
-                    dial.add_resolved(&place, found);
-                }
-            }
+            _ = changes.changed() => {}
             () = tokio::time::sleep_until(next.min(resolve_at)) => {
                 let now = Instant::now();
                 if now >= deadline {
@@ -83,7 +87,7 @@ pub(in crate::runtime) async fn connect_any(
                 }
                 if now >= resolve_at {
                     resolve_at = now + RESOLVE_INTERVAL;
-                    dial.resolve(endpoints, recent);
+                    start_lookups();
                 }
             }
         }
@@ -95,6 +99,8 @@ struct Target {
     address: SocketAddr,
     /// The host name that resolved to this address, if any.
     name: Option<String>,
+    /// True once a lookup has replaced this address, which is then not used any more.
+    is_replaced: bool,
     is_connecting: bool,
     /// Why the last attempt failed, and when.
     last_error_and_time: Option<(io::Error, Instant)>,
@@ -102,9 +108,9 @@ struct Target {
 
 /// State of the connection attempts to one server.
 struct Dial {
-    /// DNS lookups in progress. Each has its own task, so that a slow one does not delay other
-    /// addresses.
-    lookups: JoinSet<(HostPort, io::Result<Vec<SocketAddr>>)>,
+    /// True while a lookup is in progress that is worth waiting for.
+    awaits_lookup: bool,
+    /// The names that have no address, each with the reason.
     failed_lookups: Vec<(String, io::Error)>,
     targets: Vec<Target>,
     attempts: JoinSet<(usize, io::Result<TcpStream>)>,
@@ -115,7 +121,7 @@ struct Dial {
 impl Dial {
     fn new() -> Self {
         Self {
-            lookups: JoinSet::new(),
+            awaits_lookup: false,
             failed_lookups: Vec::new(),
             targets: Vec::new(),
             attempts: JoinSet::new(),
@@ -123,47 +129,60 @@ impl Dial {
         }
     }
 
-    /// Adds the addresses that are known without DNS. Looks up the names unless a lookup is still
-    /// in progress.
-    fn resolve(&mut self, endpoints: &[HostPort], recent: &RecentAddresses) {
-        let starts_lookups = self.lookups.is_empty();
-        for endpoint @ (host, port) in endpoints {
-            let literal = host.parse().ok();
-            if let Some(ip) = literal.or_else(|| recent.get(host)) {
-                self.add_resolved(endpoint, Ok(vec![SocketAddr::new(ip, *port)]));
+    /// Takes over what `resolver` knows. Returns when an address becomes usable that is held back
+    /// because a new lookup may still replace it.
+    fn update_targets(&mut self, endpoints: &[HostPort], resolver: &Resolver) -> Option<Instant> {
+        let mut wait_until = None::<Instant>;
+        let mut known = Vec::new();
+        self.awaits_lookup = false;
+        self.failed_lookups.clear();
+
+        for (host, port) in endpoints {
+            let state = resolver.state(host);
+            let pod = resolver.pod_address(host);
+            let pod = pod.map(|address| SocketAddr::new(address, *port));
+            let resolved = state.value.iter().flatten();
+            let resolved = resolved.map(|address| with_port(*address, *port));
+            known.extend(pod.into_iter().chain(resolved.clone()));
+
+            self.add_targets(host, pod);
+            if let Some(until) = state.wait_until() {
+                self.awaits_lookup = true;
+                wait_until = Some(wait_until.map_or(until, |other| other.min(until)));
+            } else {
+                self.add_targets(host, resolved);
             }
-            if literal.is_some() || !starts_lookups {
-                continue;
+
+            if state.value.is_none() {
+                self.awaits_lookup |= state.pending_since.is_some();
+                let reason = match (state.error, state.pending_since) {
+                    (Some(error), _) => io::Error::other(error),
+                    (None, Some(since)) => io::Error::other(LookupPendingError(since.elapsed())),
+                    (None, None) => io::Error::other("too many lookups are in progress"),
+                };
+                let name = format!("{}:{port}", bracket_host(host));
+                self.failed_lookups.push((name, reason));
             }
-            let endpoint = endpoint.clone();
-            self.lookups.spawn(async move {
-                let found = tokio::net::lookup_host((endpoint.0.as_str(), endpoint.1)).await;
-                let found = found.map(Iterator::collect);
-                (endpoint, found)
-            });
         }
+
+        for target in &mut self.targets {
+            target.is_replaced = !known.contains(&target.address);
+        }
+        wait_until
     }
 
-    fn add_resolved(&mut self, (host, port): &HostPort, resolved: io::Result<Vec<SocketAddr>>) {
-        match resolved {
-            Err(error) => {
-                let name = format!("{}:{port}", bracket_host(host));
-                self.failed_lookups.retain(|(known, _)| *known != name);
-                self.failed_lookups.push((name, error));
-            }
-            Ok(addresses) => {
-                for address in addresses {
-                    let is_known = self.targets.iter().any(|target| target.address == address);
-                    if !is_known && self.targets.len() < ADDRESSES_MAX {
-                        let is_name = host.parse::<std::net::IpAddr>().is_err();
-                        self.targets.push(Target {
-                            address,
-                            name: is_name.then(|| host.clone()),
-                            is_connecting: false,
-                            last_error_and_time: None,
-                        });
-                    }
-                }
+    fn add_targets(&mut self, host: &str, addresses: impl IntoIterator<Item = SocketAddr>) {
+        let is_name = host.parse::<std::net::IpAddr>().is_err();
+        for address in addresses {
+            let is_known = self.targets.iter().any(|target| target.address == address);
+            if !is_known && self.targets.len() < ADDRESSES_MAX {
+                self.targets.push(Target {
+                    address,
+                    name: is_name.then(|| host.to_owned()),
+                    is_replaced: false,
+                    is_connecting: false,
+                    last_error_and_time: None,
+                });
             }
         }
     }
@@ -171,10 +190,10 @@ impl Dial {
     /// Starts every attempt that is due.
     fn start_due_attempts(&mut self) {
         let now = Instant::now();
-        let others_pending = !self.attempts.is_empty() || !self.lookups.is_empty();
+        let others_pending = !self.have_all_attempts_failed();
         for (index, target) in self.targets.iter_mut().enumerate() {
             let is_due = match &target.last_error_and_time {
-                _ if target.is_connecting => false,
+                _ if target.is_connecting || target.is_replaced => false,
                 None if self.next_target_at <= now => {
                     self.next_target_at = now + NEXT_ADDRESS_DELAY;
                     true
@@ -193,7 +212,8 @@ impl Dial {
 
     /// Returns when [`Self::start_due_attempts`] next has work, unless another event comes first.
     fn next_attempt_at(&self) -> Option<Instant> {
-        let idle = self.targets.iter().filter(|target| !target.is_connecting);
+        let current = self.targets.iter().filter(|target| !target.is_replaced);
+        let idle = current.filter(|target| !target.is_connecting);
         idle.map(|target| match &target.last_error_and_time {
             None => self.next_target_at,
             Some((_, at)) => *at + CONNECT_RETRY_INTERVAL,
@@ -206,7 +226,7 @@ impl Dial {
         let target = &mut self.targets[index];
         target.is_connecting = false;
         match result {
-            Ok(stream) => Some(stream),
+            Ok(stream) => (!target.is_replaced).then_some(stream),
             Err(error) => {
                 target.last_error_and_time = Some((error, Instant::now()));
                 self.next_target_at = Instant::now();
@@ -217,14 +237,20 @@ impl Dial {
 
     /// Returns true if no lookup or attempt is pending, which means that all have failed.
     fn have_all_attempts_failed(&self) -> bool {
-        self.attempts.is_empty() && self.lookups.is_empty()
+        let mut current = self.targets.iter().filter(|target| !target.is_replaced);
+        !self.awaits_lookup
+            && current.all(|target| !target.is_connecting && target.last_error_and_time.is_some())
     }
 
     /// Combines the errors of all addresses. A timeout takes precedence over a refusal, because a
     /// server that does not respond may still be running.
     fn into_error(self) -> io::Error {
         let mut tried = self.failed_lookups;
-        for target in self.targets {
+        for target in self
+            .targets
+            .into_iter()
+            .filter(|target| !target.is_replaced)
+        {
             let address = match target.name {
                 Some(name) => format!("{name} ({})", target.address),
                 None => target.address.to_string(),
@@ -249,6 +275,17 @@ impl Dial {
             DialError(tried),
         )
     }
+}
+
+/// Reason why a name has no address yet.
+#[derive(Debug, thiserror::Error)]
+#[error("the name server has not responded for {} s", .0.as_secs_f32().round())]
+struct LookupPendingError(Duration);
+
+/// Returns true if a dial has failed because no name had an address.
+pub(in crate::runtime) fn is_lookup_failure(error: &io::Error) -> bool {
+    let tried = error.get_ref().and_then(|inner| inner.downcast_ref());
+    tried.is_some_and(|DialError(_)| error.kind() == ErrorKind::Other)
 }
 
 /// Error that lists every address that was tried, with the reason why it failed.
@@ -318,6 +355,7 @@ mod tests {
 
     use super::super::ReservedPort;
     use super::*;
+    use crate::runtime::resolver::tests::{HOST, NameServerMode, TestNameServer};
 
     /// Longer than any test takes.
     const TIMEOUT: Duration = Duration::from_secs(30);
@@ -326,7 +364,7 @@ mod tests {
         endpoints: &[HostPort],
         timeout: Duration,
     ) -> io::Result<DialedConnection> {
-        super::connect_any(endpoints, &RecentAddresses::default(), timeout).await
+        super::connect_any(endpoints, &Resolver::default(), timeout).await
     }
 
     fn endpoint(at: SocketAddr) -> HostPort {
@@ -352,16 +390,61 @@ mod tests {
         let (old, _kept) = unresponsive_address().await;
         let new = SocketAddr::new([127, 0, 0, 2].into(), old.port());
         let _listener = TcpListener::bind(new).await.unwrap();
-        let recent = RecentAddresses::default();
-        let named = [("localhost".to_owned(), old.port())];
-        let (dialed, ()) = tokio::join!(super::connect_any(&named, &recent, TIMEOUT), async {
+        let resolver = TestNameServer::new(NameServerMode::Responding(old.ip())).resolver;
+        let named = [(HOST.to_owned(), old.port())];
+        let (dialed, ()) = tokio::join!(super::connect_any(&named, &resolver, TIMEOUT), async {
             while !is_dialled(old) {
                 tokio::task::yield_now().await;
             }
-            recent.record("localhost", new.ip());
+            resolver.record_pod_address(HOST, new.ip());
         });
         let dialed = dialed.unwrap();
-        assert_eq!((dialed.address, dialed.host().as_str()), (new, "localhost"));
+        assert_eq!((dialed.address, dialed.host().as_str()), (new, HOST));
+    }
+
+    #[tokio::test]
+    async fn last_address_is_dialed_until_a_lookup_replaces_it() {
+        use NameServerMode::{NoSuchName, Refusing, Responding, Silent};
+        let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let old = first.local_addr().unwrap();
+        let new = SocketAddr::new([127, 0, 0, 2].into(), old.port());
+        let _second = TcpListener::bind(new).await.unwrap();
+        let server = TestNameServer::new(Refusing);
+        let named = [(HOST.to_owned(), old.port())];
+
+        for (mode, expected) in [
+            (Responding(old.ip()), old),
+            (Refusing, old),
+            (NoSuchName, old),
+            (Silent, old),
+            (Responding(new.ip()), new),
+        ] {
+            server.switch_to(mode).await;
+            let dialed = super::connect_any(&named, &server.resolver, TIMEOUT).await;
+            assert_eq!(dialed.unwrap().address, expected, "{mode:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn lookup_that_outlasts_a_dial_serves_the_next_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let server = TestNameServer::new(NameServerMode::Silent);
+        let named = [(HOST.to_owned(), at.port())];
+        let dial = |timeout| super::connect_any(&named, &server.resolver, timeout);
+
+        let error = dial(Duration::from_millis(1)).await.unwrap_err();
+        assert!(is_lookup_failure(&error), "{error}");
+        assert!(error.to_string().contains("name server"), "{error}");
+
+        server.set(NameServerMode::Responding(at.ip()));
+        server.resolver.wait(HOST).await;
+        server.set(NameServerMode::Silent);
+        assert_eq!(dial(TIMEOUT).await.unwrap().address, at);
+
+        drop(listener);
+        let error = dial(TIMEOUT).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test]

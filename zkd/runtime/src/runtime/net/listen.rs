@@ -2,24 +2,27 @@
 //!
 //! An address that is in use is an error, because clients that use it would reach a different
 //! process. An address that this host does not have is logged and skipped if another one remains
-//! (for example `localhost` with IPv6 disabled, or a second network that is down).
+//! (for example `localhost` with IPv6 disabled, or a second network that is down). The port listens
+//! there as soon as the address arrives.
 
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 use zkd_proto::log::{info, warn};
 
 use super::HostPort;
+use super::missing_addresses::MissingAddresses;
 use crate::config::bracket_host;
+use crate::runtime::resolver::{Resolver, with_port};
 
-/// Delay between attempts to bind a port that is still in use.
+/// Delay between attempts to bind a port that is still in use, or an address that is missing.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -83,6 +86,10 @@ pub(in crate::runtime) struct PortListener {
     round_robin_index: usize,
     /// When a failed accept was last logged.
     last_warning: Option<Instant>,
+    missing: MissingAddresses,
+    /// The timer of the attempts to bind `missing`; `None` if that is empty.
+    missing_retry: Option<Interval>,
+    backlog: i32,
 }
 
 impl PortListener {
@@ -97,8 +104,8 @@ impl PortListener {
         backlog: i32,
         attempts: u32,
     ) -> Result<Self, BindError> {
-        let sockets = bind_with_retries(name, endpoints, attempts, Some(backlog)).await?;
-        Self::from_sockets(name, sockets).map_err(|error| BindError {
+        let bound = bind_with_retries(name, endpoints, attempts, Some(backlog)).await?;
+        Self::from_sockets(name, bound, backlog).map_err(|error| BindError {
             port: name,
             places: format_endpoints(endpoints),
             attempts: 1,
@@ -106,7 +113,16 @@ impl PortListener {
         })
     }
 
-    fn from_sockets(name: &'static str, sockets: Vec<Socket>) -> io::Result<Self> {
+    fn from_sockets(
+        name: &'static str,
+        (sockets, missing): (Vec<Socket>, MissingAddresses),
+        backlog: i32,
+    ) -> io::Result<Self> {
+        let missing_retry = (!missing.is_empty()).then(|| {
+            let mut retry = tokio::time::interval(BIND_RETRY_DELAY);
+            retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            retry
+        });
         let listeners = sockets
             .into_iter()
             .map(|socket| TcpListener::from_std(socket.into()));
@@ -115,7 +131,34 @@ impl PortListener {
             listeners: listeners.collect::<io::Result<_>>()?,
             round_robin_index: 0,
             last_warning: None,
+            missing,
+            missing_retry,
+            backlog,
         })
+    }
+
+    /// Listens on the missing addresses that have arrived, if the next attempt is due.
+    fn poll_missing_addresses(&mut self, cx: &mut Context<'_>) {
+        while let Some(retry) = &mut self.missing_retry
+            && retry.poll_tick(cx).is_ready()
+        {
+            let listen = |address| bind(address, Some(self.backlog)).ok();
+            for socket in self.missing.bind_arrived(listen) {
+                let listener = TcpListener::from_std(socket.into());
+                match listener.and_then(|listener| Ok((listener.local_addr()?, listener))) {
+                    Ok((address, listener)) => {
+                        info!(%address, "listening on a further address of the {} port", self.name);
+                        self.listeners.push(listener);
+                    }
+                    Err(error) => {
+                        warn!(%error, "failed to listen on an address of the {} port", self.name)
+                    }
+                }
+            }
+            if self.missing.is_empty() {
+                self.missing_retry = None;
+            }
+        }
     }
 
     /// Returns the local addresses of the listeners.
@@ -147,6 +190,7 @@ impl PortListener {
 
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|cx| {
+            self.poll_missing_addresses(cx);
             let count = self.listeners.len();
             for index in (self.round_robin_index..count).chain(0..self.round_robin_index) {
                 if let Poll::Ready(accepted) = self.listeners[index].poll_accept(cx) {
@@ -167,6 +211,7 @@ pub(in crate::runtime) struct ReservedPort {
     name: &'static str,
     /// The addresses to listen on.
     addresses: Vec<SocketAddr>,
+    missing: MissingAddresses,
     /// The sockets that reserve the port; empty for a port shared with other servers.
     _sockets: Vec<Socket>,
     backlog: i32,
@@ -183,13 +228,14 @@ impl ReservedPort {
         backlog: i32,
         attempts: u32,
     ) -> Result<Self, BindError> {
-        let sockets = bind_with_retries(name, endpoints, attempts, None).await?;
+        let (sockets, missing) = bind_with_retries(name, endpoints, attempts, None).await?;
         let addresses = sockets
             .iter()
             .filter_map(|socket| socket.local_addr().ok()?.as_socket());
         Ok(Self {
             name,
             addresses: addresses.collect(),
+            missing,
             _sockets: sockets,
             backlog,
         })
@@ -205,8 +251,8 @@ impl ReservedPort {
         endpoints: &[HostPort],
         backlog: i32,
     ) -> Result<Self, BindError> {
-        let (mut addresses, _) = resolve(endpoints).await;
-        addresses.retain(|address| {
+        let (addresses, unresolved) = resolve(endpoints).await;
+        let (addresses, absent): (Vec<_>, _) = addresses.into_iter().partition(|address| {
             bind(*address, None).map_or_else(|error| error.kind() == ErrorKind::AddrInUse, |_| true)
         });
         if addresses.is_empty() {
@@ -215,6 +261,10 @@ impl ReservedPort {
         Ok(Self {
             name,
             addresses,
+            missing: MissingAddresses {
+                addresses: absent,
+                names: unresolved.into_iter().map(|(name, _)| name).collect(),
+            },
             _sockets: Vec::new(),
             backlog,
         })
@@ -229,7 +279,7 @@ impl ReservedPort {
         let open = |address: &SocketAddr| bind(*address, Some(self.backlog));
         let sockets = self.addresses.iter().map(open);
         let sockets = sockets.collect::<io::Result<_>>()?;
-        PortListener::from_sockets(self.name, sockets)
+        PortListener::from_sockets(self.name, (sockets, self.missing.clone()), self.backlog)
     }
 }
 
@@ -254,12 +304,12 @@ async fn bind_with_retries(
     endpoints: &[HostPort],
     attempts_max: u32,
     backlog: Option<i32>,
-) -> Result<Vec<Socket>, BindError> {
+) -> Result<(Vec<Socket>, MissingAddresses), BindError> {
     let mut attempts = 0;
     loop {
         attempts += 1;
         let failures = match bind_all(name, endpoints, backlog).await {
-            Ok(sockets) => return Ok(sockets),
+            Ok(bound) => return Ok(bound),
             Err(failures) => failures,
         };
 
@@ -281,19 +331,27 @@ async fn bind_all(
     name: &str,
     endpoints: &[HostPort],
     backlog: Option<i32>,
-) -> Result<Vec<Socket>, Vec<(String, io::Error)>> {
+) -> Result<(Vec<Socket>, MissingAddresses), Vec<(String, io::Error)>> {
     let mut sockets = Vec::new();
     let mut in_use = Vec::new();
     let mut absent = Vec::new();
+    let mut missing = MissingAddresses::default();
+
     let (addresses, unresolved) = resolve(endpoints).await;
-    absent.extend(unresolved);
+    for (endpoint, error) in unresolved {
+        absent.push((format_endpoints(std::slice::from_ref(&endpoint)), error));
+        missing.names.push(endpoint);
+    }
     for address in addresses {
         match bind(address, backlog) {
             Ok(socket) => sockets.push(socket),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 in_use.extend(diagnose_in_use(address, error))
             }
-            Err(error) => absent.push((address.to_string(), error)),
+            Err(error) => {
+                absent.push((address.to_string(), error));
+                missing.addresses.push(address);
+            }
         }
     }
 
@@ -304,26 +362,38 @@ async fn bind_all(
         return Err(absent);
     }
     for (address, error) in absent {
-        info!(address, %error, "skipping an address of the {name} port that this host does not have");
+        info!(address, %error, "skipping an address of the {name} port that this host does not have yet");
     }
-    Ok(sockets)
+    Ok((sockets, missing))
 }
 
 /// Resolves the endpoints. Returns their distinct addresses, and the names that failed to resolve.
-async fn resolve(endpoints: &[HostPort]) -> (Vec<SocketAddr>, Vec<(String, io::Error)>) {
+async fn resolve(endpoints: &[HostPort]) -> (Vec<SocketAddr>, Vec<(HostPort, io::Error)>) {
+    let resolver = Resolver::default();
+    endpoints
+        .iter()
+        .for_each(|(host, _)| resolver.refresh(host));
+
     let mut found = Vec::new();
     let mut unresolved = Vec::new();
-    for (host, port) in endpoints {
-        match tokio::net::lookup_host((host.as_str(), *port)).await {
-            Ok(addresses) => found.extend(addresses.map(|address| {
-                if address.ip().is_unspecified() {
-                    wildcard_address(*port)
-                } else {
-                    address
-                }
-            })),
-            Err(error) => unresolved.push((format_endpoints(&[(host.clone(), *port)]), error)),
+    for endpoint @ (host, port) in endpoints {
+        let mut addresses = resolver.wait_briefly(host).await;
+        if addresses.is_empty() {
+            addresses = resolver.wait(host).await;
         }
+        if addresses.is_empty() {
+            let error = resolver.state(host).error;
+            let error = error.map_or(ErrorKind::NotFound.into(), io::Error::other);
+            unresolved.push((endpoint.clone(), error));
+        }
+
+        found.extend(addresses.into_iter().map(|address| {
+            if address.ip().is_unspecified() {
+                wildcard_address(*port)
+            } else {
+                with_port(address, *port)
+            }
+        }));
     }
 
     let all: Vec<SocketAddr> = found.clone();
@@ -451,6 +521,29 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(port.addresses().len(), 1);
+    }
+
+    /// No test may add an address to this host, so an existing one is declared missing.
+    #[tokio::test]
+    async fn missing_address_is_listened_on_once_it_can_be_bound() {
+        let mut reserved = ReservedPort::bind("quorum", &[endpoint("127.0.0.1", 0)], 8, 1)
+            .await
+            .unwrap();
+        let late = SocketAddr::from(([127, 0, 0, 2], reserved.addresses[0].port()));
+        let blocker = TcpListener::bind(late).await.unwrap();
+        reserved.missing.addresses.push(late);
+        let mut port = reserved.listen().unwrap();
+        let early = tokio::time::timeout(Duration::from_millis(10), port.next_connection());
+        assert!(early.await.is_err());
+        assert_eq!(port.addresses().len(), 1);
+
+        drop(blocker);
+        let ((accepted, _), ()) = tokio::join!(port.next_connection(), async {
+            while TcpStream::connect(late).await.is_err() {
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        });
+        assert_eq!(accepted.local_addr().unwrap(), late);
     }
 
     #[tokio::test]

@@ -14,9 +14,9 @@ mod framing;
 mod ip_family;
 mod lab_proxy;
 mod listen;
+mod missing_addresses;
 mod peer_handshake;
 mod quorum_auth;
-mod recent_addresses;
 mod stream;
 
 use std::collections::BTreeSet;
@@ -27,12 +27,11 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 
 pub(super) use self::congestion::CongestionCheck;
-pub(super) use self::dial::connect_any;
+pub(super) use self::dial::{connect_any, is_lookup_failure};
 pub(super) use self::ip_family::set_ipv4_only;
 pub use self::listen::BindError;
 pub(super) use self::listen::{PortListener, ReservedPort};
 pub(super) use self::peer_handshake::{DialedConnection, PeerHandshake, log_rejected};
-pub(super) use self::recent_addresses::RecentAddresses;
 pub(super) use self::stream::{ReadHalf, Stream, WriteHalf};
 
 /// A host name or IP address, and a port.

@@ -9,16 +9,18 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use zkd_proto::log;
 
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsMode};
+use super::Stream;
 use super::quorum_auth::QuorumSasl;
-use super::{RecentAddresses, Stream};
 use crate::config::Config;
 use crate::identity::SharedIdentity;
+use crate::runtime::resolver::Resolver;
 
 /// Outgoing TCP connection to another server, before any handshake.
 #[derive(Debug)]
@@ -42,8 +44,6 @@ impl DialedConnection {
 pub(in crate::runtime) struct PeerHandshake {
     tls: Option<Arc<QuorumTls>>,
     sasl: Option<Arc<QuorumSasl>>,
-    /// Addresses that a dial tries in addition to those from DNS.
-    pub(in crate::runtime) recent: RecentAddresses,
     /// The ensemble that this server belongs to.
     pub(in crate::runtime) identity: SharedIdentity,
 }
@@ -51,6 +51,8 @@ pub(in crate::runtime) struct PeerHandshake {
 #[derive(Debug)]
 struct QuorumTls {
     context: Arc<ReloadableTls>,
+    /// `ssl.quorum.handshakeDetectionTimeoutMillis`.
+    first_byte_timeout: Duration,
     mode: TlsMode,
     name_rules: HostnameRules,
     /// Whether outgoing connections use TLS. False in the first step of a rolling upgrade to TLS.
@@ -76,8 +78,12 @@ impl PeerHandshake {
 
         let members = config.servers.servers.values();
         let hosts = members.flat_map(|server| &server.addresses);
+        // As in Apache ZooKeeper, a handshake that has begun may take `syncLimit`.
+        let mut servers = settings.servers.clone();
+        servers.handshake_timeout_ms = servers.handshake_timeout_ms.max(config.sync_limit_ms());
         let tls = QuorumTls {
-            context: ReloadableTls::load_and_watch(&settings.servers)?,
+            context: ReloadableTls::load_and_watch(&servers)?,
+            first_byte_timeout: Duration::from_millis(settings.servers.handshake_timeout_ms),
             mode: if settings.port_unification {
                 TlsMode::TlsOrPlain
             } else {
@@ -175,14 +181,33 @@ impl PeerHandshake {
 
 impl QuorumTls {
     async fn server_handshake(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<Stream> {
+        let limit = self.first_byte_timeout;
+        if tokio::time::timeout(limit, stream.peek(&mut [0]))
+            .await
+            .is_err()
+        {
+            let message = format!(
+                "the peer has sent nothing for {} ms (ssl.quorum.handshakeDetectionTimeoutMillis)",
+                limit.as_millis()
+            );
+            return Err(io::Error::new(ErrorKind::TimedOut, message));
+        }
+
         let stream = match self.context.accept(stream, self.mode).await? {
             Ok(stream) => stream,
             Err(plain) => return Ok(Stream::Plain(plain)),
         };
         if let Some(certificate) = tls::peer_certificate(&stream) {
             let members = self.hosts.lock().iter().cloned().collect();
+            let settings = self.context.settings();
             self.name_rules
-                .verify_client(certificate, peer.ip(), members, self.context.settings())
+                .verify_client(
+                    certificate,
+                    peer.ip(),
+                    members,
+                    settings,
+                    &Resolver::default(),
+                )
                 .await
                 .map_err(|reason| io::Error::new(ErrorKind::PermissionDenied, reason))?;
         }
@@ -282,6 +307,31 @@ mod tests {
                     |error: Option<io::Error>| error.map_or_else(String::new, |e| e.to_string());
                 Err((text(dialled.err()), text(accepted.err())))
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn the_detection_timeout_limits_only_the_first_byte() {
+        let (dir, ours) = (TempDir::new().unwrap(), TestCa::new("ours"));
+        let (mut config, _) = Config::parse(ENSEMBLE, "zoo.cfg").unwrap();
+        let own = ours.issue("server", &["localhost"], 2999);
+        config.tls.servers = settings(dir.path(), "localhost", &own, &ours.pem());
+        config.tls.servers.handshake_timeout_ms = 20;
+        config.tls.quorum = true;
+        let handshake = PeerHandshake::from_config(&config).unwrap();
+
+        // 22 is the first byte of a TLS handshake.
+        for (sent, times_out) in [(&[][..], true), (&[22], false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut dialed = TcpStream::connect(listener.local_addr().unwrap())
+                .await
+                .unwrap();
+            dialed.write_all(sent).await.unwrap();
+            let (stream, peer) = listener.accept().await.unwrap();
+            let accepting = handshake.accept_tls_if_enabled(stream, peer);
+            let limit = Duration::from_millis(if times_out { 5_000 } else { 100 });
+            let result = tokio::time::timeout(limit, accepting).await;
+            assert_eq!(result.is_ok_and(|result| result.is_err()), times_out);
         }
     }
 

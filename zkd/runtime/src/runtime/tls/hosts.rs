@@ -3,13 +3,14 @@
 //! Names are matched as in RFC 6125. An address never matches a DNS name or a wildcard, and a
 //! name from the name service counts only if it resolves back to the peer's address.
 
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::subject;
 use crate::config::{Config, TlsSettings};
+use crate::runtime::resolver::{HostAddresses, Resolver};
 
 /// Apache ZooKeeper's two sets of host name verification rules. `fips-mode` selects one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,7 @@ impl HostnameRules {
         address: IpAddr,
         mut members: Vec<String>,
         settings: &TlsSettings,
+        resolver: &Resolver,
     ) -> Result<(), String> {
         if !settings.hostname_verification || !settings.client_hostname_verification {
             return Ok(());
@@ -89,16 +91,17 @@ impl HostnameRules {
             return Ok(());
         }
 
-        let mismatch = hosts.mismatch_message(certificate, &address.to_string());
+        let mut mismatch = hosts.mismatch_message(certificate, &address.to_string());
         if settings.allow_reverse_dns_lookup && !hosts.names.is_empty() {
-            let lookup = tokio::task::spawn_blocking(move || {
-                members.iter().any(|member| resolves_to(member, address))
-                    || dns_lookup::lookup_addr(&address)
-                        .is_ok_and(|name| hosts.has_name(&name) && resolves_to(&name, address))
-            });
-            let limit = Duration::from_millis(settings.handshake_timeout_ms);
-            if matches!(tokio::time::timeout(limit, lookup).await, Ok(Ok(true))) {
-                return Ok(());
+            let lookup = hosts.has_name_of(address, &members, resolver);
+            let limit_ms = settings.handshake_timeout_ms;
+            match tokio::time::timeout(Duration::from_millis(limit_ms), lookup).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(_) => {
+                    mismatch +=
+                        &format!(", or the name server has not responded for {limit_ms} ms");
+                }
             }
         }
         Err(format!(
@@ -161,6 +164,37 @@ impl CertifiedHosts {
         host.parse::<IpAddr>().is_err() && self.names.iter().any(|name| name_matches(name, host))
     }
 
+    /// Returns true if one of `members`, or the reverse name of `source` if that is certified,
+    /// resolves to `source`.
+    async fn has_name_of(&self, source: IpAddr, members: &[String], resolver: &Resolver) -> bool {
+        members.iter().for_each(|member| resolver.refresh(member));
+        for member in members {
+            if includes_source(&resolver.wait_briefly(member).await, source) {
+                return true;
+            }
+        }
+
+        let is_late_member = async {
+            for member in members {
+                if includes_source(&resolver.wait(member).await, source) {
+                    return true;
+                }
+            }
+            false
+        };
+        let has_reverse_name = async {
+            let found = resolver.look_up_reverse(source).await;
+            found.is_some_and(|(name, addresses)| {
+                self.has_name(&name) && includes_source(&addresses, source)
+            })
+        };
+        tokio::select! {
+            true = is_late_member => true,
+            true = has_reverse_name => true,
+            else => false,
+        }
+    }
+
     fn mismatch_message(&self, certificate: &[u8], expected: &str) -> String {
         let addresses = self.addresses.iter().map(|address| format!("IP:{address}"));
         let names = self.names.iter().map(|name| format!("DNS:{name}"));
@@ -201,9 +235,9 @@ fn can_originate_from(source: IpAddr, host: IpAddr) -> bool {
     source == host.to_canonical() || (source == Ipv4Addr::LOCALHOST && host.is_loopback())
 }
 
-fn resolves_to(name: &str, source: IpAddr) -> bool {
-    let found = (name, 0).to_socket_addrs();
-    found.is_ok_and(|mut found| found.any(|host| can_originate_from(source, host.ip())))
+fn includes_source(addresses: &HostAddresses, source: IpAddr) -> bool {
+    let mut hosts = addresses.iter();
+    hosts.any(|host| can_originate_from(source, host.ip()))
 }
 
 #[cfg(test)]
@@ -212,6 +246,7 @@ mod tests {
 
     use super::*;
     use crate::config::TlsConfig;
+    use crate::runtime::resolver::tests::{HOST, NameServerMode, TestNameServer};
 
     /// Creates a certificate with alternative names such as `DNS:zk1` and `IP:10.0.0.1`.
     fn certificate(common_name: &str, names: &[&str]) -> Vec<u8> {
@@ -288,9 +323,46 @@ mod tests {
             };
             let members = members.iter().map(ToString::to_string).collect();
             let (certificate, address) = (certificate("x", &[name]), source.parse().unwrap());
-            let result =
-                HostnameRules::Jdk.verify_client(&certificate, address, members, &settings);
+            let resolver = Resolver::default();
+            let result = HostnameRules::Jdk.verify_client(
+                &certificate,
+                address,
+                members,
+                &settings,
+                &resolver,
+            );
             assert_eq!(result.await.is_ok(), expected, "{name} from {source}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_member_is_verified_against_its_last_address() {
+        use NameServerMode::{Refusing, Responding, Silent};
+        let [old, new] = [[10, 0, 0, 7], [10, 0, 0, 8]].map(IpAddr::from);
+        let certificate = certificate("x", &[&format!("DNS:{HOST}")]);
+        let settings = TlsConfig::default().servers;
+        let server = TestNameServer::new(Refusing);
+
+        for (mode, source, expected) in [
+            (Refusing, old, false),
+            (Responding(old), old, true),
+            (Refusing, old, true),
+            (Refusing, new, false),
+            (Silent, old, true),
+            (Responding(new), old, false),
+            (Responding(new), new, true),
+        ] {
+            server.switch_to(mode).await;
+            let members = vec![HOST.to_owned()];
+            let resolver = &server.resolver;
+            let result = HostnameRules::Jdk.verify_client(
+                &certificate,
+                source,
+                members,
+                &settings,
+                resolver,
+            );
+            assert_eq!(result.await.is_ok(), expected, "{mode:?} {source}");
         }
     }
 }

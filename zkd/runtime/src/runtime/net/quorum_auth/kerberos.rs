@@ -69,16 +69,11 @@ impl MemberHosts {
         if known.is_some() || !self.canonicalizes {
             return known.unwrap_or_else(|| host.to_owned());
         }
-        let alias = host.to_owned();
-        match tokio::task::spawn_blocking(move || names::canonical_host_name(&alias)).await {
-            Ok(Some(name)) => {
-                self.names
-                    .lock()
-                    .insert(host.to_owned(), Some(name.clone()));
-                name
-            }
-            _ => host.to_owned(),
-        }
+        let Some(name) = names::look_up_canonical_name(host).await else {
+            return host.to_owned();
+        };
+        (self.names.lock()).insert(host.to_owned(), Some(name.clone()));
+        name
     }
 
     /// Checks that `identity` is a member's. Looks up only as many names as that takes.
