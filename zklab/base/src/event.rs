@@ -262,8 +262,8 @@ pub struct WireMessageDetails {
     pub fate: DeliveryStatus,
 }
 
-/// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`] and
-/// [`owner::OWNER_KIND`]. The length is part of a released type.
+/// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`],
+/// [`owner::OWNER_KIND`] and [`ACCOUNT_KINDS`]. The length is part of a released type.
 pub const KINDS: [&str; 33] = [
     "node.added",
     "node.removed",
@@ -298,6 +298,15 @@ pub const KINDS: [&str; 33] = [
     "host.stall",
     "app.started",
     "app.ended",
+];
+
+/// Serialized names of the events that are recorded for the account of a lab.
+pub const ACCOUNT_KINDS: [&str; 5] = [
+    "lab.started",
+    "net.cut",
+    "catchup.goal",
+    "catchup.zxid",
+    "client.write_pause",
 ];
 
 /// Kind of a lab event, with its data.
@@ -567,6 +576,40 @@ pub enum LabEventKind {
     HostStall {
         /// Duration of the stall.
         ms: u64,
+    },
+    /// The lab was created.
+    #[serde(rename = "lab.started")]
+    LabStarted {
+        /// The servers that vote.
+        voters: Vec<NodeId>,
+        /// The other servers.
+        observers: Vec<NodeId>,
+        /// The settings that differ from the defaults, without secrets.
+        settings: Vec<String>,
+    },
+    /// The set of links that carry nothing from one server to another has changed.
+    #[serde(rename = "net.cut")]
+    LinksCut {
+        /// All such links, such as `n1>n2`.
+        links: Vec<String>,
+    },
+    /// After a heal, the leader had this zxid.
+    #[serde(rename = "catchup.goal")]
+    CatchUpGoal {
+        /// The zxid that the other servers must reach.
+        zxid: HexZxid,
+    },
+    /// A server was first polled after a heal, or has reached the goal.
+    #[serde(rename = "catchup.zxid")]
+    NodeZxid {
+        /// The last zxid that the server has applied.
+        zxid: HexZxid,
+    },
+    /// A write pause of the lab's own clients has ended.
+    #[serde(rename = "client.write_pause")]
+    WritePause {
+        /// Length of the pause.
+        took_us: u64,
     },
 }
 

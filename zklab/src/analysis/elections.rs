@@ -1,10 +1,10 @@
 //! Adds the message sequences to the elections and rejoins that the election recorder finds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use crate::event::election::{CatchUp, ElectionRecord};
+use crate::event::election::ElectionRecord;
 use crate::event::{EventSource, LabEventKind};
 use crate::observe::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
 use crate::scenario::artifacts::read::RecordedEvent;
@@ -128,23 +128,6 @@ pub(crate) fn replay(events: &[RecordedEvent]) -> (Vec<ElectionRecord>, Vec<Look
         }
     }
     recorder.finish()
-}
-
-/// Returns the synchronization with which each LOOKING node joined an existing leader.
-pub(crate) fn rejoins(
-    events: &[RecordedEvent],
-    records: &[ElectionRecord],
-    election: &Election,
-) -> Vec<CatchUp> {
-    let syncs = during(events, election).filter_map(|event| {
-        CatchUp::of_event(&LabEventKind::deserialize(&event.rest).ok()?, records)
-    });
-    // The packets come last, and show the most.
-    let latest = BTreeMap::from_iter(syncs.map(|sync| (sync.id, sync)));
-    latest
-        .into_values()
-        .filter(|sync| election.looking.contains(&sync.id.to_string()))
-        .collect()
 }
 
 /// Returns the elections and the rejoins, in the order of their starts.

@@ -1,7 +1,10 @@
 //! Reconstructs the timeline of a run from its events and samples: node states, active faults,
 //! epochs and host stalls.
 
+use std::ops::Range;
+
 use super::elections::{self, Election};
+use crate::observe::account::Account;
 use crate::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
 
 /// State of a node, as a timeline lane displays it.
@@ -260,6 +263,10 @@ pub struct LagSeries {
 /// Node states, faults, epochs, stalls and elections of one run over time.
 #[derive(Clone, Debug, Default)]
 pub struct RunTimeline {
+    /// Time of the first event if earlier ones are left out, and otherwise 0.
+    pub(crate) begin_us: u64,
+    /// The account of the whole timeline, including a run's setup and its final checks.
+    pub(crate) account: Account,
     /// End of the timeline, in microseconds since the start of the lab.
     pub end_us: u64,
     /// One lane per node.
@@ -286,15 +293,40 @@ impl RunTimeline {
             .iter()
             .map(|node| lane(run_dir, node, end_us))
             .collect();
+
+        let is_live = run_dir.run.is_live();
+        let first = run_dir
+            .events
+            .first()
+            .filter(|first| is_live && first.kind != "lab.started");
+        let begin_us = first.map_or(0, |event| event.t_us);
+        let account = match &run_dir.run.account {
+            Some(account) if is_live => account.clone(),
+            _ => run_dir.replay().account(0..end_us),
+        };
+
         Self {
+            begin_us,
             end_us,
             lanes,
             faults: faults(&run_dir.events, end_us),
-            epochs: epochs(&run_dir.events, &run_dir.samples),
+            epochs: epochs(&account, begin_us),
             stalls: stalls(&run_dir.events),
             lags: lags(&run_dir.samples),
             elections: elections::list(&run_dir.events),
+            account,
         }
+    }
+
+    /// Returns the times without quorum.
+    pub(crate) fn outages(&self) -> impl Iterator<Item = Range<u64>> {
+        let outages = self
+            .account
+            .outages()
+            .map(|outage| outage.during(self.end_us));
+        let outages =
+            outages.map(|outage| outage.start.max(self.begin_us)..outage.end.min(self.end_us));
+        outages.filter(|outage| !outage.is_empty())
     }
 
     /// Returns the time at which the first fault was injected.
@@ -446,32 +478,17 @@ fn faults(events: &[RecordedEvent], end_us: u64) -> Vec<FaultSpan> {
     faults
 }
 
-fn epochs(events: &[RecordedEvent], samples: &[RecordedSample]) -> Vec<EpochStart> {
-    let mut starts: Vec<(u64, i64, &str)> = events
-        .iter()
-        .filter(|event| event.kind == "leader.elected")
-        .filter_map(|event| Some((event.t_us, event.rest["epoch"].as_i64()?, &event.node[..])))
-        .collect();
-    let leads = |sample: &&RecordedSample| sample.role == "leader" && sample.state == "serving";
-    starts.extend(
-        samples
-            .iter()
-            .filter(leads)
-            .filter_map(|sample| Some((sample.t_us, sample.epoch?, &sample.node[..]))),
-    );
-    starts.sort();
+fn epochs(account: &Account, begin_us: u64) -> Vec<EpochStart> {
+    let mut elections = Vec::from_iter(account.first_leader.iter().chain(account.elections()));
+    let earlier = elections.partition_point(|election| election.at_us <= begin_us);
+    elections.drain(..earlier.saturating_sub(1));
 
-    let mut epochs: Vec<EpochStart> = Vec::new();
-    for (at_us, epoch, leader) in starts {
-        if epochs.last().is_none_or(|last| last.epoch < epoch) {
-            epochs.push(EpochStart {
-                at_us,
-                epoch,
-                leader: leader.to_owned(),
-            });
-        }
-    }
-    epochs
+    let epochs = elections.iter().map(|election| EpochStart {
+        at_us: election.at_us.max(begin_us),
+        epoch: election.epoch,
+        leader: election.leader.map(String::from).unwrap_or_default(),
+    });
+    epochs.collect()
 }
 
 fn stalls(events: &[RecordedEvent]) -> Vec<HostStall> {

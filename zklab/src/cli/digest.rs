@@ -8,7 +8,7 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exit codes: 0 the trees are equal · 1 they have diverged · 4 the nodes never \
-        reached the same zxid (a client is still writing)"
+        reached the same zxid (one lags, or a client is still writing)"
 )]
 pub struct DigestArgs {
     /// Compare only when all nodes are at this zxid

@@ -77,7 +77,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("shrink minimize", &["shrink runs/last"]),
     ("scenario save record", &["scenario new mine.toml --from-lab", "scenario ls"]),
     ("export", &["export chaos-mesh isolated-leader", "scenario new mine.toml --from-lab"]),
-    ("report html", &["report", "report runs --md"]),
+    ("report html elections epochs summary converge", &["report", "report runs --md"]),
     ("load workload stress traffic", &["load --for 10s", "load --clients 4 --rate 200"]),
     ("check verify", &["digest", "check history.ndjson"]),
     ("bench benchmark perf", &["bench --help"]),

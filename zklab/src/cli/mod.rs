@@ -136,7 +136,7 @@ pub enum Command {
     /// Show the state of every node
     #[command(visible_alias = "ps")]
     Status(StatusArgs),
-    /// Wait until a quorum, or the given nodes, are serving
+    /// Wait until a quorum serves, or the given nodes have caught up
     Wait(WaitArgs),
     /// Add a node to a running lab
     Add(AddArgs),

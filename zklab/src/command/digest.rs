@@ -1,7 +1,7 @@
 //! `zklab digest`: checks whether all nodes have the same data tree at one zxid, and finds the
 //! first path that differs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -9,12 +9,16 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::Context;
+use super::wait::await_caught_up;
 use crate::check::trees::{TreeCopy, TreeReaders};
 use crate::cli::DigestArgs;
-use crate::ensemble::status::{NodeState, Status};
+use crate::ensemble::catch_up::CatchUpReport;
+use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::HexZxid;
 use crate::id::NodeId;
+use crate::observe::waterfall::join_names;
+use crate::report::format_ms;
 use crate::supervisor::protocol::Request;
 
 /// Delay between two attempts.
@@ -33,46 +37,114 @@ struct TreeComparison {
 }
 
 pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, LabError> {
-    let deadline = Instant::now() + args.timeout;
+    let begin = Instant::now();
+    let deadline = begin + args.timeout;
+    let mut waited: Option<(CatchUpReport, Duration)> = None;
+    let mut leader_zxids = BTreeSet::new();
     loop {
         let status: Status = context.request_supervisor(&Request::Status)?;
         let serving = status
             .nodes
             .iter()
             .filter(|node| node.state == NodeState::Serving);
-        let count = serving.clone().count();
-        if count == 0 {
+        let serving_ids = Vec::from_iter(serving.clone().map(|node| node.id));
+        if serving_ids.is_empty() {
             return Err(LabError::new(Exit::Missed, "no node is serving")
                 .hint("`zklab status` shows the state of each node"));
         }
+        let leader = serving.clone().find(|node| Some(node.id) == status.leader);
+        leader_zxids.extend(leader.and_then(|leader| leader.zxid));
+
+        // A server that is still joining is waited for too, unless a fault keeps it away.
+        let is_joining =
+            |node: &&NodeStatus| node.state == NodeState::Looking && node.faults.is_empty();
+        let joining = status.nodes.iter().filter(is_joining).map(|node| node.id);
+        let joining = Vec::from_iter(joining.filter(|_| status.quorum && waited.is_none()));
 
         let all_have_digest = serving.clone().all(|node| node.digest.is_some());
-        let found = if args.diff || !all_have_digest {
+        let found = if !joining.is_empty() {
+            None
+        } else if args.diff || !all_have_digest {
             read_and_compare(&status)?
         } else {
             compare_reported_digests(&status, args.at)?
         };
         if let Some(found) = found {
-            return Ok(show(context, &found));
+            let exit = show(context, &found);
+            print_waits_and_omissions(context, waited.as_ref(), &status);
+            return Ok(exit);
         }
 
+        if waited.is_none() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let report = await_caught_up(context, [serving_ids, joining].concat(), time_left);
+            waited = Some((report, begin.elapsed()));
+            continue;
+        }
         if Instant::now() >= deadline {
-            let cause = match args.at {
-                Some(at) => format!(
-                    "the nodes were never all at {} at the same time",
-                    HexZxid(at)
-                ),
-                None => {
-                    "the nodes never reached the same zxid: a client is still writing".to_owned()
-                }
-            };
-            return Err(LabError::new(Exit::Inconclusive, cause).hint(
-                "stop the writes or increase --timeout; digests can only be compared at the \
-                    same zxid",
-            ));
+            let is_writing = leader_zxids.len() > 1;
+            return Err(timeout_error(context, args, serving_ids, is_writing));
         }
         sleep(POLL_INTERVAL);
     }
+}
+
+/// Prints which nodes had to catch up, and why others were not compared.
+fn print_waits_and_omissions(
+    context: &Context,
+    waited: Option<&(CatchUpReport, Duration)>,
+    status: &Status,
+) {
+    let absent = (status.nodes.iter()).filter(|node| node.state != NodeState::Serving);
+    let absent = Vec::from_iter(absent.map(|node| node.id));
+
+    if let Some((report, took)) = waited.filter(|(report, _)| !report.awaited.is_empty()) {
+        let took = format_ms(took.as_secs_f64() * 1e3);
+        let names = join_names(&report.awaited);
+        context
+            .out
+            .line(&format!("waited {took} for {names} to catch up"));
+    }
+    if !absent.is_empty() && !context.out.json {
+        for lag in await_caught_up(context, absent, Duration::ZERO).lagging {
+            context.out.line(&format!("not compared: {}", lag.why));
+        }
+    }
+}
+
+/// Explains why the nodes were never at the same zxid. `is_writing` is true if the leader's zxid has
+/// changed meanwhile.
+fn timeout_error(
+    context: &Context,
+    args: &DigestArgs,
+    nodes: Vec<NodeId>,
+    is_writing: bool,
+) -> LabError {
+    let lagging = await_caught_up(context, nodes, Duration::ZERO).lagging;
+    let mut reasons = Vec::from_iter(lagging.iter().map(|lag| lag.why.as_str()));
+    if is_writing {
+        reasons.push("a client is still writing");
+    }
+
+    let mut cause = match args.at {
+        Some(at) => format!(
+            "the nodes were never all at {} at the same time",
+            HexZxid(at)
+        ),
+        None => "the nodes never reached the same zxid".to_owned(),
+    };
+    if !reasons.is_empty() {
+        cause += &format!(": {}", reasons.join("; "));
+    }
+
+    let remedy = match (lagging.is_empty(), is_writing) {
+        (true, true) => "stop the writes or increase --timeout",
+        (false, _) => "heal the faults that `zklab status` shows, or increase --timeout",
+        (true, false) => "increase --timeout",
+    };
+    LabError::new(Exit::Inconclusive, cause).hint(format!(
+        "{remedy}; digests can only be compared at the same zxid"
+    ))
 }
 
 /// Compares the digests that the servers report. Returns `None` unless all are at the same zxid.

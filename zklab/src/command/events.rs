@@ -8,10 +8,12 @@ use crate::error::{Exit, LabError, closest_match};
 use crate::event::election::{CatchUp, RESULT_KIND};
 use crate::event::owner::OWNER_KIND;
 use crate::event::{
-    DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent, LabEventKind, WireMessageDetails,
+    ACCOUNT_KINDS, DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent, LabEventKind,
+    WireMessageDetails,
 };
 use crate::id::NodeId;
 use crate::node::process::ExitReason;
+use crate::observe::account::format_span;
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{LabInfo, Request};
@@ -160,9 +162,14 @@ impl DuplicateFilter {
 
 /// Returns the lab's events so far, in the order in which they were recorded.
 pub(super) fn fetch_all(context: &Context) -> Result<Vec<LabEvent>, LabError> {
+    fetch(context, &Request::Events { follow: false })
+}
+
+/// Returns the events with which the supervisor responds to a request.
+pub(super) fn fetch(context: &Context, request: &Request) -> Result<Vec<LabEvent>, LabError> {
     let mut events = Vec::new();
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
-    connection.call::<u64>(&Request::Events { follow: false }, |message| {
+    connection.call::<u64>(request, |message| {
         if let InterimMessage::Event(event) = message {
             events.push(event);
         }
@@ -177,7 +184,12 @@ fn matches_kind(kind: &str, filter: &str) -> bool {
 }
 
 fn check_kind(filter: &str) -> Result<(), LabError> {
-    let known = || KINDS.into_iter().chain([RESULT_KIND, OWNER_KIND, "all"]);
+    let known = || {
+        KINDS
+            .into_iter()
+            .chain(ACCOUNT_KINDS)
+            .chain([RESULT_KIND, OWNER_KIND, "all"])
+    };
     if known().any(|kind| matches_kind(kind, filter)) {
         return Ok(());
     }
@@ -324,7 +336,10 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::Sync { bytes, .. } => describe_sync(kind, *bytes),
         K::UpToDate { leader, epoch } => format!("by {leader}, epoch {epoch}"),
         K::WireMessage(note) => format_message(note),
-        K::FirstCommit { zxid } | K::WriteAcked { zxid } => format!("zxid {zxid}"),
+        K::FirstCommit { zxid }
+        | K::WriteAcked { zxid }
+        | K::CatchUpGoal { zxid }
+        | K::NodeZxid { zxid } => format!("zxid {zxid}"),
         K::SteppedDown { role, why } => format!("no longer {role}: {why}"),
         K::EpochBumped { from, to } => format!("{from} → {to}"),
         K::QuorumLost { have, need } | K::QuorumRegained { have, need } => {
@@ -336,6 +351,10 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::FaultFlipped { id, on } => describe_fault_toggle(id, *on),
         K::FaultOn(fault) | K::FaultOff(fault) => format!("{} {}", fault.id, fault.fault),
         K::HostStall { ms } => format!("the host stalled for {ms} ms"),
+        K::LabStarted { settings, .. } => settings.join(" "),
+        K::LinksCut { links } if links.is_empty() => "no link is cut".to_owned(),
+        K::LinksCut { links } => links.join(" "),
+        K::WritePause { took_us } => format_span(*took_us),
     }
 }
 

@@ -1,14 +1,15 @@
 //! `zklab load`: runs a workload against a lab or a running ensemble, and records its history.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use zkd_proto::prng::Prng;
 
 use super::external::ExternalEnsemble;
-use super::{Context, events, hangup, interrupt};
+use super::{Context, call_supervisor, events, hangup, interrupt};
 use crate::cli::LoadArgs;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
@@ -70,6 +71,7 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         hangup::exit_when_terminal_closes()?;
     }
 
+    let reporter = (!is_external).then(|| report_write_pauses(&context.lab, &handle));
     let result = runtime.block_on(async {
         let progress = Progress::start(&context.out, "running the workload");
         let summary = load::run_with(&plan, &target.access, args.keep, &handle).await?;
@@ -83,6 +85,12 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
         client.close().await;
         Ok::<_, LabError>((summary, !is_deleted))
     });
+
+    handle.set_write_pause_receiver(None);
+    if let Some(reporter) = reporter {
+        // Ignore the error: the thread does not panic.
+        let _ = reporter.join();
+    }
 
     let servers = if is_external {
         Ok(())
@@ -105,6 +113,20 @@ pub(super) fn run(context: &mut Context, args: LoadArgs) -> Result<Exit, LabErro
     servers?;
     let has_failed = summary.ok + summary.refused == 0 || summary.end.is_none();
     Ok(if has_failed { Exit::Missed } else { Exit::Ok })
+}
+
+/// Starts a thread that adds the workload's write pauses to the lab's account.
+fn report_write_pauses(lab: &str, handle: &LoadHandle) -> JoinHandle<()> {
+    let (sender, pauses) = mpsc::channel();
+    handle.set_write_pause_receiver(Some(sender));
+
+    let lab = lab.to_owned();
+    thread::spawn(move || {
+        for during_us in pauses {
+            // Ignore the error: another thread reports that the lab has stopped.
+            let _ = call_supervisor::<()>(&lab, &Request::WritePause { during_us });
+        }
+    })
 }
 
 /// Fails if a server has exited during this command, and no fault explains the exit.

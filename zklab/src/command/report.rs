@@ -1,4 +1,5 @@
-//! `zklab report`: writes HTML, JUnit and Markdown reports of finished runs or a running lab.
+//! `zklab report`: prints the account of a running lab or a run, and writes HTML, JUnit and Markdown
+//! reports.
 
 mod live;
 
@@ -10,14 +11,20 @@ use serde_json::json;
 use super::Context;
 use crate::cli::ReportArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
+use crate::report::account::{self, FailureAccount};
 use crate::report::run::{
     self, CaseEntry, DiscardedRuns, InconclusiveMapping, RunData, RunIndex, RunJson, RunOutcome,
     cause_of, compare, comparison, comparison_markdown, discarded_runs, find, junit, markdown,
-    page, read_root_cause, read_run, table, write_index_as,
+    page, table, write_index_as,
 };
+use crate::report::{Printer, format_uptime};
 
 /// Default file name of a comparison report.
 const COMPARISON: &str = "comparison.html";
+
+/// Number of a running lab's last events that its report draws, unless `--html` is given. That keeps
+/// the command quick in a lab that has run for long.
+const DRAWN_EVENTS_MAX: u64 = 2_000;
 
 pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
     if !args.compare.is_empty() {
@@ -63,12 +70,25 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
 
 fn print_markdown(context: &Context, runs: &[RunData]) {
     let (out, text) = (&context.out, markdown(runs));
-    out.json(&json!({"v": 1, "cmd": "report", "markdown": text}));
+    let account = match runs {
+        [one] => one.run.account.as_ref(),
+        _ => None,
+    };
+    out.json(&json!({"v": 1, "cmd": "report", "markdown": text, "account": account}));
     out.line(text.trim_end());
 }
 
 fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
-    let (out, lab) = (&context.out, live::collect(context)?);
+    let out = &context.out;
+    let is_complete = args.html.is_some() || args.md;
+    let lab = live::collect(
+        context,
+        if is_complete {
+            u64::MAX
+        } else {
+            DRAWN_EVENTS_MAX
+        },
+    )?;
     if args.md {
         print_markdown(context, std::slice::from_ref(&lab));
     }
@@ -80,10 +100,30 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
         let file = paths.single_report_file.unwrap_or(default);
         run::write(&file, &page(&lab))?;
         let (run, file) = (&lab.run, file.display().to_string());
-        out.json(&json!({"v": 1, "cmd": "report", "lab": context.lab, "html": file}));
-        out.line(&format!("{}: {}  → {file}", run.name, run.message));
+        out.json(&json!({
+            "v": 1, "cmd": "report", "lab": context.lab, "html": file, "account": run.account,
+        }));
+        if !args.md {
+            print_lab_account(out, run);
+        }
+        out.line(&format!("timeline and elections → {file}"));
     }
     Ok(Exit::Ok)
+}
+
+fn print_lab_account(out: &Printer, run: &RunJson) {
+    let Some(account) = &run.account else {
+        return;
+    };
+    let count = run.nodes + run.observers;
+    let uptime = format_uptime(run.ms as u64);
+    let mut title = format!("{}: {count} × {}, up {uptime}", run.name, run.server);
+    title.extend(account.describe_settings().map(|text| format!(", {text}")));
+
+    for line in [title, account.summary(), format!("now: {}", run.message)] {
+        out.line(&out.wrap(&line, 2));
+    }
+    account::print_steps(out, account);
 }
 
 /// Writes the running lab's report, opened at the election of `epoch`.
@@ -92,7 +132,10 @@ pub(super) fn write_lab_page(
     file: &Path,
     epoch: Option<i64>,
 ) -> Result<(), LabError> {
-    run::write(file, &run::page_at_epoch(&live::collect(context)?, epoch))
+    run::write(
+        file,
+        &run::page_at_epoch(&live::collect(context, u64::MAX)?, epoch),
+    )
 }
 
 /// Builds the entry of a run for the HTML index or the JUnit report.
@@ -115,7 +158,9 @@ fn write_junit(
     for dir in dirs {
         let report = dir.join("report.html");
         let report = Some(report.as_path()).filter(|name| name.is_file());
-        cases.push(case(read_run(dir)?, read_root_cause(dir), report));
+        let data = RunData::read(dir)?;
+        let cause = cause_of(&data);
+        cases.push(case(data.run, cause, report));
     }
     let lost = discarded.runs.iter().cloned();
     cases.extend(lost.map(|run| case(run, None, None)));
@@ -197,6 +242,9 @@ fn write_pages(
         let name = paths.unused_report_path(dir, &mut taken);
         let folder = RunData::read(dir)?;
         write_page(context, &folder, &name)?;
+        if dirs.len() == 1 {
+            print_run_account(&context.out, &folder.run);
+        }
         let cause = cause_of(&folder);
         cases.push(case(folder.run, cause, Some(&name)));
     }
@@ -228,7 +276,7 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
     let name = name.display().to_string();
     context.out.json(&json!({
         "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.outcome.as_str(),
-        "rule": run.rule, "message": run.message, "html": name,
+        "rule": run.rule, "message": run.message, "html": name, "account": run.account,
     }));
 
     let paint = context.out.paint;
@@ -242,10 +290,8 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
         RunOutcome::Pass => String::new(),
         _ => format!(": {}", run.message),
     };
-    context.out.line(&format!(
-        "{title}  {}/{}{why}  → {name}",
-        run.name, run.seed
-    ));
+    let line = format!("{title}  {}/{}{why}  → {name}", run.name, run.seed);
+    context.out.sentence(&line, 2);
 
     for note in &folder.notes {
         context
@@ -253,6 +299,22 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
             .print_verbose(&format!("{}: {note}", folder.dir.display()));
     }
     Ok(())
+}
+
+fn print_run_account(out: &Printer, run: &RunJson) {
+    let Some(account) = &run.account else {
+        return;
+    };
+    match FailureAccount::of(run) {
+        Some(failure) => out.line(&format!("{}\n", failure.terminal_lines(out, 0).join("\n"))),
+        None => (account.describe_settings().iter()).for_each(|text| out.line(&out.wrap(text, 2))),
+    }
+
+    out.line(&out.wrap(&account.summary(), 2));
+    if let Some(recovery) = &run.recovery {
+        out.line(&out.wrap(&recovery.describe_convergence(), 2));
+    }
+    account::print_steps(out, account);
 }
 
 fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {

@@ -560,6 +560,7 @@ pub(super) fn run_queue(
         }
         summary.cases.push(RunRecord {
             checks: Vec::new(),
+            account: None,
             ..record
         });
         progress.advance(&report::totals(&summary));

@@ -1,62 +1,54 @@
 //! `zklab start`: starts nodes, and explains the election or synchronization that follows.
 
-use std::collections::BTreeMap;
-use std::thread::sleep;
+use std::time::Duration;
 
-use super::{Context, events, nodes};
+use super::wait::await_caught_up;
+use super::{Context, nodes};
 use crate::cli::NodesArgs;
 use crate::error::{Exit, LabError};
-use crate::event::election::CatchUp;
-use crate::event::{EventSource, LabEvent};
-use crate::net::dissect::REPORT_DELAY_MAX;
-use crate::observe::election_recorder::ElectionRecorder;
-use crate::supervisor::protocol::{Fault, Request};
+use crate::observe::account::{Account, describe_catch_ups};
+use crate::supervisor::protocol::{Fault, LabInfo, Request};
 
 pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> {
     let nodes = context.with_owner(args.nodes, args.owner, true)?;
-    let request = Request::Fault(Fault::Start { nodes });
+    let exit = nodes::execute(context, &Request::Fault(Fault::Start { nodes }))?;
     if context.out.json || context.out.quiet {
-        return nodes::execute(context, &request);
+        return Ok(exit);
     }
-    let known = events::fetch_all(context)?;
-    let last_seq = known.last().map_or(0, |event| event.seq);
-    let exit = nodes::execute(context, &request)?;
-    if exit == Exit::Ok {
-        sleep(REPORT_DELAY_MAX);
-        for line in explain(events::fetch_all(context)?, last_seq) {
-            context.out.line(&line);
-        }
+
+    // A lab that an earlier release has started keeps no account.
+    let since_us = context.started_us;
+    if let Ok(account) = context.request_supervisor(&Request::Account { since_us }) {
+        print_account(context, &account);
+    }
+    if exit == Exit::Missed {
+        print_lagging_nodes(context)?;
     }
     Ok(exit)
 }
 
-/// Describes the last election if it came after the event `last_seq`, and otherwise each learner's
-/// last synchronization since then.
-fn explain(mut events: Vec<LabEvent>, last_seq: u64) -> Vec<String> {
-    events.sort_by_key(|event| (event.seq > last_seq, event.t_us));
-    let (old, new) = events.split_at(events.partition_point(|event| event.seq <= last_seq));
-
-    let mut recorder = ElectionRecorder::default();
-    let mut observe = |events: &[LabEvent]| {
-        for event in events {
-            recorder.observe(event.t_us, event.node, event.src, &event.kind);
+fn print_account(context: &Context, account: &Account) {
+    let out = &context.out;
+    if let Some(record) = &account.last_election {
+        out.line(&out.wrap(&record.explain(), 2));
+        for line in record.describe_servers() {
+            out.line(&out.wrap(&format!("  {line}"), 4));
         }
-        recorder.records().len()
-    };
-    let has_elected = observe(old) < observe(new);
-    if let Some(record) = recorder.records().last().filter(|_| has_elected) {
-        let servers = record.describe_servers().into_iter();
-        let servers = servers.map(|line| format!("  {line}"));
-        return [record.explain()].into_iter().chain(servers).collect();
     }
+    for line in describe_catch_ups(account.catch_ups(), account.end_us) {
+        out.line(&out.wrap(&line, 2));
+    }
+}
 
-    // Only the packets show how much was sent, so their report replaces that of a server.
-    let mut reports = Vec::from_iter(new);
-    reports.sort_by_key(|event| event.src == EventSource::Wire);
-    let syncs = reports
-        .iter()
-        .filter_map(|event| CatchUp::of_event(&event.kind, recorder.records()));
-    let by_node = BTreeMap::from_iter(syncs.map(|sync| (sync.id, sync)));
-    let describe = |sync: &CatchUp| format!("{} synchronized by {}", sync.id, sync.describe());
-    by_node.values().map(describe).collect()
+/// Prints why the running nodes that do not serve have not caught up.
+fn print_lagging_nodes(context: &Context) -> Result<(), LabError> {
+    let info: LabInfo = context.request_supervisor(&Request::Info)?;
+    let running = info.nodes.iter().filter(|node| node.running);
+    let running = running.map(|node| node.id).collect();
+
+    let report = await_caught_up(context, running, Duration::ZERO);
+    for lag in report.lagging {
+        context.out.line(&lag.why);
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `zklab wait`: waits until a quorum, or each of the selected nodes, serves clients.
+//! `zklab wait`: waits until a quorum serves clients, or the selected nodes have caught up.
 //!
 //! Only a client can determine whether a server is serving, so the command tries to open a session
 //! on each. After a rejection it retries as soon as the supervisor reports an event.
@@ -13,8 +13,10 @@ use tokio::sync::watch::{self, Receiver};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Context;
+use super::up::millis;
 use crate::cli::WaitArgs;
 use crate::clock::{ms, now_us};
+use crate::ensemble::catch_up::CatchUpReport;
 use crate::ensemble::status::{NodeState, Status};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::id::NodeId;
@@ -32,6 +34,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retry interval for changes that produce no event: traffic resumes on a link, a port opens just
 /// after it was announced, or a lab is still starting.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time that the servers get for one poll, however short the wait is.
+const POLL_TIMEOUT_MIN_MS: u64 = 200;
 
 pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, LabError> {
     if let [word] = &args.nodes[..]
@@ -77,6 +82,19 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
     };
     let servers = addresses(&nodes)?;
 
+    let mut report = CatchUpReport::default();
+    if !is_quorum {
+        let ids = nodes.iter().map(|node| node.id).collect();
+        report = await_caught_up(
+            context,
+            ids,
+            deadline.saturating_duration_since(Instant::now()),
+        );
+    }
+    if !report.lagging.is_empty() {
+        return Err(timeout_error(context, args.for_, Some(&nodes), &report));
+    }
+
     let commands: Option<CommandsReport> = context.request_supervisor(&Request::Commands).ok();
     let has_serving_leader = commands.is_none_or(|report| report.up.settings.has_serving_leader());
     let work = async {
@@ -94,7 +112,7 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
         Ok(served) => served.ok_or_else(|| lab_stopped_error(&info.lab))?,
         Err(_) => {
             let waited_for = if is_quorum { None } else { Some(&nodes[..]) };
-            return Err(timeout_error(context, args.for_, waited_for));
+            return Err(timeout_error(context, args.for_, waited_for, &report));
         }
     };
 
@@ -108,16 +126,36 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
         "lab": info.lab,
         "for": if is_quorum { "quorum" } else { "nodes" },
         "nodes": served,
+        "awaited": report.awaited,
         "ms": took,
     }));
 
     let message = match &served[..] {
         _ if is_quorum => "a quorum is serving".to_owned(),
-        [one] => format!("{one} is serving"),
-        all => format!("{} are serving", join_names(all)),
+        [one] => format!("{one} is serving and has caught up"),
+        all => format!("{} are serving and have caught up", join_names(all)),
     };
-    context.out.line(&format!("{message}, {}", format_ms(took)));
+    let behind = match &report.awaited[..] {
+        [] => String::new(),
+        awaited => format!(" for {}", join_names(awaited)),
+    };
+    let line = format!("{message}, after waiting {}{behind}", format_ms(took));
+    context.out.line(&context.out.wrap(&line, 2));
     Ok(Exit::Ok)
+}
+
+/// Waits until the nodes have applied what the leader has now. The report is empty if the lab has
+/// stopped, or if an earlier release has started it.
+pub(super) fn await_caught_up(
+    context: &Context,
+    nodes: Vec<NodeId>,
+    limit: Duration,
+) -> CatchUpReport {
+    let request = Request::CatchUp {
+        nodes,
+        timeout_ms: millis(limit).max(POLL_TIMEOUT_MIN_MS),
+    };
+    context.request_supervisor(&request).unwrap_or_default()
 }
 
 /// Fetches the node addresses. Retries while the lab is starting and has no socket yet.
@@ -234,7 +272,12 @@ fn lab_stopped_error(lab: &str) -> LabError {
 }
 
 /// Builds the timeout error with the nodes' states. `nodes` is `None` when waiting for a quorum.
-fn timeout_error(context: &Context, limit: Duration, nodes: Option<&[&NodeInfo]>) -> LabError {
+fn timeout_error(
+    context: &Context,
+    limit: Duration,
+    nodes: Option<&[&NodeInfo]>,
+    report: &CatchUpReport,
+) -> LabError {
     let within = format_ms(limit.as_secs_f64() * 1e3);
     let status: Status = match context.request_supervisor(&Request::Status) {
         Ok(status) => status,
@@ -248,15 +291,25 @@ fn timeout_error(context: &Context, limit: Duration, nodes: Option<&[&NodeInfo]>
         .map(|node| format!("{} {}", node.id, node.state))
         .collect();
 
-    let problem = if nodes.is_none() {
-        "no quorum is serving"
-    } else {
-        "not every node is serving"
+    let problem = match nodes {
+        None => "no quorum is serving",
+        Some(_) if states.is_empty() && !report.lagging.is_empty() => {
+            "not every node has caught up"
+        }
+        Some(_) => "not every node is serving",
     };
     let mut cause = format!("{problem} after {within}");
     if !states.is_empty() {
         cause = format!("{cause}: {}", states.join(", "));
     }
+    for node in &status.nodes {
+        let is_explained = matches!(node.state, NodeState::Down | NodeState::Paused);
+        let lag = report.lagging.iter().find(|lag| lag.node == node.id);
+        if let Some(lag) = lag.filter(|_| !is_explained) {
+            cause += &format!("; {}", lag.why);
+        }
+    }
+
     let advice = status.recovery_hint();
     LabError::new(Exit::Missed, cause).hint(advice.unwrap_or_else(|| {
         "`zklab status` shows the active faults, and `zklab heal` removes them".to_owned()

@@ -1,6 +1,7 @@
 //! Output for users and scripts. Results go to stdout and progress to stderr; escape codes are used
 //! only on a terminal.
 
+pub(crate) mod account;
 pub mod bench;
 mod markup;
 pub(crate) mod page;
@@ -112,6 +113,16 @@ impl Printer {
         }
     }
 
+    /// Like [`Self::line`], for a sentence. On a terminal, it is wrapped with this indentation; a
+    /// script gets one line.
+    pub(crate) fn sentence(&self, text: &str, indent: usize) {
+        if io::stdout().is_terminal() {
+            self.line(&self.wrap(text, indent));
+        } else {
+            self.line(text);
+        }
+    }
+
     /// Like [`Self::line`], but in verbose mode only.
     pub(crate) fn detail(&self, text: &str) {
         if self.verbose {
@@ -169,7 +180,11 @@ impl Printer {
     pub fn error(&self, error: &LabError) {
         let mut stderr = io::stderr().lock();
         let paint = self.stderr_colorizer();
-        let _ = writeln!(stderr, "{} {}", paint.red("error:"), error.cause);
+        let mut cause = format!("{} {}", paint.red("error:"), error.cause);
+        if stderr.is_terminal() && !cause.contains('\n') {
+            cause = self.wrap(&cause, "error: ".len());
+        }
+        let _ = writeln!(stderr, "{cause}");
         if let Some(hint) = &error.hint {
             let _ = writeln!(stderr, "{}  {hint}", paint.bold("hint:"));
         }
@@ -188,25 +203,13 @@ impl Printer {
 /// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
 #[must_use]
 pub fn format_ms(ms: f64) -> String {
-    if ms < 10.0 {
-        format!("{ms:.1} ms")
-    } else if ms < 10_000.0 {
-        format!("{ms:.0} ms")
-    } else {
-        format!("{:.1} s", ms / 1000.0)
-    }
+    crate::observe::account::format_ms(ms)
 }
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub fn format_bytes(count: u64) -> String {
-    let (unit, name) = match count {
-        0..1_000 => return format!("{count} B"),
-        1_000..1_000_000 => (1e3, "kB"),
-        1_000_000..1_000_000_000 => (1e6, "MB"),
-        _ => (1e9, "GB"),
-    };
-    format!("{:.1} {name}", count as f64 / unit)
+    crate::observe::account::format_size(count)
 }
 
 /// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.

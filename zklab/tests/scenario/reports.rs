@@ -172,7 +172,12 @@ fn running_lab_has_a_report() {
     let text = lab.run_line("report --md").1;
     assert_has_all(
         &text,
-        &["became leader of epoch", ", until ", ", still active"],
+        &[
+            "leads epoch 4",
+            "no quorum for ",
+            "caught up in ",
+            ", still active",
+        ],
     );
     lab.fixture.expect(2, "report --junit j.xml");
 }

@@ -97,7 +97,7 @@ pub struct CatchUp {
 }
 
 /// Returns by how many transactions `newer` is ahead. Zxids show that only within one epoch.
-fn count_between(older: HexZxid, newer: HexZxid) -> Option<u64> {
+pub fn count_between(older: HexZxid, newer: HexZxid) -> Option<u64> {
     let is_same_epoch = Zxid(older.0).epoch() == Zxid(newer.0).epoch();
     is_same_epoch.then(|| u64::try_from(newer.0 - older.0).unwrap_or(0))
 }
@@ -376,7 +376,7 @@ impl ElectionRecord {
         }
     }
 
-    /// Says how the epoch changed, and when the servers had caught up.
+    /// Says how the epoch changed.
     pub fn describe_course(&self) -> String {
         let mut text = match self.previous_epoch {
             Some(previous) => format!("epoch {previous} → {}", self.epoch),
@@ -400,18 +400,6 @@ impl ElectionRecord {
         }
         if !skipped.is_empty() {
             text += &format!(" ({})", skipped.join("; "));
-        }
-
-        if let (Some(from), Some(to)) = (self.fault_us.or(self.started_us), self.caught_up_us) {
-            let took = format_span(from, to);
-            let origin = if self.fault_us.is_some() {
-                "fault"
-            } else {
-                "election started"
-            };
-            text += &format!(
-                "; all reachable servers had the leader's history {took} after the {origin}"
-            );
         }
         text
     }

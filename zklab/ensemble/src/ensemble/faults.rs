@@ -409,6 +409,7 @@ impl Ensemble {
             LabEventKind::FaultOff(note)
         };
         self.journal.push(at_us, node, EventSource::Fault, kind);
+        self.record_cut_links(at_us);
     }
 
     fn registry(&self) -> std::sync::MutexGuard<'_, FaultRegistry> {

@@ -5,8 +5,10 @@
 //! event. The lab uses these cached states for its own timing. The status shown to the user comes
 //! from new probes instead (`ensemble::status`).
 
+mod account;
 pub(crate) mod action_scope;
 pub mod apps;
+pub mod catch_up;
 pub mod epochs;
 pub mod event_log;
 pub mod faults;
@@ -33,6 +35,7 @@ use tokio::time::Instant;
 use zkd_proto::event::FeedLine;
 use zkd_proto::log;
 
+use self::account::LiveAccount;
 use self::apps::{App, AppRequest};
 use self::epochs::EpochTracker;
 use self::event_log::EventLog;
@@ -163,6 +166,7 @@ pub struct Ensemble {
     members: LabNodes,
     relay: OnceLock<Arc<Relay>>,
     observed: Mutex<ObservedState>,
+    account: Mutex<LiveAccount>,
     faults: Mutex<FaultRegistry>,
     /// The targets that a command is terminating, once for each such command.
     terminating_targets: watch::Sender<Vec<Target>>,
@@ -211,6 +215,7 @@ impl Ensemble {
             apps: apps
                 .map(|(index, (app, log))| App::new(index, app, log))
                 .collect(),
+            account: Mutex::new(LiveAccount::new(&nodes)),
             members: LabNodes::new(nodes),
             relay: OnceLock::new(),
             has_added_interception: AtomicBool::new(false),

@@ -14,13 +14,13 @@ use crate::node::process::ProcessHandle;
 use crate::probe::{ProbeResult, four_letter};
 
 /// Interval between two polls after an event. It grows while nothing happens.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Longest interval while a fault is active or a node does not serve.
-const POLL_INTERVAL_UNSETTLED_MAX: Duration = Duration::from_millis(160);
+pub(super) const POLL_INTERVAL_UNSETTLED_MAX: Duration = Duration::from_millis(160);
 /// Longest interval in a healthy lab. Apache ZooKeeper logs every poll.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Timeout of one poll.
-const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Results of the earlier polls of one server process.
 #[derive(Debug, Default)]
@@ -113,12 +113,18 @@ impl Ensemble {
         }
     }
 
-    /// Waits for an event after the one numbered `seen`. A stall of the host changes no server.
+    /// Waits for an event after the one numbered `seen`. Host stalls and write pauses do not count.
     async fn next_change(&self, lab_events: &mut watch::Receiver<u64>, seen: &mut u64) {
         while lab_events.changed().await.is_ok() {
             let events = self.journal.after(*seen);
             *seen = events.last().map_or(*seen, |event| event.seq);
-            if events.iter().any(|event| event.src != EventSource::Host) {
+            let is_measurement = |kind: &LabEventKind| {
+                matches!(
+                    kind,
+                    LabEventKind::HostStall { .. } | LabEventKind::WritePause { .. }
+                )
+            };
+            if !events.iter().all(|event| is_measurement(&event.kind)) {
                 return;
             }
         }

@@ -5,6 +5,7 @@
 
 use super::Ensemble;
 use super::status::{NodeState, NodeStatus};
+use crate::fault::links::active::separates_servers;
 use crate::id::{NodeId, VotingRole};
 
 /// Returns the number of voters in the leader's quorum, and adds a note to each server that reports
@@ -53,10 +54,7 @@ pub(super) fn find_obstacle(
     let is_cut = lab.net.links().is_some_and(|emulator| {
         let matrix = emulator.matrix();
         let links = [matrix.link(one, other), matrix.link(other, one)];
-        links.iter().any(|link| {
-            let loses_all = link.loss.max(link.corrupt) >= 1.0;
-            link.cut || link.jam || link.cut_servers || link.jam_servers || loses_all
-        })
+        links.into_iter().any(separates_servers)
     });
     if is_cut {
         return Some(format!("cut off from the leader {}", leader.id));

@@ -15,11 +15,13 @@ use super::registry::{
 use super::{FaultContext, Request, clock, disk, message, network, signal};
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
+use crate::ensemble::catch_up::{LaggingNode, ZxidPoller};
 use crate::ensemble::faults::Fault;
 use crate::ensemble::target::Target;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::FaultKind;
 use crate::id::NodeId;
+use crate::observe::account::Account;
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_heal::*;
@@ -37,8 +39,8 @@ pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
 /// Maximum time to wait for the first packet on a reopened link.
 const FIRST_PACKET_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time that `--wait` waits for every voter to serve again.
-const VOTERS_SERVING_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum time that `--wait` waits for the servers to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Report of the `heal` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -55,9 +57,15 @@ pub struct HealReport {
     pub effective_us: u64,
     /// Milliseconds from the heal to the first packet on a previously blocked link.
     pub first_delivery_ms: Option<f64>,
-    /// Milliseconds from the heal until every running voter (with `--core`: every core node) was
-    /// serving. Set only with `--wait`.
+    /// Milliseconds from the heal until every reachable server (with `--core`: every core node) had
+    /// caught up. Set only with `--wait`.
     pub serving_ms: Option<f64>,
+    /// With `--wait`: the servers that lag, or that a remaining fault keeps away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lagging: Vec<LaggingNode>,
+    /// With `--wait`: what has happened since the heal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Box<Account>>,
     /// Number of voters that are serving.
     pub serving: usize,
     /// Total number of voters.
@@ -238,28 +246,33 @@ pub async fn heal_scope(
         effective_us: at_us.saturating_sub(begin),
         first_delivery_ms: first_us.map(|first| ms(first.saturating_sub(at_us))),
         serving_ms: None,
+        lagging: Vec::new(),
+        account: None,
         serving: 0,
         voters: ensemble.voters().len(),
         exit: Exit::Ok,
     };
 
     if wait {
-        if wait_until_serving(ensemble, scope, begin).await? {
-            report.serving_ms = Some(ms(now_us().saturating_sub(at_us)));
+        let has_caught_up;
+        (has_caught_up, report.lagging) = wait_until_caught_up(ensemble, scope, begin).await?;
+        let waited_us = now_us().saturating_sub(at_us);
+
+        let account = ensemble.account_since(begin).await;
+        let recovery = account.healed_us.zip(account.caught_up_us);
+        let took_us = recovery.map_or(waited_us, |(from_us, to_us)| to_us - from_us);
+        report.account = Some(Box::new(account));
+        if has_caught_up {
+            report.serving_ms = Some(ms(took_us));
         } else {
             report.exit = Exit::Missed;
         }
     }
 
-    let serves = |id: &&NodeId| {
-        let process = ensemble.reported_state(**id).process;
-        ensemble.node(**id).is_voter() && process.is_some_and(|process| !process.is_stopped())
-    };
-    report.serving = ensemble
-        .nodes_in_current_epoch()
-        .iter()
-        .filter(serves)
-        .count();
+    let mut serving = ensemble.nodes_in_current_epoch();
+    let reachable = ensemble.reachable_nodes();
+    serving.retain(|id| ensemble.node(*id).is_voter() && reachable.contains(id));
+    report.serving = serving.len();
     Ok(report)
 }
 
@@ -280,51 +293,61 @@ async fn undo_non_link_effects(lab: &FaultContext, fault: &Fault) -> Result<u64,
     Ok(now_us())
 }
 
-/// Waits until there is a leader and every running voter (or core node) serves in its epoch.
+/// Waits until there is a quorum, and every server (or core node) that can reach the leader has
+/// caught up. Returns whether that happened in time, and the servers that have not caught up.
 ///
 /// # Errors
 /// Fails if a node has exited unexpectedly since `begin_us`, such as one that the heal restarted.
 /// A heal of all process faults also fails if a node is still down after an earlier such exit.
-async fn wait_until_serving(
+async fn wait_until_caught_up(
     lab: &Ensemble,
     scope: &HealScope,
     begin_us: u64,
-) -> Result<bool, LabError> {
-    let waited_for: Vec<NodeId> = match scope {
+) -> Result<(bool, Vec<LaggingNode>), LabError> {
+    let nodes: Vec<NodeId> = match scope {
         HealScope::Core(slots) => {
             let targets = slots.iter().copied().map(Target::from_slot);
             targets.filter_map(Target::node).collect()
         }
-        _ => lab.voters(),
-    };
-    let serves = |lab: &Ensemble| {
-        let serving = lab.nodes_in_current_epoch();
-        let is_done =
-            |id: &NodeId| serving.contains(id) || lab.reported_state(*id).process.is_none();
-        !serving.is_empty() && waited_for.iter().all(is_done)
+        _ => lab.ids(),
     };
 
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let mut poller = ZxidPoller::new();
+    loop {
+        check_no_crash(lab, scope, begin_us)?;
+        poller.poll(lab, &nodes).await;
+
+        let lagging = poller.lagging(lab, &nodes);
+        let reachable = lab.reachable_nodes();
+        let has_caught_up = {
+            let live = lab.live_account();
+            live.state.has_quorum()
+                && !lagging.iter().any(|lag| reachable.contains(&lag.node))
+                && !nodes.iter().any(|node| live.builder.is_catching_up(*node))
+        };
+        if has_caught_up || Instant::now() >= deadline {
+            return Ok((has_caught_up, lagging));
+        }
+        poller.pause(lab).await;
+    }
+}
+
+fn check_no_crash(lab: &Ensemble, scope: &HealScope, begin_us: u64) -> Result<(), LabError> {
     let expects_all_nodes = matches!(scope, HealScope::All | HealScope::Proc);
-    let exited = |lab: &Ensemble| {
-        lab.reported_states().into_iter().find_map(|(id, view)| {
-            let end = view.end.filter(|end| !end.expected)?;
-            let is_missing = expects_all_nodes && view.process.is_none();
-            (is_missing || end.at_us >= begin_us).then_some((id, end.how))
-        })
-    };
-
-    let deadline = Instant::now() + VOTERS_SERVING_TIMEOUT;
-    let is_over = lab
-        .wait_until(deadline, |lab| serves(lab) || exited(lab).is_some())
-        .await;
-    let Some((id, how)) = exited(lab) else {
-        return Ok(is_over);
-    };
-
-    let cause = format!("{id} exited unexpectedly ({how}), which a heal does not undo");
-    Err(LabError::new(Exit::NodeDied, cause).hint(format!(
-        "`zklab start {id}` starts it; see also `zklab logs {id}`"
-    )))
+    for (id, view) in lab.reported_states() {
+        let Some(end) = view.end.filter(|end| !end.expected) else {
+            continue;
+        };
+        if expects_all_nodes && view.process.is_none() || end.at_us >= begin_us {
+            let how = end.how;
+            let cause = format!("{id} exited unexpectedly ({how}), which a heal does not undo");
+            return Err(LabError::new(Exit::NodeDied, cause).hint(format!(
+                "`zklab start {id}` starts it; see also `zklab logs {id}`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns when the first packet crossed one of these links, or `None` on timeout.

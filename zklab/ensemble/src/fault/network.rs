@@ -302,6 +302,7 @@ async fn replay_trace(
             if altered.is_none() {
                 return;
             }
+            lab.ensemble.record_cut_links(now_us());
         }
 
         let Some(again_ms) = trace.again_ms else {

@@ -242,6 +242,7 @@ async fn toggle_until_healed(lab: Arc<FaultContext>, id: String, period_ms: u64,
         lab.ensemble
             .journal
             .push(at_us, None, EventSource::Fault, kind);
+        lab.ensemble.record_cut_links(at_us);
     }
 }
 

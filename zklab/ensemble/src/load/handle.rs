@@ -1,6 +1,8 @@
 //! Handle for observing and stopping a running workload.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ pub struct LoadHandle {
     schedule: Arc<Mutex<Schedule>>,
     writes: Arc<AtomicU64>,
     pub(super) malformed: Arc<OnceLock<String>>,
+    write_pauses: Arc<Mutex<Option<Sender<Range<u64>>>>>,
     /// The final state is read only when this channel has no receivers.
     final_read_delays: watch::Sender<()>,
     /// The history is complete when this channel has no receivers.
@@ -49,6 +52,7 @@ impl Default for LoadHandle {
             schedule: Arc::new(Mutex::new(schedule)),
             writes: Arc::default(),
             malformed: Arc::default(),
+            write_pauses: Arc::default(),
             final_read_delays: watch::Sender::default(),
             recorders: watch::Sender::default(),
         }
@@ -142,6 +146,29 @@ impl LoadHandle {
 
     pub(super) fn deadline(&self) -> Instant {
         self.lock().deadline
+    }
+
+    /// Returns the present time on the monotonic clock, or the workload's end if that is earlier.
+    pub(super) fn stop_time_us(&self) -> u64 {
+        let since_us = u64::try_from(self.deadline().elapsed().as_micros()).unwrap_or(0);
+        now_us().saturating_sub(since_us)
+    }
+
+    /// Sets the channel that receives the longest write pause of each interval, with times on the
+    /// monotonic clock.
+    pub fn set_write_pause_receiver(&self, sender: Option<Sender<Range<u64>>>) {
+        *self
+            .write_pauses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = sender;
+    }
+
+    pub(super) fn report_write_pause(&self, pause: Range<u64>) {
+        let sender = self.write_pauses.lock();
+        if let Some(sender) = &*sender.unwrap_or_else(PoisonError::into_inner) {
+            // Ignore the error: the receiver ends when its lab has stopped.
+            let _ = sender.send(pause);
+        }
     }
 
     pub(super) fn record_write(&self) {

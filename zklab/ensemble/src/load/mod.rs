@@ -54,6 +54,9 @@ pub use crate::compat::in_load::*;
 /// Time for all attempts of one request during setup and while reading the final state.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Interval at which the workload evaluates its write pauses.
+const WRITE_PAUSE_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Configuration of a workload.
 #[derive(Clone, Debug)]
 pub struct LoadConfig {
@@ -98,7 +101,7 @@ pub struct LoadSummary {
     pub p50_ms: f64,
     /// 99th percentile of the latency, in milliseconds.
     pub p99_ms: f64,
-    /// Longest interval in which no write of any client was acknowledged, in milliseconds.
+    /// The longest write pause in milliseconds, or 0 if no client wrote.
     pub longest_gap_ms: f64,
     /// Znode below which the workload operated.
     pub root: String,
@@ -169,7 +172,7 @@ pub async fn run_with(
     // Close the setup session, because nothing would keep it alive during the workload.
     setup_client.close(Instant::now() + READY_TIMEOUT).await;
 
-    recorder.reset_stats(now_us());
+    recorder.reset_stats();
     handle.start(plan.for_);
     let interval = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(plan.rate.max(1)));
     let mut clients = JoinSet::new();
@@ -190,11 +193,13 @@ pub async fn run_with(
             clients.spawn(client.run(mix, interval, handle, READY_TIMEOUT));
         }
     }
-    let _ = clients.join_all().await;
+    tokio::select! {
+        _ = clients.join_all() => {}
+        () = count_write_pauses(&recorder, handle) => {}
+    }
 
-    let mut counts = recorder.take_counts();
-    let since = u64::try_from(handle.deadline().elapsed().as_micros()).unwrap_or(0);
-    counts.close_last_write_gap(now_us().saturating_sub(since));
+    recorder.count_write_pause(|waits| waits.take_longest_until(handle.stop_time_us()));
+    let counts = recorder.take_counts();
     recorder.mark_stopped().doing(write_error)?;
 
     handle.wait_for_final_read().await;
@@ -211,6 +216,16 @@ pub async fn run_with(
     summary.clients = plan.clients;
     summary.foreign = third_party;
     Ok(summary)
+}
+
+/// Counts the write pauses while the workload runs, so that its record of them stays small.
+async fn count_write_pauses(recorder: &Recorder, handle: &LoadHandle) {
+    loop {
+        // A write is recorded when it ends, so the pauses of the last interval are still incomplete.
+        let until_us = handle.stop_time_us();
+        tokio::time::sleep(WRITE_PAUSE_INTERVAL).await;
+        recorder.count_write_pause(|waits| waits.take_longest_before(until_us));
+    }
 }
 
 /// Returns the first line of the history.
@@ -247,7 +262,7 @@ fn summarize(mut counts: OpStats, root: String, end: Option<Zxid>) -> LoadSummar
         unknown: counts.unknown,
         p50_ms: quantile(50),
         p99_ms: quantile(99),
-        longest_gap_ms: ms(counts.longest_write_gap_us),
+        longest_gap_ms: ms(counts.longest_write_pause_us),
         root,
         end,
     }

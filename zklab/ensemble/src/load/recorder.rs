@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use std::sync::Mutex;
@@ -12,6 +13,8 @@ use zkd_proto::record::data::Stat;
 
 use super::handle::LoadHandle;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
+use crate::observe::account::length_us;
+use crate::observe::account::write_pause::WriteWaits;
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]
@@ -23,12 +26,8 @@ pub(super) struct OpStats {
     pub(super) unknown: u64,
     /// Latency of every operation that got a response.
     pub(super) latencies_us: Vec<u32>,
-    /// Time at which the last write was acknowledged.
-    last_write_us: u64,
-    /// Longest interval without an acknowledged write.
-    pub(super) longest_write_gap_us: u64,
-    /// True if any client has attempted a write.
-    has_attempted_write: bool,
+    /// The longest write pause, if a write was attempted.
+    pub(super) longest_write_pause_us: u64,
 }
 
 /// Destination of the history's lines.
@@ -41,6 +40,7 @@ struct RecorderState {
     file: BufWriter<Box<dyn HistorySink>>,
     text: String,
     counts: OpStats,
+    write_waits: WriteWaits,
     /// The last `Stat` that any client has received for each path.
     stats: HashMap<String, Stat>,
     /// First error that occurred while writing the history.
@@ -70,6 +70,7 @@ impl Recorder {
                 text: String::new(),
                 stats: HashMap::new(),
                 counts: OpStats::default(),
+                write_waits: WriteWaits::default(),
                 error: None,
             }),
         }
@@ -117,12 +118,21 @@ impl Recorder {
     }
 
     /// Resets the statistics, so that setup operations do not count.
-    pub(super) fn reset_stats(&self, now_us: u64) {
+    pub(super) fn reset_stats(&self) {
+        self.with_state(|state| state.counts = OpStats::default());
+    }
+
+    /// Adds the longest of the pauses that `take` selects to the statistics, and reports it.
+    pub(super) fn count_write_pause(
+        &self,
+        take: impl FnOnce(&mut WriteWaits) -> Option<Range<u64>>,
+    ) {
         self.with_state(|state| {
-            state.counts = OpStats {
-                last_write_us: now_us,
-                ..OpStats::default()
-            };
+            if let Some(pause) = take(&mut state.write_waits) {
+                let longest_us = &mut state.counts.longest_write_pause_us;
+                *longest_us = length_us(&pause).max(*longest_us);
+                self.handle.report_write_pause(pause);
+            }
         });
     }
 
@@ -160,6 +170,8 @@ impl Recorder {
 
 impl RecorderState {
     fn append(&mut self, line: &HistoryLine<'_>) {
+        self.write_waits.add_line(line);
+
         self.text.clear();
         line.encode(&mut self.text);
         if let Err(error) = self.file.write_all(self.text.as_bytes()) {
@@ -169,22 +181,7 @@ impl RecorderState {
 }
 
 impl OpStats {
-    /// Marks the end of the workload. A write gap that lasts until `at_us` counts too.
-    pub(super) fn close_last_write_gap(&mut self, at_us: u64) {
-        if self.has_attempted_write {
-            let gap = at_us.saturating_sub(self.last_write_us);
-            self.longest_write_gap_us = self.longest_write_gap_us.max(gap);
-        }
-    }
-
     fn add(&mut self, op: &OpLine<'_>) {
-        // This includes session closes, or a mix without writes would meet any `no_writes_max`.
-        if op.outcome == Outcome::Ok && op.kind.is_write() {
-            let gap = op.t1.saturating_sub(self.last_write_us);
-            self.longest_write_gap_us = self.longest_write_gap_us.max(gap);
-            self.last_write_us = self.last_write_us.max(op.t1);
-        }
-
         // Each client closes its session after the workload, which tests nothing.
         if op.kind == OpKind::Close {
             return;
@@ -204,7 +201,6 @@ impl OpStats {
             self.latencies_us
                 .push(u32::try_from(latency).unwrap_or(u32::MAX));
         }
-        self.has_attempted_write |= op.kind.is_write();
     }
 }
 
@@ -245,7 +241,7 @@ mod tests {
         for _ in 0..10_000 {
             recorder.record_op(&OpLine::new(OpKind::Set));
         }
-        recorder.reset_stats(0);
+        recorder.reset_stats();
         recorder.take_counts();
         let error = recorder.flush().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
@@ -263,31 +259,11 @@ mod tests {
     }
 
     #[test]
-    fn closing_a_session_ends_a_write_gap_but_is_not_counted() {
+    fn closing_a_session_is_not_counted() {
         let mut counts = OpStats::default();
         let mut op = OpLine::new(OpKind::Close);
         (op.outcome, op.t1) = (Outcome::Ok, 900);
         counts.add(&op);
-        assert_eq!((counts.ok, counts.longest_write_gap_us), (0, 900));
-    }
-
-    #[test]
-    fn write_gap_at_end_is_counted() {
-        let write = |outcome, t1| {
-            let mut op = OpLine::new(OpKind::Set);
-            (op.outcome, op.t1) = (outcome, t1);
-            op
-        };
-        let mut counts = OpStats {
-            last_write_us: 100,
-            ..OpStats::default()
-        };
-        counts.close_last_write_gap(900);
-        assert_eq!(counts.longest_write_gap_us, 0, "no write was attempted");
-        counts.add(&write(Outcome::Ok, 300));
-        counts.add(&write(Outcome::Unknown, 0));
-        assert_eq!(counts.longest_write_gap_us, 200);
-        counts.close_last_write_gap(900);
-        assert_eq!(counts.longest_write_gap_us, 600);
+        assert_eq!(counts.ok, 0);
     }
 }

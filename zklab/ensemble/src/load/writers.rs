@@ -7,6 +7,7 @@
 //! Invariants, on every node and across leader changes: the znode's version lies between the
 //! numbers of acknowledged and attempted writes, and the znode exists as long as the session does.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
+use crate::observe::account::length_us;
 use crate::probe::session::{Session, SessionError};
 
 /// Session timeout, chosen to be much longer than an election.
@@ -160,6 +162,8 @@ pub struct ContinuousWriters {
 struct WriteGap {
     last_ack_us: u64,
     longest_us: u64,
+    /// The acknowledgement that ended the longest interval.
+    longest_end_us: u64,
 }
 
 impl ContinuousWriters {
@@ -305,14 +309,28 @@ impl ContinuousWriters {
     /// Panics if the lock is poisoned.
     #[must_use]
     pub fn longest_write_gap_us(&self) -> u64 {
+        length_us(&self.longest_pause())
+    }
+
+    /// Like [`Self::longest_write_gap_us`], but also adds that pause to the lab's account.
+    pub(crate) fn record_longest_pause(&self) -> u64 {
+        let pause = self.longest_pause();
+        if !pause.is_empty() {
+            self.lab.record_write_pause(&pause);
+        }
+        length_us(&pause)
+    }
+
+    fn longest_pause(&self) -> Range<u64> {
         let gap = self
             .write_gap
             .lock()
             .expect("the write gap lock is not poisoned");
-        match gap.last_ack_us {
-            0 => 0,
-            last_us => gap.longest_us.max(now_us().saturating_sub(last_us)),
+        let open = gap.last_ack_us..now_us();
+        if gap.last_ack_us > 0 && length_us(&open) > gap.longest_us {
+            return open;
         }
+        gap.longest_end_us - gap.longest_us..gap.longest_end_us
     }
 
     /// Returns the counters summed over all clients.
@@ -603,7 +621,9 @@ impl Writer {
             .expect("the write gap lock is not poisoned");
         if pause.last_ack_us > 0 {
             let length_us = ack.at_us.saturating_sub(pause.last_ack_us);
-            pause.longest_us = pause.longest_us.max(length_us);
+            if length_us > pause.longest_us {
+                (pause.longest_us, pause.longest_end_us) = (length_us, ack.at_us);
+            }
         }
         pause.last_ack_us = ack.at_us;
         drop(pause);

@@ -112,6 +112,37 @@ impl Settings {
         !settings.any(|(key, value)| key == "leaderServes" && value == "no")
     }
 
+    /// Lists what differs from the defaults, for reports. CI jobs publish those, so the list lacks
+    /// secrets, and the values of variables other than JVM flags.
+    #[must_use]
+    pub fn describe_changes(&self, tick_ms: u64) -> Vec<String> {
+        let mut entries = Vec::new();
+        if tick_ms != 2000 {
+            entries.push(format!("tickTime={tick_ms}"));
+        }
+        entries.extend((self.config.iter()).map(|(key, value)| format!("{key}={value}")));
+        entries.extend(self.jvm.iter().cloned());
+        for (name, value) in &self.env {
+            if name.ends_with("FLAGS") || name.ends_with("_OPTIONS") {
+                entries.extend(value.split_whitespace().map(str::to_owned));
+            } else {
+                entries.push(format!("{name}=…"));
+            }
+        }
+
+        let is_secret = |key: &str| {
+            let key = key.to_lowercase();
+            ["password", "secret", "superdigest"]
+                .iter()
+                .any(|word| key.contains(word))
+        };
+        let hide_secret = |entry: String| match entry.split_once('=') {
+            Some((key, _)) if is_secret(key) => format!("{key}=…"),
+            _ => entry,
+        };
+        entries.into_iter().map(hide_secret).collect()
+    }
+
     /// Like [`Self::validate_with_tick`], for a `tickTime` of 2 s.
     ///
     /// # Errors

@@ -32,10 +32,24 @@ pub struct Phases {
     pub sync: Option<f64>,
     /// From then until the first write is acknowledged.
     pub serve: Option<f64>,
-    /// From the failure until a leader has a quorum: the sum of the first four phases.
+    /// The time without quorum: the sum of the first four phases.
     pub no_leader: Option<f64>,
     /// From the failure until the next acknowledged write: the sum of all five phases.
     pub no_writes: f64,
+}
+
+impl Phases {
+    /// Ends the fourth phase where the account ends the time without quorum.
+    pub(crate) fn end_outage_at(&mut self, no_quorum_ms: f64) {
+        let round = |ms: f64| (ms * 10.0).round() / 10.0;
+        let earlier_ms: Option<f64> = [self.detect, self.elect, self.epoch].into_iter().sum();
+        let no_quorum_ms = no_quorum_ms.min(self.no_writes);
+        let no_quorum_ms = round(no_quorum_ms.max(earlier_ms.unwrap_or(0.0)));
+
+        self.no_leader = Some(no_quorum_ms);
+        self.sync = earlier_ms.map(|earlier_ms| round(no_quorum_ms - earlier_ms).abs());
+        self.serve = earlier_ms.map(|_| round(self.no_writes - no_quorum_ms));
+    }
 }
 
 /// Human-readable details of each phase.

@@ -7,23 +7,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::event::{EventSource, LabEventKind};
 use crate::net::dissect::REPORT_DELAY_MAX;
-use crate::observe::election_recorder::ElectionRecorder;
 
 /// Time after an election within which learners still count as catching up with it.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Publishes each record once its learners have caught up, until the lab is gone.
 pub(super) async fn publish_until_down(lab: Weak<Ensemble>) {
-    let start = |lab: Arc<Ensemble>| (lab.journal.subscribe(), new_recorder(&lab));
-    let Some((mut changes, recorder)) = lab.upgrade().map(start) else {
+    let subscribe = |lab: Arc<Ensemble>| lab.journal.subscribe();
+    let Some(mut changes) = lab.upgrade().map(subscribe) else {
         return;
     };
-    let mut publisher = ResultPublisher {
-        recorder,
-        ..ResultPublisher::default()
-    };
+    let mut publisher = ResultPublisher::default();
     loop {
         sleep(REPORT_DELAY_MAX).await;
         changes.mark_unchanged();
@@ -34,10 +30,6 @@ pub(super) async fn publish_until_down(lab: Weak<Ensemble>) {
             return;
         }
     }
-}
-
-fn new_recorder(lab: &Ensemble) -> ElectionRecorder {
-    ElectionRecorder::new(lab.nodes().iter().map(|node| (node.id, node.membership)))
 }
 
 /// Names the part of the lab's configuration that keeps it from decoding votes, if there is one.
@@ -51,10 +43,6 @@ fn why_votes_are_hidden(lab: &Ensemble) -> Option<&'static str> {
 
 #[derive(Default)]
 struct ResultPublisher {
-    recorder: ElectionRecorder,
-    last_seq: u64,
-    /// Events that may still be preceded by a late one from another source.
-    recent: Vec<LabEvent>,
     published_count: usize,
     /// When the first unpublished record was noticed.
     waiting_since: Option<Instant>,
@@ -63,18 +51,8 @@ struct ResultPublisher {
 impl ResultPublisher {
     /// Processes new events and publishes finished records. Returns true if nothing is left to do.
     fn advance(&mut self, lab: &Ensemble) -> bool {
-        let new = lab.journal.after(self.last_seq);
-        self.last_seq = new.last().map_or(self.last_seq, |event| event.seq);
-        self.recent.extend(new);
-        self.recent.sort_by_key(|event| event.t_us);
-
-        let now = Duration::from_micros(lab.journal.elapsed_us());
-        let is_old = |event: &LabEvent| Duration::from_micros(event.t_us) + REPORT_DELAY_MAX <= now;
-        for event in self.recent.drain(..self.recent.partition_point(is_old)) {
-            (self.recorder).observe(event.t_us, event.node, event.src, &event.kind);
-        }
-
-        while let [record, later @ ..] = &self.recorder.records()[self.published_count..] {
+        let live = lab.live_account();
+        while let [record, later @ ..] = &live.builder.election_records()[self.published_count..] {
             let since = self.waiting_since.get_or_insert_with(Instant::now);
             let may_grow = record.caught_up_us.is_none() && later.is_empty();
             if may_grow && since.elapsed() < CATCH_UP_TIMEOUT {
@@ -90,6 +68,6 @@ impl ResultPublisher {
             self.waiting_since = None;
         }
 
-        self.recent.is_empty()
+        live.is_up_to_date()
     }
 }

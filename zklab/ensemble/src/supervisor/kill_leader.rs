@@ -229,9 +229,10 @@ async fn kill_once(
     clients
         .wait_for_all_acks_after_epoch(old_epoch, deadline)
         .await;
-    // The clients' acknowledgements can arrive before the last lines of the event feeds.
-    let converged = await_convergence(ensemble, &survivors, new_epoch, deadline).await;
-    let converged_us = converged.as_ref().ok().copied();
+    ensemble.record_write_pause(&(killed_us..ack.at_us));
+    let not_converged = await_epoch(ensemble, &survivors, new_epoch, deadline).await;
+    let election = await_record(ensemble, seq, new_epoch).await;
+    let account = ensemble.account_since(killed_us).await;
 
     let events = ensemble.journal.after(seq);
     let new_leader = waterfall::leader_of_epoch(new_epoch, &events)
@@ -245,7 +246,21 @@ async fn kill_once(
         ack_t_us: ensemble.journal.since_start(ack.at_us),
         new_leader,
     };
-    let (ms_from, feed_ms, (phases, notes, rounds, votes)) = choose_phase_timings(&kill, &events);
+    let (ms_from, feed_ms, (mut phases, notes, rounds, votes)) =
+        choose_phase_timings(&kill, &events);
+
+    let since_kill = |t_us: u64| ms(t_us.saturating_sub(kill.t_us));
+    let outage_end_us = account.outages().filter_map(|outage| outage.to_us).max();
+    if let Some(end_us) = outage_end_us {
+        phases.end_outage_at(since_kill(end_us));
+    }
+    let catch_ups = account
+        .catch_ups()
+        .filter(|one| survivors.contains(&one.node));
+    let converged_us = catch_ups
+        .filter_map(|one| one.to_us)
+        .chain(outage_end_us)
+        .max();
 
     let pause_us = ack.at_us - killed_us;
     let lost_us = lab.stall.lost_since(killed_us).total_us(&(0..pause_us));
@@ -262,8 +277,10 @@ async fn kill_once(
         ms: phases,
         ms_from,
         feed_ms,
-        converged_ms: converged_us.map(|at_us| ms(at_us.saturating_sub(killed_us))),
-        not_converged: converged.err().unwrap_or_default(),
+        converged_ms: converged_us
+            .filter(|_| not_converged.is_empty())
+            .map(since_kill),
+        not_converged,
         absent,
         rounds,
         votes,
@@ -272,7 +289,7 @@ async fn kill_once(
         felt: clients.impact(victim),
         host_stall_max_ms: ms(lab.stall.longest_stall_us(killed_us, ack.at_us)),
         notes,
-        election: await_record(ensemble, seq, new_epoch).await,
+        election,
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
         verdict: budget_verdict(request.budget_ms, pause_us, lost_us).to_string(),
     };
@@ -331,28 +348,21 @@ fn split_other_nodes(ensemble: &Ensemble, victim: NodeId) -> (Vec<NodeId>, Vec<N
     (serving, absent)
 }
 
-/// Waits until the nodes serve in `epoch`, and returns when the last one started to. Fails with the
-/// nodes that do not by the deadline.
-async fn await_convergence(
+/// Waits until the nodes serve in `epoch`. Returns those that do not by the deadline.
+async fn await_epoch(
     ensemble: &Ensemble,
     nodes: &[NodeId],
     epoch: i64,
     deadline: Instant,
-) -> Result<u64, Vec<NodeId>> {
+) -> Vec<NodeId> {
     let is_behind = |id: &NodeId| {
         let view = ensemble.reported_state(*id);
         !view.serving || view.epoch < epoch
     };
-    if !ensemble
+    ensemble
         .wait_until(deadline, |_| !nodes.iter().any(is_behind))
-        .await
-    {
-        return Err(nodes.iter().copied().filter(is_behind).collect());
-    }
-    let times = nodes
-        .iter()
-        .map(|id| ensemble.reported_state(*id).serving_us);
-    Ok(times.max().unwrap_or(0))
+        .await;
+    nodes.iter().copied().filter(is_behind).collect()
 }
 
 /// Kills a node, even if the caller is cancelled meanwhile. Returns the time of the signal and the

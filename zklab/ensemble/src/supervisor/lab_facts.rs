@@ -1,10 +1,13 @@
-//! The facts about a lab that its events lack: what each server process ran, and the effective
-//! settings of the links. A run saves them for its verdict.
+//! The facts about a lab's setup: its members and settings, what each server process ran, and the
+//! effective settings of the links. A run saves them for its verdict.
 
 use serde::{Deserialize, Serialize};
 
 use super::Lab;
+use crate::ensemble::Ensemble;
 pub use crate::ensemble::ServerStart;
+use crate::event::{EventSource, LabEventKind};
+use crate::fault::LinkProfile;
 pub use crate::fault::links::history::LinkState;
 
 /// Response to `Request::Facts`. Times are in microseconds since the request's origin.
@@ -32,4 +35,21 @@ impl LabFacts {
         let links = lab.faults.board.states_since(origin_us);
         Self { starts, links }
     }
+}
+
+/// Records the members of a new lab, and the settings that differ from the defaults.
+pub(super) fn record_start(lab: &Ensemble, profile: Option<&LinkProfile>) {
+    let voters = lab.voters();
+    let mut observers = lab.ids();
+    observers.retain(|node| !voters.contains(node));
+
+    let mut settings = lab.spec.settings.describe_changes(lab.spec.tick_ms);
+    settings.extend(profile.map(|profile| format!("profile={}", profile.name)));
+
+    let kind = LabEventKind::LabStarted {
+        voters,
+        observers,
+        settings,
+    };
+    lab.journal.push(lab.start_us, None, EventSource::Lab, kind);
 }

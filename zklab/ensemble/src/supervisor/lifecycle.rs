@@ -137,7 +137,9 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
             if already_running.contains(id) {
                 return node_action(lab, *id, "is already running".to_owned(), None, false);
             }
-            start_result_and_is_serving(lab, *id, begin).0
+            let process = lab.reported_state(*id).process;
+            let started_us = process.map_or(begin, |process| process.started_us);
+            start_result_and_is_serving(lab, *id, started_us).0
         })
         .collect();
     let mut report = build_action_report(lab, "start", actions);
@@ -260,7 +262,7 @@ async fn rolling_restart(
         actions.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
     }
 
-    let paused = clients.longest_write_gap_us();
+    let paused = clients.record_longest_pause();
     let (_, findings) = clients.finish().await;
     let mut report = build_action_report(lab, "restart", actions);
     report.writes_paused_ms = Some(ms(paused));

@@ -318,7 +318,7 @@ async fn rolling_restart_others(
 
 /// Stops the clients and returns their longest write pause, in milliseconds.
 async fn stop_writers_get_pause_ms(clients: ContinuousWriters) -> Result<f64, LabError> {
-    let paused = clients.longest_write_gap_us();
+    let paused = clients.record_longest_pause();
     let (_, findings) = clients.finish().await;
     if !findings.is_empty() {
         return Err(LabError::new(Exit::Bug, findings.join("; ")));

@@ -46,6 +46,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use zkd_proto::log;
 
 use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
@@ -55,7 +56,7 @@ use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
 use crate::clock::{ms, now_us};
-use crate::ensemble::{Ensemble, status};
+use crate::ensemble::{Ensemble, catch_up, status};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEventKind};
 use crate::fault::network::new_link_fault_set;
@@ -320,7 +321,24 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             connection.send_final_response(report).await;
         }
         Request::Pcap(request) => pcap::handle(&lab, request, connection).await,
-        Request::Events { follow } => connection.stream_events(ensemble, follow).await,
+        Request::Events { follow } => connection.stream_events(ensemble, 0, follow).await,
+        Request::LastEvents { count } => {
+            let skipped = ensemble.journal.last_seq().saturating_sub(count);
+            connection.stream_events(ensemble, skipped, false).await;
+        }
+        Request::Account { since_us } => {
+            let account = ensemble.account_since(since_us).await;
+            connection.send_final_response(Ok(account)).await;
+        }
+        Request::CatchUp { nodes, timeout_ms } => {
+            let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+            let work = async { Ok(ensemble.await_caught_up(&nodes, deadline).await) };
+            connection.respond_unless_disconnected(work).await;
+        }
+        Request::WritePause { during_us } => {
+            ensemble.offer_write_pause(&during_us);
+            connection.send_final_response(Ok(())).await;
+        }
         Request::Down { keep_data } => {
             let report = lab.down(keep_data).await;
             connection.send_final_response(report).await;
@@ -351,6 +369,7 @@ impl Lab {
         }
 
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
+        lab_facts::record_start(&ensemble, request.profile.as_deref());
         ensemble.set_fault_seed(request.seed);
         if request.relay {
             if let Some(port) = request.publish {
@@ -378,9 +397,9 @@ impl Lab {
                 ensemble.journal.push(end_us, None, EventSource::Host, kind);
             })
         };
-        tokio::spawn(election_results::publish_until_down(Arc::downgrade(
-            &ensemble,
-        )));
+        let weak = Arc::downgrade(&ensemble);
+        tokio::spawn(election_results::publish_until_down(weak.clone()));
+        tokio::spawn(catch_up::record_catch_ups_until_down(weak));
 
         let wire = Arc::new(PacketObserverState::default());
         if !request.no_wire {
@@ -392,6 +411,7 @@ impl Lab {
             seed: request.seed,
             ensemble: Arc::clone(&ensemble),
         });
+        ensemble.follow_cut_links(faults.board.cut_links());
 
         Ok(Self {
             faults,
@@ -658,9 +678,9 @@ impl CommandConnection {
         Some(buffer)
     }
 
-    async fn stream_events(mut self, ensemble: &Ensemble, follow: bool) {
+    /// Sends the events after the one numbered `last_seq`.
+    async fn stream_events(mut self, ensemble: &Ensemble, mut last_seq: u64, follow: bool) {
         let mut changes = ensemble.journal.subscribe();
-        let mut last_seq = 0;
         loop {
             changes.mark_unchanged();
             for event in ensemble.journal.after(last_seq) {

@@ -13,6 +13,8 @@ mod seed;
 
 use std::net::SocketAddr;
 
+use std::ops::Range;
+
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -120,6 +122,28 @@ pub enum Request {
     Events {
         /// Keep streaming new events.
         follow: bool,
+    },
+    /// Stream at most this many of the last events.
+    LastEvents {
+        /// The number of events.
+        count: u64,
+    },
+    /// Return the account of the lab.
+    Account {
+        /// Time on the monotonic clock before which nothing is needed.
+        since_us: u64,
+    },
+    /// Wait until nodes have applied what the leader has now.
+    CatchUp {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+        /// Maximum time to wait, in milliseconds.
+        timeout_ms: u64,
+    },
+    /// Add a write pause of a workload to the account.
+    WritePause {
+        /// The pause, on the monotonic clock.
+        during_us: Range<u64>,
     },
     /// Stop the lab.
     Down {

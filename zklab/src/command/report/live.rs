@@ -9,15 +9,16 @@ use serde_json::Value;
 
 use crate::clock::now_us;
 use crate::command::{Context, events};
-use crate::ensemble::status::Status;
+use crate::ensemble::status::{NodeState, Status};
 use crate::error::LabError;
 use crate::report::run::{LoadSeries, RecordedEvent, RecordedSample, RunData, RunJson};
 use crate::scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
 use crate::scenario::runner::host_monitor::describe_host;
 use crate::supervisor::protocol::{LabInfo, Request};
 
-/// Returns what has happened in the lab so far, in the form of a run.
-pub(super) fn collect(context: &Context) -> Result<RunData, LabError> {
+/// Returns what has happened in the lab so far, in the form of a run. The account is complete, even
+/// if only the last `events_max` events are fetched.
+pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, LabError> {
     let info: LabInfo = context
         .request_supervisor(&Request::Info)
         .map_err(|failure| {
@@ -25,7 +26,8 @@ pub(super) fn collect(context: &Context) -> Result<RunData, LabError> {
             failure.hint(format!("{hint}; for finished runs, use `zklab report DIR`"))
         })?;
 
-    let mut events = events::fetch_all(context)?;
+    let account = context.request_supervisor(&Request::Account { since_us: 0 })?;
+    let mut events = events::fetch(context, &Request::LastEvents { count: events_max })?;
     events.sort_by_key(|event| event.t_us);
     let events = events.iter().flat_map(serde_json::to_value);
 
@@ -49,6 +51,7 @@ pub(super) fn collect(context: &Context) -> Result<RunData, LabError> {
             nodes: status.voters as u64,
             observers: status.nodes.len().saturating_sub(status.voters) as u64,
             message: describe_state(&status),
+            account: Some(account),
             server: status.server,
             net: status.net,
             machine: describe_host(),
@@ -71,15 +74,53 @@ fn last_workload(info: &LabInfo) -> Option<LoadSeries> {
         .then(|| LoadSeries::read(path, info.start_us, &HashSet::new(), &mut Vec::new()))
 }
 
+/// Describes the leader and the servers' data, such as `n5 leads with 5 of 5 voters; same data on 5
+/// servers at 0x30000077a`.
 fn describe_state(status: &Status) -> String {
-    let lack = if status.quorum { "" } else { "no " };
-    let mut text = format!("{lack}quorum: {} of {} voters", status.have, status.voters);
-    if let (Some(leader), Some(epoch @ 1..)) = (status.leader, status.epoch) {
-        text += &format!(", {leader} leads epoch {epoch}");
+    let voters = format!("{} of {} voters", status.have, status.voters);
+    let mut parts = vec![match status.leader.filter(|_| status.quorum) {
+        Some(leader) => format!("{leader} leads with {voters}"),
+        None => format!("no quorum: {voters}"),
+    }];
+
+    let leader = (status.nodes.iter()).find(|node| Some(node.id) == status.leader);
+    let newest = leader.and_then(|leader| leader.zxid);
+    let level_count = status
+        .nodes
+        .iter()
+        .filter(|node| node.zxid == newest)
+        .count();
+    match (
+        status
+            .digest
+            .as_ref()
+            .filter(|digest| digest.nodes.len() > 1),
+        newest,
+    ) {
+        (Some(digest), _) => {
+            let result = if digest.equal { "same" } else { "DIFFERENT" };
+            let count = digest.nodes.len();
+            parts.push(format!(
+                "{result} data on {count} servers at {}",
+                digest.zxid
+            ));
+        }
+        (None, Some(zxid)) if level_count > 1 => {
+            parts.push(format!(
+                "{level_count} servers at {zxid}, data not compared"
+            ));
+        }
+        _ => {}
     }
-    if let Some(digest) = status.digest.as_ref().filter(|one| one.nodes.len() > 1) {
-        let result = if digest.equal { "equal" } else { "differ" };
-        text += &format!(", {} data trees {result}", digest.nodes.len());
+
+    for node in &status.nodes {
+        match (node.state, node.lag) {
+            (NodeState::Serving, Some(lag @ 1..)) => {
+                parts.push(format!("{} is {lag} behind", node.id))
+            }
+            (NodeState::Serving, _) => {}
+            (state, _) => parts.push(format!("{} is {state}", node.id)),
+        }
     }
-    text
+    parts.join("; ")
 }

@@ -1,6 +1,6 @@
 //! Renders the live view: one scrolling lane per node, the active faults, two plots on the same
-//! time axis, the last election, recent events and the keys. Every state has its own glyph, so the
-//! view also works without color.
+//! time axis, the account's last step, the last election, recent events and the keys. Every state
+//! has its own glyph, so the view also works without color.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -93,7 +93,14 @@ pub(super) fn draw_screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
 
     let top = y + 1 + 2 * PLOT_ROWS;
     let bottom = area.height - 2;
-    let top = last_election(&mut pen, screen, top, bottom - EVENT_ROWS_MIN);
+    let election = screen.last_election();
+    let election = election.map(|(t_us, record)| (*t_us, record.lines()));
+    let top = [screen.last_step(), election]
+        .iter()
+        .flatten()
+        .fold(top, |top, (t_us, lines)| {
+            draw_paragraph(&mut pen, *t_us, lines, top, bottom - EVENT_ROWS_MIN)
+        });
     recent_events(&mut pen, screen, top, bottom);
     footer(&mut pen, screen, bottom);
     if screen.help {
@@ -409,24 +416,30 @@ fn format_time(t_us: u64) -> String {
     format!("+{}.{:03}", t_us / 1_000_000, t_us / 1000 % 1000)
 }
 
-/// Draws the record of the last election from row `top`, and returns the row after it. If the
-/// record would reach `bottom`, its end is left out.
-fn last_election(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u16) -> u16 {
-    let Some((t_us, record)) = screen.last_election().filter(|_| top < bottom) else {
+/// Draws a time and its lines from row `top`, and returns the row after them. If the lines would
+/// reach `bottom`, their end is left out.
+fn draw_paragraph(
+    pen: &mut Painter<'_>,
+    t_us: u64,
+    lines: &[String],
+    top: u16,
+    bottom: u16,
+) -> u16 {
+    if top >= bottom {
         return top;
-    };
+    }
     let width = usize::from(pen.area.width) - 13;
     let wrap = |line: &String| {
         let parts = textwrap::wrap(line, textwrap::Options::new(width).subsequent_indent("  "));
         Vec::from_iter(parts.into_iter().map(String::from))
     };
-    let mut lines = Vec::from_iter(record.lines().iter().flat_map(wrap));
+    let mut lines = Vec::from_iter(lines.iter().flat_map(wrap));
     let rows = usize::from(bottom - top);
     if lines.len() > rows {
         lines.truncate(rows);
         lines[rows - 1].push_str(" …");
     }
-    pen.write_text(1, top, &format_time(*t_us), dim());
+    pen.write_text(1, top, &format_time(t_us), dim());
     let mut y = top;
     for line in lines {
         pen.write_text(11, y, &line, bold());

@@ -12,10 +12,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::clock::now_us;
+use crate::command::call_supervisor;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext, LabError};
 use crate::event::LabEvent;
 use crate::fault::registry::{StepOptions, parse};
+use crate::observe::account::Account;
 use crate::probe::session::{Session, SessionError};
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;
@@ -23,6 +25,8 @@ use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval between two status requests.
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which a step of the account can stay on the screen.
+const ACCOUNT_PERIOD_US: u64 = 120_000_000;
 /// Pause between two writes of the probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which a write is reported as pending. The report is repeated every
@@ -47,6 +51,8 @@ pub(super) enum Update {
     Event(LabEvent),
     /// The current status of all nodes.
     Status(Box<Status>),
+    /// The account of the last minutes.
+    Account(Box<Account>),
     /// A probe write completed after `took_us`, or is still pending (`None`, sent repeatedly).
     /// `at_us` is the time of the sample on the monotonic clock.
     ProbeWrite { at_us: u64, took_us: Option<u64> },
@@ -124,6 +130,11 @@ fn spawn_status(lab: String, updates: Sender<Update>) -> Result<(), LabError> {
                 && updates.send(Update::Status(Box::new(status))).is_err()
             {
                 return;
+            }
+
+            let since_us = now_us().saturating_sub(ACCOUNT_PERIOD_US);
+            if let Ok(account) = call_supervisor(&lab, &Request::Account { since_us }) {
+                let _ = updates.send(Update::Account(account));
             }
             thread::sleep(STATUS_INTERVAL);
         }

@@ -8,6 +8,7 @@ use super::feed::Update;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::election::ElectionRecord;
 use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
+use crate::observe::account::{Account, IncidentStep};
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
 use crate::supervisor::protocol::LabInfo;
 
@@ -101,6 +102,8 @@ pub(super) struct ViewModel {
     pub(super) events: VecDeque<LabEvent>,
     /// The results of recent elections with their times, oldest first.
     elections: VecDeque<(u64, ElectionRecord)>,
+    /// The lab's account, which stays unchanged while the view is frozen.
+    account: Account,
     /// Write throughput samples, oldest first.
     pub(super) write_rate_samples: VecDeque<WriteRateSample>,
     last_zxid: Option<(u64, i64)>,
@@ -133,6 +136,7 @@ impl ViewModel {
             status: None,
             events: VecDeque::new(),
             elections: VecDeque::new(),
+            account: Account::default(),
             write_rate_samples: VecDeque::new(),
             last_zxid: None,
             probe_samples: VecDeque::new(),
@@ -165,6 +169,25 @@ impl ViewModel {
         let is_live = self.view_frozen_at_us.is_none();
         let mut elections = self.elections.iter();
         elections.rfind(|(t_us, _)| is_live || *t_us <= self.right_edge_us())
+    }
+
+    /// Returns the step of the account whose outage, election or catch-up came last, with its lines.
+    pub(super) fn last_step(&self) -> Option<(u64, Vec<String>)> {
+        let last_change_us = |step: &&IncidentStep| {
+            let catch_ups = step.catch_ups.iter().map(|one| one.to_us);
+            let ends = catch_ups.chain(step.outages.iter().map(|outage| outage.to_us));
+            ends.map(|end_us| end_us.unwrap_or(u64::MAX))
+                .fold(step.at_us, u64::max)
+        };
+        let step = self.account.steps().max_by_key(last_change_us)?;
+
+        let mut lines = vec![step.heading()];
+        lines.extend(
+            step.findings(self.account.end_us)
+                .iter()
+                .map(|line| format!("  {line}")),
+        );
+        Some((step.at_us, lines))
     }
 
     /// Returns the time that one column covers.
@@ -212,7 +235,8 @@ impl ViewModel {
                 };
                 self.show_message(now_us, text, ok);
             }
-            Update::Ended(_) => {}
+            Update::Account(account) if self.view_frozen_at_us.is_none() => self.account = *account,
+            Update::Account(_) | Update::Ended(_) => {}
         }
     }
 
@@ -504,5 +528,10 @@ fn is_shown_in_event_list(event: &RecordedEvent) -> bool {
                 | "epoch.proposed"
                 | "epoch.first_commit"
                 | "client.write_acked"
+                | "client.write_pause"
+                | "catchup.goal"
+                | "catchup.zxid"
+                | "net.cut"
+                | "lab.started"
         )
 }

@@ -9,6 +9,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::analysis::witness;
+use crate::report::account::FailureAccount;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
@@ -167,8 +168,8 @@ impl CaseEntry {
             ("report", self.report.clone().unwrap_or_default()),
             ("host_stall_max_ms", format!("{:.1}", run.host_stall_max_ms)),
         ];
-        if let Some(load) = &run.load {
-            properties.push(("no_writes_max_ms", format!("{:.1}", load.longest_gap_ms)));
+        if let Some(pause_ms) = run.load.as_ref().and_then(|load| load.write_pause_ms()) {
+            properties.push(("no_writes_max_ms", format!("{pause_ms:.1}")));
         }
         if let Some(recovery) = &run.recovery {
             properties.push(("elections", recovery.describe_elections()));
@@ -178,11 +179,14 @@ impl CaseEntry {
         properties
     }
 
-    /// Returns the details as lines: cause, evidence, missed expectations and commands to
-    /// reproduce.
+    /// Returns the details as lines: incident, settings, cause, evidence, missed expectations and
+    /// commands to reproduce.
     fn details(&self) -> Vec<String> {
         let run = &self.run;
         let mut lines = Vec::new();
+        if let Some(failure) = FailureAccount::of(run) {
+            lines.extend(failure.lines(|text, _| text.to_owned()));
+        }
         lines.extend(self.cause.iter().map(|cause| format!("cause: {cause}")));
         for check in run.checks.iter().filter(|check| check.has_failed()) {
             lines.push(format!("{}: {}", check.rule, check.message));

@@ -3,13 +3,15 @@
 
 use super::html::{ComparisonRow, rows, titles};
 use super::{describe_networks, format_accepted, format_totals};
-use crate::analysis::elections::ElectionOutcome;
 use crate::analysis::owners::takeovers_of;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::analysis::{rule_text, time_text};
+use crate::observe::account::{Account, format_time};
+use crate::report::account::{AccountRow, FailureAccount, all_rows};
 use crate::report::takeover::describe_outcome;
+use crate::report::{capitalize, format_ms};
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
 use crate::scenario::artifacts::recovery::Recovery;
 
@@ -46,9 +48,8 @@ pub fn markdown(runs: &[RunData]) -> String {
     for data in runs {
         let run = &data.run;
         let load = run.load.as_ref();
-        let gap = load.map_or("–".to_owned(), |load| {
-            format!("{:.0} ms", load.longest_gap_ms)
-        });
+        let pause_ms = load.and_then(|load| load.write_pause_ms());
+        let gap = pause_ms.map_or("–".to_owned(), format_ms);
         let recovery = |describe: fn(&Recovery) -> String| {
             run.recovery.as_ref().map_or("–".to_owned(), describe)
         };
@@ -77,6 +78,11 @@ pub fn markdown(runs: &[RunData]) -> String {
             text.push_str(&failure_details(data));
         }
     }
+    if let [data] = runs
+        && let Some(account) = &data.run.account
+    {
+        text += &format!("\n### What happened\n\n{}", account_text(account));
+    }
     text
 }
 
@@ -99,42 +105,41 @@ fn totals(runs: &[RunData]) -> String {
     }
 }
 
-/// Renders the faults and elections of a running lab in time order.
+/// Renders the state and the account of a running lab, and its applications' takeovers.
 fn running_lab(lab: &RunData) -> String {
     let run = &lab.run;
-    let timeline = RunTimeline::of(lab);
-    let mut rows = Vec::new();
-    for fault in &timeline.faults {
-        let end = if fault.stands {
-            "still active".to_owned()
-        } else {
-            format!("until {}", time_text::format_time_since_start(fault.to_us))
-        };
-        rows.push((fault.from_us, format!("{}, {end}", fault.name())));
-    }
-    for election in &timeline.elections {
-        if let ElectionOutcome::Won {
-            leader,
-            epoch,
-            at_us,
-        } = &election.end
-        {
-            rows.push((*at_us, format!("{leader} became leader of epoch {epoch}")));
-        }
-    }
-    for record in takeovers_of(lab, timeline.end_us) {
-        let text = format!("{}: {}", record.path, describe_outcome(&record));
-        rows.push((record.fault.t_us + record.observed_us, text));
-    }
-    rows.sort();
-
     let mut text = format!(
-        "**{}**, {}, network {}: {}\n\n| time | event |\n|---|---|\n",
+        "**{}**, {}, network {}: {}\n\n",
         run.name, run.server, run.net, run.message
     );
-    for (at_us, event) in rows {
-        let time = time_text::format_time_since_start(at_us);
-        text.push_str(&format!("| {time} | {} |\n", cell(&event)));
+    text.extend(run.account.as_ref().map(account_text));
+
+    for record in takeovers_of(lab, (run.ms * 1e3) as u64) {
+        let time = format_time(record.fault.t_us + record.observed_us);
+        let outcome = format!("{}: {}", record.path, describe_outcome(&record));
+        text += &format!("\n{time}: {}\n", cell(&outcome));
+    }
+    text
+}
+
+fn account_text(account: &Account) -> String {
+    let parts = [Some(account.summary()), account.describe_settings()];
+    let summary = Vec::from_iter(parts.into_iter().flatten()).join("; ");
+    let mut text = format!("{}\n\n{}", cell(&summary), list(&all_rows(account)));
+    for note in &account.notes {
+        text += &format!("\nNote: {}.\n", cell(note));
+    }
+    text
+}
+
+/// Renders the rows of an account as a nested list.
+fn list(rows: &[AccountRow]) -> String {
+    let mut text = String::new();
+    for row in rows {
+        text += &format!("- {}: {}\n", row.time, cell(&row.heading));
+        for finding in &row.findings {
+            text += &format!("  - {}\n", cell(finding));
+        }
     }
     text
 }
@@ -176,6 +181,15 @@ fn failure_details(run_dir: &RunData) -> String {
         text.push_str(&format!("**{}** ", cell(&run.rule)));
     }
     text.push_str(&format!("{}\n\n", cell(&run.message)));
+    if let Some(failure) = FailureAccount::of(run) {
+        text += &format!("{}.\n\n", capitalize(&failure.intro));
+        if !failure.rows.is_empty() {
+            text += &format!("{}\n", list(&failure.rows));
+        }
+        if let Some(settings) = &failure.settings {
+            text += &format!("{}\n\n", cell(&capitalize(settings)));
+        }
+    }
     if let Some(meaning) = rule_text::describe_rule(&run.rule) {
         text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }

@@ -486,7 +486,8 @@ fn report_opens_at_the_election_that_matters() {
             Vec::from_iter(open.map(|rest| &rest[..1])),
             expected.as_slice()
         );
-        assert_eq!(text.contains(" data-jump="), is_live && count > 0);
+        // Otherwise the page starts with its account.
+        assert_eq!(text.contains(" data-jump="), epoch.is_some());
     }
 }
 

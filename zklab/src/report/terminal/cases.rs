@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::analysis::root_cause::RootCause;
 use crate::net::NetKind;
+use crate::report::account::FailureAccount;
 use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
 use crate::report::{Printer, format_ms, takeover};
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
@@ -58,6 +59,7 @@ pub(crate) fn analyzed_case(
         "unsupported": record.is_unsupported(),
         "net": (!record.is_unsupported()).then_some(&record.net),
         "recovery": record.recovery,
+        "account": record.account,
         "applications": record.applications,
         "faults": record.faults,
         "ops": record.load.ops,
@@ -78,29 +80,38 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
         label = format!("{label} on {}", record.server);
     }
 
+    let pause = record.load.write_pause_ms();
+    let pause = pause.map_or_else(String::new, |ms| {
+        format!(", longest write pause {}", format_ms(ms))
+    });
     match record.verdict {
-        Verdict::Pass => out.line(&format!(
-            "  {} {label}  took {}, {} {}, {} requests, longest write pause {}",
-            paint.green("PASS"),
-            format_ms(record.ms),
-            record.faults,
-            if record.faults == 1 {
-                "fault"
-            } else {
-                "faults"
-            },
-            record.load.ops,
-            format_ms(record.load.longest_gap_ms),
-        )),
-        Verdict::Inconclusive => out.line(&format!(
-            "  {} {label}  {}",
-            paint.yellow(if record.is_unsupported() {
-                "SKIP"
-            } else {
-                "INCONCLUSIVE"
-            }),
-            record.message
-        )),
+        Verdict::Pass => out.sentence(
+            &format!(
+                "  {} {label}  took {}, {} {}, {} requests{pause}",
+                paint.green("PASS"),
+                format_ms(record.ms),
+                record.faults,
+                if record.faults == 1 {
+                    "fault"
+                } else {
+                    "faults"
+                },
+                record.load.ops,
+            ),
+            9,
+        ),
+        Verdict::Inconclusive => out.sentence(
+            &format!(
+                "  {} {label}  {}",
+                paint.yellow(if record.is_unsupported() {
+                    "SKIP"
+                } else {
+                    "INCONCLUSIVE"
+                }),
+                record.message
+            ),
+            9,
+        ),
         _ => return failed(out, record, &label, find, proof),
     }
 
@@ -109,7 +120,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
         out.line(&format!("       {line}"));
     }
     if record.verdict == Verdict::Pass && !record.message.is_empty() {
-        out.line(&format!("       {}", record.message));
+        out.sentence(&format!("       {}", record.message), 9);
     }
 }
 
@@ -124,7 +135,7 @@ pub(super) fn met_owner_limits(record: &RunRecord) -> impl Iterator<Item = Strin
 
 fn print_recovery(out: &Printer, record: &RunRecord) {
     if let Some(recovery) = &record.recovery {
-        out.line(&format!("       {recovery}"));
+        out.sentence(&format!("       {recovery}"), 9);
     }
     for line in takeover::terminal_lines(&record.applications) {
         out.line(&format!("       {line}"));
@@ -147,16 +158,20 @@ fn failed(
         Some(_) => out.paint.yellow("ACCEPTED"),
         None => out.paint.red("FAIL"),
     };
+    let run = RunJson::from_json(&json!(record));
     if analysis.cause_text().is_none() {
-        out.line(&format!("  {word} {label}  {why}"));
+        out.sentence(&format!("  {word} {label}  {why}"), 9);
     } else {
-        let headline = analysis.headline(&RunJson::from_json(&json!(record)));
-        out.line(&format!("  {word} {label}  {headline}"));
-        out.line(&format!("       {why}"));
+        let headline = analysis.headline(&run);
+        out.sentence(&format!("  {word} {label}  {headline}"), 9);
+        out.sentence(&format!("       {why}"), 9);
     }
 
+    if let Some(failure) = FailureAccount::of(&run) {
+        out.line(&failure.terminal_lines(out, 7).join("\n"));
+    }
     for (text, signature) in analysis.causes() {
-        out.line(&format!("       cause: {text}"));
+        out.sentence(&format!("       cause: {text}"), 9);
         if let Some(signature) = signature {
             out.line(&format!("       signature: {signature}"));
         }
@@ -172,7 +187,7 @@ fn failed(
         }
     }
     if let Some(note) = accepted {
-        out.line(&format!("       accepted: {note}"));
+        out.sentence(&format!("       accepted: {note}"), 9);
     }
 
     for line in proof {
@@ -195,7 +210,7 @@ fn failed(
         faults.push(format!("{more} more"));
     }
     if !faults.is_empty() {
-        out.line(&format!("       faults: {}", faults.join(" · ")));
+        out.sentence(&format!("       faults: {}", faults.join(" · ")), 9);
     }
     print_recovery(out, record);
 

@@ -53,10 +53,10 @@ pub fn waterfall(out: &Printer, failover: &Reelection) -> String {
         failover.new_epoch,
         paint.bold(&format!("{:.1} ms", failover.ms.no_writes)),
     );
-    if let Some(ms) = failover.ms.no_leader.filter(|_| out.verbose) {
-        result += &format!(", {ms:.1} ms without a leader");
+    if let Some(ms) = failover.ms.no_leader {
+        result += &format!(", {ms:.1} ms without quorum");
     }
-    lines.push(result);
+    lines.push(out.wrap(&result, 2));
     lines.extend(describe_stall(out, failover));
     lines.join("\n")
 }
@@ -90,7 +90,7 @@ fn phase_lines(out: &Printer, failover: &Reelection) -> Vec<String> {
         (
             "sync",
             ms.sync,
-            "until a quorum had the winner's data",
+            "until the winner served with a quorum",
             &notes.sync,
         ),
         (

@@ -93,12 +93,18 @@ fn print_load(
         "{} of the completed requests got an error that the workload provokes, such as NodeExists",
         format_count(summary.refused)
     ));
-    out.line(&format!(
-        "latency: median {}, p99 {}; longest write pause {}",
+    let mut latency = format!(
+        "latency: median {}, p99 {}",
         format_ms(summary.p50_ms),
         format_ms(summary.p99_ms),
-        format_ms(summary.longest_gap_ms),
-    ));
+    );
+    if summary.longest_gap_ms > 0.0 {
+        latency += &format!(
+            "; longest write pause {}",
+            format_ms(summary.longest_gap_ms)
+        );
+    }
+    out.line(&latency);
     out.line(&format!(
         "recorded in {name}, which `zklab check` checks for consistency"
     ));

@@ -3,7 +3,7 @@
 use super::ensemble::table;
 use crate::error::Exit;
 use crate::fault::links::change::{format_duration, format_rate, percent};
-use crate::report::{Printer, format_bytes, format_ms};
+use crate::report::{Printer, account, format_bytes, format_ms};
 use crate::supervisor::protocol::{
     DropOrHoldReport, FaultReport, HealReport, LinkReport, LinksReport, PcapReport,
 };
@@ -145,11 +145,18 @@ fn heal_line(out: &Printer, report: &HealReport) {
 
     line += &format!("; {}/{} voters serving", report.serving, report.voters);
     if let Some(after) = report.serving_ms {
-        line += &format!(" after {}", format_ms(after));
+        line += &format!(" and caught up after {}", format_ms(after));
     } else if report.exit == Exit::Missed {
         line += " when the wait timed out; see `zklab status`";
     }
-    out.line(&line);
+    out.line(&out.wrap(&line, 2));
+
+    if let Some(account) = &report.account {
+        account::print_findings(out, account);
+    }
+    for lag in &report.lagging {
+        out.line(&out.wrap(&format!("  {}", lag.why), 4));
+    }
 }
 
 /// Prints the settings and counters of links. In JSON mode each link is one line.

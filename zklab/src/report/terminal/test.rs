@@ -9,7 +9,8 @@ use serde_json::json;
 use super::test_failure::FailureContext;
 use crate::fault::takeover::{FaultImpact, TakeoverOutcome};
 use crate::relay::OTHER_CLIENTS_APP_NAME;
-use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
+use crate::report::account::FailureAccount;
+use crate::report::run::{ElectionOutcome, RunData, RunJson, RunTimeline};
 use crate::report::{Printer, format_ms, takeover};
 use crate::scenario::runner::application_faults::count_lost_responses;
 use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
@@ -202,6 +203,7 @@ pub(crate) fn print_result_with(
         "active_faults": context.active_faults,
         "app_output": context.app_output,
         "elections": Vec::from_iter(elections),
+        "account": record.account,
         "experience": summary.experience,
         "applications": record.applications,
         "warnings": summary.warnings,
@@ -233,6 +235,10 @@ pub(crate) fn print_result_with(
     } else {
         print_programs(out, record, summary);
         print_ensemble(out, record, summary);
+        let failure = FailureAccount::of(&RunJson::from_json(&json!(record)));
+        if let Some(failure) = failure {
+            out.stderr_line(&failure.terminal_lines(out, 5).join("\n"));
+        }
         context.print(out, record);
     }
     print_warnings(out, summary, command.is_some_and(|ran| ran.ok));

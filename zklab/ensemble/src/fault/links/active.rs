@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use zkd_proto::prng::Prng;
 
 use super::change::LinkChange;
@@ -147,7 +147,28 @@ struct LayerStack {
     /// Port forwarding state of the nodes whose outside clients are affected.
     forward_states: BTreeMap<NodeId, ForwardState>,
     history: LinkHistory,
+    /// The names of the links that separate two servers.
+    cut_links: watch::Sender<Vec<String>>,
     prng: Prng,
+}
+
+/// Returns true if a link carries nothing from one server to another.
+pub(crate) fn separates_servers(link: &LinkFaults) -> bool {
+    link.is_blocked() || link.loss.max(link.corrupt) >= 1.0
+}
+
+fn cut_link_names(matrix: &LinkMatrix) -> Vec<String> {
+    let mut names = Vec::new();
+    for (from, to) in matrix.pairs() {
+        if from.max(to) < FIRST_NON_NODE_ENDPOINT && separates_servers(matrix.link(from, to)) {
+            names.push(format!(
+                "{}>{}",
+                NodeId::from_index(from),
+                NodeId::from_index(to)
+            ));
+        }
+    }
+    names
 }
 
 impl LayerStack {
@@ -182,6 +203,11 @@ impl LayerStack {
         let composed = self.compose_link_matrix();
         let gates = self.compose_forward_states();
         self.history.record(now_us(), &composed, &gates);
+        let cut_links = cut_link_names(&composed);
+        if *self.cut_links.borrow() != cut_links {
+            self.cut_links.send_replace(cut_links);
+        }
+
         let before = std::mem::replace(&mut self.forward_states, gates.clone());
         for node in before.keys().chain(gates.keys()) {
             net.set_gate(*node, gates.get(node).copied().unwrap_or_default());
@@ -213,6 +239,7 @@ impl LinkFaultSet {
         Self {
             state: Mutex::new(LayerStack {
                 history,
+                cut_links: watch::Sender::new(cut_link_names(&base)),
                 base,
                 layers: Vec::new(),
                 forward_states: BTreeMap::new(),
@@ -273,6 +300,11 @@ impl LinkFaultSet {
     /// changes.
     pub(crate) fn states_since(&self, origin_us: u64) -> Vec<LinkState> {
         self.lock().history.since(origin_us)
+    }
+
+    /// Returns a channel with the names of the links that separate two servers.
+    pub(crate) fn cut_links(&self) -> watch::Receiver<Vec<String>> {
+        self.lock().cut_links.subscribe()
     }
 
     /// Calls `draw` with the seeded random generator.

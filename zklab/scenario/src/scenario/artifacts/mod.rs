@@ -3,6 +3,7 @@
 //! This module writes it from typed records. `read` and `load` parse it field by field, so that
 //! directories written by other versions can be read too.
 
+pub(crate) mod account;
 pub mod applications;
 pub mod availability;
 pub mod coverage;

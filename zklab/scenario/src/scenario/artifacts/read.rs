@@ -10,16 +10,20 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
+use serde::Deserialize;
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
 
+use super::account;
 use super::applications::ApplicationRecord;
 use super::facts::{self, RunFacts};
 use super::load_series::{LoadSeries, WriteGap};
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use super::recovery::Recovery;
 use crate::error::{Exit, LabError};
-use crate::event::HexZxid;
+use crate::event::{HexZxid, LabEvent};
+use crate::node::Settings;
+use crate::observe::account::{Account, AccountBuilder, length_us};
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 use crate::scenario::spec::expect::{ExpectationResult, Timing};
 
@@ -157,6 +161,10 @@ pub struct RunJson {
     pub server_word: String,
     /// The elections and the convergence.
     pub recovery: Option<Recovery>,
+    /// The incidents. [`RunData::read`] computes them if the run has not saved them.
+    pub account: Option<Account>,
+    /// When the first of the user's programs failed, in microseconds since the lab was started.
+    pub program_failed_us: Option<u64>,
     /// The takeovers between the user's applications, and notes on them.
     pub applications: ApplicationRecord,
     /// Whether the case did not run because the host lacks a feature.
@@ -247,6 +255,11 @@ impl RunJson {
         // A case that did not run has only placeholders for its network and workload.
         let measured = if is_unsupported { &Value::Null } else { value };
         let load = Some(&measured["load"]).filter(|load| load.is_object());
+
+        let programs = list(value, "programs").iter();
+        let failed = programs.filter(|program| program["ok"] == false);
+        let ends_us = failed.filter_map(|program| program["ended_us"].as_u64());
+
         Self {
             name: text(value, "name"),
             file: text(value, "file"),
@@ -278,6 +291,10 @@ impl RunJson {
             server_word: text(value, "server_word"),
             lab_start_unix_ms: count(value, "lab_start_unix_ms"),
             recovery: serde_json::from_value(value["recovery"].clone()).ok(),
+            account: Account::deserialize(&value["account"]).ok(),
+            program_failed_us: ends_us
+                .min()
+                .map(|us| us.saturating_sub(count(value, "lab_start_us"))),
             applications: serde_json::from_value(value["applications"].clone()).unwrap_or_default(),
             is_unsupported,
             signatures: list(value, "signatures").iter().map(display_text).collect(),
@@ -528,7 +545,7 @@ impl RunData {
             notes.clear();
         }
 
-        Ok(Self {
+        let mut data = Self {
             dir: dir.to_owned(),
             run,
             events,
@@ -540,14 +557,75 @@ impl RunData {
             load,
             scenario,
             notes,
-        })
+        };
+        if data.run.account.is_none() && !data.events.is_empty() {
+            data.run.account = Some(data.unsaved_account());
+        }
+        Ok(data)
     }
-}
 
-impl RunData {
+    /// Feeds all events to an account, including those of the run's setup and its final checks.
+    pub fn replay(&self) -> AccountBuilder {
+        let events = self.events.iter();
+        let events = events.filter_map(|event| LabEvent::deserialize(&event.rest).ok());
+        let samples = self.samples.iter().filter_map(|sample| {
+            Some((
+                sample.t_us,
+                sample.node.parse().ok()?,
+                HexZxid(sample.zxid?.0),
+            ))
+        });
+        account::replay(&Vec::from_iter(events), &Vec::from_iter(samples), u64::MAX)
+    }
+
+    /// Computes the account of a run that was cut short, or that an earlier release has recorded.
+    fn unsaved_account(&self) -> Account {
+        let mut builder = self.replay();
+        for gap in self.longest_write_gaps(0, usize::MAX) {
+            builder.add_write_pause(gap.from_us..gap.to_us);
+        }
+        let end_us = self.events.last().map_or(0, |event| event.t_us);
+        let mut account = builder.account(0..end_us);
+
+        let scenario = self.scenario.parse::<toml::Table>().unwrap_or_default();
+        let entries = scenario
+            .get("lab")
+            .and_then(|lab| lab.get("set")?.as_table());
+        if let Some(entries) = entries.filter(|_| account.settings.is_none()) {
+            let entry = |(key, value): (&String, &toml::Value)| {
+                let text = value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned);
+                (key.clone(), text)
+            };
+            let settings = Settings {
+                config: entries.iter().map(entry).collect(),
+                ..Settings::default()
+            };
+            account.settings = Some(settings.describe_changes(2000)).filter(|all| !all.is_empty());
+        }
+        account
+    }
+
     /// Returns the `max_count` longest write gaps of at least `min_us`, in time order.
     #[must_use]
     pub fn longest_write_gaps(&self, min_us: u64, max_count: usize) -> Vec<WriteGap> {
+        if let Some(account) = &self.run.account {
+            let of_steps = account.steps().flat_map(|step| &step.write_pause_us);
+            let mut pauses = Vec::from_iter(of_steps.chain(&account.longest_write_pause_us));
+            pauses.retain(|pause| length_us(pause) >= min_us);
+            pauses.sort_by_key(|pause| (std::cmp::Reverse(length_us(pause)), pause.start));
+            pauses.dedup();
+            pauses.truncate(max_count);
+            pauses.sort_by_key(|pause| pause.start);
+
+            let gaps = pauses.iter().map(|pause| WriteGap {
+                from_us: pause.start,
+                to_us: pause.end,
+            });
+            return gaps.collect();
+        }
+
         let longest_ms = self.run.load.as_ref().map(|load| load.longest_gap_ms);
         let longest_us = longest_ms.unwrap_or_default() * 1e3;
         self.load

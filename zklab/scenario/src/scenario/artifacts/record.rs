@@ -12,6 +12,7 @@ use super::recovery::Recovery;
 use crate::error::Exit;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
+use crate::observe::account::Account;
 use crate::scenario::spec::expect::ExpectationResult;
 use crate::scenario::spec::{checks, matrix};
 use crate::supervisor::protocol::HexSeed;
@@ -217,8 +218,15 @@ pub struct LoadRecord {
     pub p50_ms: f64,
     /// 99th percentile of the latency, in milliseconds.
     pub p99_ms: f64,
-    /// The longest time without an acknowledged write, in milliseconds.
+    /// The longest write pause in milliseconds, or 0 if no client wrote.
     pub longest_gap_ms: f64,
+}
+
+impl LoadRecord {
+    /// Returns the longest write pause in milliseconds, if a client wrote.
+    pub fn write_pause_ms(&self) -> Option<f64> {
+        Some(self.longest_gap_ms).filter(|ms| *ms > 0.0)
+    }
 }
 
 /// Result of a user program that ran against the ensemble.
@@ -306,6 +314,9 @@ pub struct RunRecord {
     /// The elections and the convergence, if the run got as far as its checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// The incidents, if the run got as far as its checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
     /// The takeovers between the user's applications, and notes on them.
     #[serde(default)]
     pub applications: ApplicationRecord,
@@ -403,7 +414,7 @@ pub struct Sample {
 pub struct Summary {
     /// Version of this format, 1.
     pub v: u32,
-    /// The record of each case, without its checks.
+    /// The record of each case, without its checks and its account.
     pub cases: Vec<RunRecord>,
     /// Number of cases that passed.
     pub passed: usize,

@@ -1,16 +1,14 @@
 //! The elections and epochs of a run, and the convergence of its servers.
 
 use std::fmt;
-use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use super::coverage::RecoveryCoverage;
-use super::record::Sample;
 use crate::clock::ms;
-use crate::event::{LabEvent, LabEventKind};
 use crate::id::NodeId;
-use crate::observe::waterfall::{join_names, leader_of_epoch};
+use crate::observe::account::Account;
+use crate::observe::waterfall::join_names;
 
 /// Response of the ensemble to the steps of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -39,45 +37,28 @@ struct ElectedLeader {
 }
 
 impl Recovery {
-    /// Summarizes the events since `begin_us`.
+    /// Summarizes a run's account. `converged_us` is the time from its last heal until the servers
+    /// had caught up.
     pub(crate) fn new(
-        events: &[LabEvent],
-        samples: &[Sample],
-        begin_us: u64,
+        account: &Account,
         converged: Option<bool>,
+        converged_us: Option<u64>,
         equal_trees: Option<usize>,
+        reached: RecoveryCoverage,
     ) -> Self {
-        let later = events.iter().filter(|event| event.t_us >= begin_us);
-        let bumps = later.filter_map(|event| match event.kind {
-            LabEventKind::EpochBumped { from, to } => Some((from, to)),
-            _ => None,
+        let elections = account.elections().into_iter();
+        let elections = elections.map(|election| ElectedLeader {
+            epoch: election.epoch,
+            leader: election.leader,
         });
-        let mut bumps: Vec<_> = bumps.collect();
-        bumps.sort_unstable_by_key(|(_, to)| *to);
-
-        let sampled = || samples.iter().filter_map(|sample| sample.epoch).max();
-        let first_epoch = bumps.first().map(|(from, _)| *from).or_else(sampled);
-        let elected = |(_, epoch)| ElectedLeader {
-            epoch,
-            leader: leader_of_epoch(epoch, events),
-        };
-
-        let took_us =
-            convergence_period(events, samples, begin_us).map(|period| period.end - period.start);
         Self {
-            first_epoch: first_epoch.filter(|epoch| *epoch > 0),
-            elections: bumps.into_iter().map(elected).collect(),
+            first_epoch: account.first_leader.as_ref().map(|first| first.epoch),
+            elections: elections.collect(),
             converged,
-            converged_ms: took_us.filter(|_| converged == Some(true)).map(ms),
+            converged_ms: converged_us.filter(|_| converged == Some(true)).map(ms),
             equal_trees,
-            reached: RecoveryCoverage::of_run(events, begin_us),
+            reached,
         }
-    }
-
-    /// Replaces the time that the servers' states show with the one that their clients measured.
-    pub(crate) fn with_convergence_time(mut self, took_us: u64) -> Self {
-        self.converged_ms = self.converged_ms.map(|_| ms(took_us));
-        self
     }
 
     /// Describes the elections, such as `2 elections (won by n4 n5), epoch 1 → 3`.
@@ -124,93 +105,58 @@ impl fmt::Display for Recovery {
     }
 }
 
-/// Returns the period from the end of the last fault until the last server resumed serving and none
-/// lacked a transaction from before that end. Returns `None` if no fault ended.
-pub(crate) fn convergence_period(
-    events: &[LabEvent],
-    samples: &[Sample],
-    begin_us: u64,
-) -> Option<Range<u64>> {
-    let last = |until_us: u64, is_wanted: fn(&LabEventKind) -> bool| {
-        let wanted = events
-            .iter()
-            .filter(|event| (begin_us..until_us).contains(&event.t_us) && is_wanted(&event.kind));
-        wanted.map(|event| event.t_us).max()
-    };
-    let healed_us = last(u64::MAX, |kind| matches!(kind, LabEventKind::FaultOff(_)))?;
-    let (before, after) =
-        samples.split_at(samples.partition_point(|sample| sample.t_us <= healed_us));
-    let goal = before.iter().filter_map(|sample| sample.zxid).max();
-
-    // Once every server has a newer transaction, further events have another cause.
-    let mut rounds = after.chunk_by(|a, b| a.t_us == b.t_us);
-    let settled = rounds.find(|round| {
-        let is_ahead = |sample: &Sample| sample.zxid > goal && sample.epoch == round[0].epoch;
-        round
-            .iter()
-            .all(|sample| sample.state == "serving" && is_ahead(sample))
-    });
-    let settled_us = settled.map_or(u64::MAX, |round| round[0].t_us);
-    let serving_us = last(settled_us, |kind| {
-        matches!(kind, LabEventKind::NodeServing { .. })
-    });
-
-    // A server behind a slow link keeps serving, so only the samples show when it has caught up.
-    let behind = after
-        .iter()
-        .rfind(|sample| sample.t_us < settled_us && sample.zxid.is_some() && sample.zxid < goal);
-    let caught_up = behind.and_then(|behind| after.iter().find(|sample| sample.t_us > behind.t_us));
-
-    let end_us = serving_us.max(caught_up.map(|sample| sample.t_us));
-    Some(healed_us..end_us.unwrap_or(0).max(healed_us))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::event::HexZxid;
+    use crate::scenario::artifacts::account::replay;
 
     #[test]
     fn counts_each_new_epoch_and_times_the_slowest_server() {
-        let event = |(ms, kind, epoch): (u64, &str, i64)| {
+        let event = |(ms, node, kind, epoch): (u64, u8, &str, i64)| {
+            let role = if node == 2 { "leader" } else { "follower" };
             serde_json::from_value(json!({
-                "v": 1, "seq": 1, "t_us": ms * 1000, "lab": "", "node": "n2", "src": "zkd",
+                "v": 1, "seq": 1, "t_us": ms * 1000, "lab": "", "node": NodeId(node), "src": "zkd",
                 "kind": kind, "epoch": epoch, "from": epoch - 1, "to": epoch, "reason": "",
-                "role": "follower", "zxid": "0x1", "id": "", "fault": "", "what": "kill",
-                "effective_us": 0,
+                "role": role, "zxid": "0x1", "id": "", "fault": "", "what": "link",
+                "nodes": ["n1"], "effective_us": 0,
             }))
             .unwrap()
         };
         let events = [
-            (1, "epoch.bumped", 1),
-            (20, "leader.elected", 2),
-            (20, "epoch.bumped", 2),
-            (21, "leader.elected", 2),
-            (50, "fault.off", 2),
-            (55, "election.started", 2),
-            (62, "node.serving", 2),
+            (1, 2, "node.serving", 1),
+            (1, 2, "epoch.bumped", 1),
+            (1, 1, "node.serving", 1),
+            (15, 1, "fault.on", 1),
+            (16, 2, "election.started", 1),
+            (20, 2, "leader.elected", 2),
+            (20, 2, "epoch.bumped", 2),
+            (21, 2, "node.serving", 2),
+            (22, 1, "node.serving", 2),
+            (50, 1, "fault.off", 2),
         ]
         .map(event);
-        let describe = |samples: &[Sample], converged, trees| {
-            Recovery::new(&events, samples, 10_000, Some(converged), trees).to_string()
+        let describe = |samples: &[(u64, u8, i64)], converged, trees| {
+            let sample = |&(ms, node, count): &(u64, u8, i64)| {
+                (ms * 1000, NodeId(node), HexZxid((2 << 32) + count))
+            };
+            let samples = Vec::from_iter(samples.iter().map(sample));
+            let account = replay(&events, &samples, 99_000).account(10_000..99_000);
+            let took_us = account.caught_up_us.map(|us| us - 50_000);
+            let reached = RecoveryCoverage::default();
+            Recovery::new(&account, Some(converged), took_us, trees, reached).to_string()
         };
+
         assert_eq!(
-            describe(&[], true, Some(3)),
+            describe(&[(40, 2, 9), (62, 1, 9)], true, Some(3)),
             "1 election (won by n2), epoch 1 → 2; converged 12 ms after the last heal, same data \
              on 3 servers"
         );
         assert!(describe(&[], false, None).ends_with("; did not converge"));
-        let samples = [(40, "0x9"), (70, "0x8"), (90, "0x9"), (99, "0xa")].map(|(ms, zxid)| {
-            let sample = json!({"t_us": ms * 1000, "node": "n1", "state": "", "zxid": zxid});
-            serde_json::from_value(sample).unwrap()
-        });
-        assert!(describe(&samples, true, None).contains("converged 40 ms"));
-        // The server had converged before the later election.
-        let samples = [(40, "0x9"), (52, "0xa")].map(|(ms, zxid)| {
-            let sample = json!({"t_us": ms * 1000, "node": "n2", "state": "serving", "zxid": zxid});
-            serde_json::from_value(sample).unwrap()
-        });
-        assert!(describe(&samples, true, None).contains("converged 0 ms"));
+        let lagging = [(40, 2, 9), (70, 1, 8), (90, 1, 9), (95, 1, 10)];
+        assert!(describe(&lagging, true, None).contains("converged 40 ms"));
+        assert!(describe(&[(40, 2, 9), (40, 1, 9)], true, None).contains("converged 0 ms"));
     }
 }

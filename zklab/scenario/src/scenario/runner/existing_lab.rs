@@ -381,6 +381,14 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
                     )
                 });
             }
+            LabEventKind::LabStarted { .. } => {}
+            LabEventKind::LinksCut { .. } => {
+                current.retain(|other| !matches!(other.kind, LabEventKind::LinksCut { .. }));
+            }
+            LabEventKind::NodeAdded { .. } | LabEventKind::NodeRemoved { .. } => {
+                update_members(&mut current, &event);
+                continue;
+            }
             LabEventKind::OwnerChanged(change) => current.retain(|other| match &other.kind {
                 LabEventKind::OwnerChanged(old) => old.path != change.path,
                 _ => true,
@@ -394,6 +402,27 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
         }
     }
     current
+}
+
+/// Applies the addition or the removal of a node to the member lists of the lab's first event.
+fn update_members(events: &mut [LabEvent], change: &LabEvent) {
+    for event in events {
+        let LabEventKind::LabStarted {
+            voters, observers, ..
+        } = &mut event.kind
+        else {
+            continue;
+        };
+        voters.retain(|node| Some(*node) != change.node);
+        observers.retain(|node| Some(*node) != change.node);
+        match change.kind {
+            LabEventKind::NodeAdded {
+                membership: VotingRole::Voter,
+            } => voters.extend(change.node),
+            LabEventKind::NodeAdded { .. } => observers.extend(change.node),
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]

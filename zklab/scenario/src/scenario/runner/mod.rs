@@ -333,6 +333,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         load: LoadRecord::default(),
         programs: Vec::new(),
         recovery: None,
+        account: None,
         applications: ApplicationRecord::default(),
         faults: 0,
         story: Vec::new(),

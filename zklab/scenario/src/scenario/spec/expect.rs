@@ -344,7 +344,8 @@ impl ExpectationResult {
 /// Measurements of a run that the expectations refer to. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measurements {
-    pub(crate) longest_write_gap_us: u64,
+    /// The longest write pause, or `None` if no client wrote.
+    pub(crate) longest_write_pause_us: Option<u64>,
     pub(crate) p99: u64,
     pub(crate) sessions_lost: u64,
     pub(crate) epoch_bumps: u64,
@@ -442,8 +443,8 @@ fn evaluate_durations(expect: &Expectations, measured: &Measurements) -> Vec<Exp
     let results = [
         at_most(
             "no_writes_max",
-            expect.no_writes_max,
-            Some(measured.longest_write_gap_us),
+            measured.longest_write_pause_us.and(expect.no_writes_max),
+            measured.longest_write_pause_us,
             Period::WritePause,
         ),
         at_most(

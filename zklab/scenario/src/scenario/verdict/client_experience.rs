@@ -12,7 +12,9 @@ use super::allowance::session_config;
 use super::errors::is_session_error;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
 use crate::id::NodeId;
+use crate::load::monitors::WRITE_INTERVAL;
 use crate::load::session_log::{ClientRole, Contact, SessionRecord};
+use crate::observe::account::write_pause::WriteWaits;
 use crate::observe::stall::LostTime;
 use crate::relay::HexSessionId;
 use crate::scenario::artifacts::facts::RunFacts;
@@ -102,6 +104,8 @@ pub(super) struct ClientExperience {
     latencies_us: Vec<u64>,
     /// The times at which a write succeeded.
     pub(super) write_acks_us: Vec<u64>,
+    /// The write pauses of the workload and the writers together, in time order.
+    pub(super) write_pauses: Vec<Range<u64>>,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
     /// The sessions that a server reported as expired, each with the time of its last write.
@@ -127,9 +131,13 @@ impl ClientExperience {
         };
         let time_of = |mark: &SessionLine<'_>| mark.at.saturating_sub(lab_start_us);
 
+        let mut write_waits = WriteWaits::default();
         for line in lines {
+            let line = HistoryLine::decode(line.as_bytes()).ok().flatten();
+            line.iter().for_each(|line| write_waits.add_line(line));
+
             // Client 0 does the setup.
-            match HistoryLine::decode(line.as_bytes()).ok().flatten() {
+            match line {
                 Some(HistoryLine::Op(op)) if op.client > 0 => all.add_op(&op, lab_start_us),
                 Some(HistoryLine::Open(mark)) if mark.client > 0 => {
                     let client = all.clients.entry(mark.client).or_default();
@@ -153,7 +161,26 @@ impl ClientExperience {
                 kind.waits_us.sort_unstable();
             }
         }
+
+        if facts.setup.has_writers {
+            add_writers(&mut write_waits, facts, &all.during, lab_start_us);
+        }
+        let on_history_clock = all.during.start + lab_start_us..all.during.end + lab_start_us;
+        for pause in write_waits.pauses_within(&on_history_clock) {
+            all.write_pauses
+                .push(pause.start - lab_start_us..pause.end - lab_start_us);
+        }
         all
+    }
+
+    /// Returns the write pauses if the run had writers. One of them waits on each server, so no
+    /// single server explains such a pause.
+    pub(super) fn pauses_of_writers(&self, facts: &RunFacts) -> &[Range<u64>] {
+        if facts.setup.has_writers {
+            &self.write_pauses
+        } else {
+            &[]
+        }
     }
 
     fn add_op(&mut self, op: &OpLine<'_>, lab_start_us: u64) {
@@ -319,6 +346,22 @@ pub(super) struct FinalClientWait {
     pub(super) client: u32,
     pub(super) node: NodeId,
     pub(super) during: Range<u64>,
+}
+
+/// Adds the writers' waits, on the history's clock. Only their acknowledged writes are recorded, but
+/// a write is due at most one interval after each of them.
+fn add_writers(waits: &mut WriteWaits, facts: &RunFacts, during: &Range<u64>, lab_start_us: u64) {
+    let sessions = facts.sessions.sessions.iter();
+    let writers = sessions.filter(|session| session.role == ClientRole::Writer);
+    for contact in writers.flat_map(|session| &session.contacts) {
+        waits.add_wait(lab_start_us + contact.sent_us..lab_start_us + contact.answered_us);
+        waits.add_ack(lab_start_us + contact.answered_us);
+    }
+
+    let interval_us = WRITE_INTERVAL.as_micros() as u64;
+    for gap in gaps(facts.sessions.write_acks_us(), during) {
+        waits.add_wait(lab_start_us + gap.start + interval_us..lab_start_us + gap.end);
+    }
 }
 
 /// Divides `during` at the given times.

@@ -77,7 +77,11 @@ fn blame_host(
         measurements: rules.lost.clone(),
         is_overloaded: overload_percent.is_some(),
         workload: 0..facts.end_us,
-        convergence: figures.healed_us.unwrap_or(u64::MAX).min(final_heal_us)..facts.end_us,
+        convergence: figures
+            .account
+            .healed_us
+            .unwrap_or(u64::MAX)
+            .min(final_heal_us)..facts.end_us,
         long_write_pauses,
         session_timeout_us: facts.setup.session_timeout_us,
         leader_timeout_us: rules.allowed.leader_timeout_us,

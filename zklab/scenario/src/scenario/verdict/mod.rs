@@ -95,6 +95,9 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
 
     let expect = limits.expect.for_server(facts.has_apache());
     findings.expects = expect::evaluate(&expect, &figures.measured);
+    if expect.no_writes_max.is_some() && figures.measured.longest_write_pause_us.is_none() {
+        findings.add_unchecked("no_writes_max", "no client wrote; add writes to load.mix");
+    }
     limits::check_owners(&facts.owners, &expect, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);
     findings
@@ -109,7 +112,13 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
     // An outage explains the steps and the limits that it made fail, so it is named first.
     let of_limits = std::mem::take(&mut findings.expects);
     if limits.check.is_on(checks::AVAILABILITY) {
-        availability::check(run, &clients, &figures.write_pauses, &rules, &mut findings);
+        availability::check(
+            run,
+            &clients,
+            clients.pauses_of_writers(facts),
+            &rules,
+            &mut findings,
+        );
     }
     findings.expects.extend(of_limits);
 
@@ -122,6 +131,7 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
 
     record.load = figures.load_record(facts);
     record.recovery = facts.cut_short_by.is_none().then_some(figures.recovery);
+    record.account = Some(figures.account);
     apply_circumstances(facts, record);
     Ok(())
 }
@@ -160,10 +170,6 @@ fn omissions(run: &RunEvidence, findings: &Findings) -> Vec<String> {
             "{} of {node_count} data trees compared",
             digest.count
         ));
-    }
-
-    if !run.facts.setup.has_writers {
-        notes.push("the write pause includes the time in which no client wrote".to_owned());
     }
     notes
 }

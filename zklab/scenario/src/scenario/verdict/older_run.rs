@@ -36,7 +36,7 @@ pub(super) fn findings(dir: &Path, record: &RunRecord, limits: &ScenarioLimits) 
     }
 
     let measured = Measurements {
-        longest_write_gap_us: (record.load.longest_gap_ms * 1000.0).round() as u64,
+        longest_write_pause_us: Some((record.load.longest_gap_ms * 1000.0).round() as u64),
         p99: (record.load.p99_ms * 1000.0).round() as u64,
         ops_ok: record.load.ok,
         ..Measurements::default()

@@ -10,6 +10,7 @@ use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, Ro
 use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
 use crate::event::election::ElectionRecord;
+use crate::observe::account::{Account, NodeCatchUp};
 use crate::report::markup::{Markup, format_coordinate};
 use crate::scenario::artifacts::read::RecordedEvent;
 
@@ -65,11 +66,12 @@ pub(super) fn elections_section(
             _ => &[],
         };
 
-        open_election(page, index + 1, election, record, flags);
+        let heading = summary(election, record, &timeline.account);
+        open_election(page, index + 1, election, &heading, flags);
         player::write_frames(page, playback);
         match record {
             Some(record) => election_summary::write(page, record),
-            None => write_reason_and_rejoins(page, events, &records, election),
+            None => write_reason_and_rejoins(page, &timeline.account, election),
         }
         write_messages(page, election, &nodes, fits);
         page.close("details");
@@ -81,7 +83,7 @@ pub(super) fn elections_section(
 }
 
 /// Returns a one-line summary of an election.
-fn summary(election: &Election, record: Option<&ElectionRecord>) -> String {
+fn summary(election: &Election, record: Option<&ElectionRecord>, account: &Account) -> String {
     let since = |t_us: u64| format_duration(t_us.saturating_sub(election.origin_us()));
     let who = Vec::from_iter(election.looking.iter().map(String::as_str)).join(" ");
     let mut parts =
@@ -104,9 +106,12 @@ fn summary(election: &Election, record: Option<&ElectionRecord>) -> String {
             let write = election.write_us.map_or_else(String::new, |write| {
                 format!(", first write acknowledged after {}", since(write))
             });
+            // The leader counts from when it serves, as in the account.
+            let mut outages = account.outages().map(|outage| outage.during(*at_us));
+            let outage = outages.find(|outage| outage.start <= *at_us && *at_us <= outage.end);
             format!(
                 "{leader} became leader of epoch {epoch} after {}{write}",
-                since(*at_us)
+                since(outage.map_or(*at_us, |outage| outage.end))
             )
         }
         ElectionOutcome::Joined => "rejoined the existing leader".to_owned(),
@@ -119,7 +124,7 @@ fn open_election(
     page: &mut Markup,
     number: usize,
     election: &Election,
-    record: Option<&ElectionRecord>,
+    heading: &str,
     flags: &[&str],
 ) {
     let id = format!("election-{number}");
@@ -139,17 +144,10 @@ fn open_election(
         page.element("b", &[], number);
     }
     page.element("time", &[], format_time_since_start(election.origin_us()));
-    page.text(" ")
-        .text(summary(election, record))
-        .close("summary");
+    page.text(" ").text(heading).close("summary");
 }
 
-fn write_reason_and_rejoins(
-    page: &mut Markup,
-    events: &[RecordedEvent],
-    records: &[ElectionRecord],
-    election: &Election,
-) {
+fn write_reason_and_rejoins(page: &mut Markup, account: &Account, election: &Election) {
     if !election.reason.is_empty() {
         page.element(
             "p",
@@ -157,7 +155,16 @@ fn write_reason_and_rejoins(
             format!("Started by {}", election.reason),
         );
     }
-    for sync in elections::rejoins(events, records, election) {
+    let is_rejoin = |catch_up: &&NodeCatchUp| {
+        catch_up.from_us <= election.to_us
+            && catch_up.to_us.is_none_or(|us| us >= election.to_us)
+            && election.looking.contains(&catch_up.node.to_string())
+    };
+    for sync in account
+        .catch_ups()
+        .filter(is_rejoin)
+        .filter_map(|catch_up| catch_up.sync)
+    {
         let text = format!(
             "{} had zxid {}. {}.",
             sync.id,

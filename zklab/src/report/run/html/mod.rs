@@ -2,8 +2,9 @@
 //! readable without JavaScript.
 //!
 //! The sections follow the order of a reader's questions: the verdict and its evidence, the
-//! timeline, the elections, the steps, the metrics and the environment.
+//! account, the timeline, the elections, the steps, the metrics and the environment.
 
+mod account;
 mod applications;
 mod canvas;
 mod compare;
@@ -60,6 +61,16 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::header(&mut page, run_dir, &analysis);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
+    if let Some(whole) = run
+        .account
+        .as_ref()
+        .filter(|_| !verdict::starts_with_account(run))
+    {
+        page.open("section", &[("id", &"account")]);
+        page.element("h2", &[], "What happened");
+        account::write(&mut page, whole);
+        page.close("section");
+    }
     let owners = OwnerHistory::all_of(run_dir, timeline.end_us);
     owners::section(&mut page, &owners, &timeline);
     applications::section(&mut page, run_dir);
@@ -85,8 +96,8 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
         (None, None) if run.is_live() => ElectionFocus::LastBefore(timeline.end_us),
         (None, None) => ElectionFocus::Slowest,
     };
-    // A verdict and an application's owners come first.
-    let may_jump = epoch.is_some() || run.is_live() && owners.is_empty();
+    // Otherwise the verdict and the account come first.
+    let may_jump = epoch.is_some();
     diagram::elections_section(&mut page, &run_dir.events, &timeline, focus, may_jump);
 
     tables::steps(&mut page, run_dir);

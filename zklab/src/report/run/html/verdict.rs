@@ -1,15 +1,16 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
-use super::{format_duration, format_time_since_start, root_cause, violations};
+use super::{account, format_duration, format_time_since_start, root_cause, violations};
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness::WitnessEntry;
 use crate::analysis::{rule_text, time_text};
-use crate::report::capitalize;
+use crate::report::account::FailureAccount;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
-use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunOutcome};
+use crate::report::{capitalize, format_ms};
+use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
 use crate::scenario::artifacts::record::CheckStatus;
 
 /// How long before the first witness operation events are listed as possible causes.
@@ -83,6 +84,9 @@ pub(super) fn verdict_section(
     } else {
         page.element("h2", &[], heading(run.outcome));
         message(page, run_dir);
+        if let Some(failure) = FailureAccount::of(run) {
+            account::write_failure(page, &failure);
+        }
         warn_incomplete(page, run_dir);
 
         let broken = run
@@ -111,11 +115,19 @@ pub(super) fn verdict_section(
         }
     }
 
+    if let Some(whole) = run.account.as_ref().filter(|_| starts_with_account(run)) {
+        account::write(page, whole);
+    }
     if let Some(recovery) = &run.recovery {
         page.element("p", &[], capitalize(&format!("{recovery}.")));
     }
     write_reproduce_commands(page, run_dir);
     page.close("section");
+}
+
+/// Returns true if the first section has the whole account, because no failure comes first.
+pub(super) fn starts_with_account(run: &RunJson) -> bool {
+    run.outcome == RunOutcome::Pass || run.is_live()
 }
 
 /// Writes the verdict's message and the missed expectations.
@@ -200,10 +212,12 @@ fn pass_summary(run_dir: &RunData) -> String {
             "the clients ran {} operations",
             format_count(load.ops)
         ));
-        parts.push(format!(
-            "the longest write pause was {}",
-            format_duration((load.longest_gap_ms * 1e3) as u64)
-        ));
+        if let Some(pause_ms) = load.write_pause_ms() {
+            parts.push(format!(
+                "the longest write pause was {}",
+                format_ms(pause_ms)
+            ));
+        }
     }
 
     parts.retain(|part| !part.is_empty());

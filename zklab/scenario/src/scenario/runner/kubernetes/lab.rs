@@ -259,6 +259,8 @@ impl ClusterLab {
             effective_us: now_us() - begin_us,
             first_delivery_ms: None,
             serving_ms: None,
+            lagging: Vec::new(),
+            account: None,
             serving: status.have,
             voters: status.voters,
             exit: Exit::Ok,

@@ -62,7 +62,8 @@ fn limits_refer_to_the_writers_pause() {
         run.write_except(healed_us - 10 * S..healed_us + limit_ms * 1000 + excess);
 
         for (key, limit_ms) in [
-            ("no_writes_max", limit_ms + 10_000),
+            // The writers are idle for 20 ms after their last acknowledgement.
+            ("no_writes_max", limit_ms + 10_000 - 20),
             ("quorum_regained_within", limit_ms),
             ("converge_within", limit_ms),
         ] {

@@ -2,6 +2,7 @@
 
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
 use super::super::format_time_since_start;
+use crate::analysis::timeline::RunTimeline;
 use crate::scenario::artifacts::read::RunData;
 
 const SECOND_US: u64 = 1_000_000;
@@ -12,8 +13,9 @@ pub(super) const ROW_HEIGHT: f64 = 20.0;
 /// Kinds of events that recur in a lab that is left alone.
 const RECURRING_KINDS: [&str; 4] = ["host.stall", "wire.message", "election.vote", "fault.flip"];
 
-/// Returns the intervals without events or workload.
-pub(super) fn intervals(run_dir: &RunData, end_us: u64) -> Vec<(u64, u64)> {
+/// Returns the intervals without events, workload, outages or catch-ups.
+pub(super) fn intervals(run_dir: &RunData, timeline: &RunTimeline) -> Vec<(u64, u64)> {
+    let end_us = timeline.end_us;
     let events = run_dir.events.iter();
     let events = events.filter(|event| !RECURRING_KINDS.contains(&event.kind.as_str()));
     let mut busy = Vec::from_iter(events.map(|event| event.t_us.min(end_us)));
@@ -22,19 +24,32 @@ pub(super) fn intervals(run_dir: &RunData, end_us: u64) -> Vec<(u64, u64)> {
             busy.extend([second * SECOND_US, (second + 1) * SECOND_US]);
         }
     }
+    busy.retain(|us| *us >= timeline.begin_us);
     busy.extend([0, end_us]);
     busy.sort_unstable();
+
+    let catch_ups = timeline.account.catch_ups();
+    let catch_ups = catch_ups.map(|one| one.from_us..one.to_us.unwrap_or(end_us));
+    let mut to_scale = Vec::from_iter(timeline.outages().chain(catch_ups));
+    to_scale.retain(|period| period.start >= timeline.begin_us);
+    let is_idle = |&(from_us, to_us): &(u64, u64)| {
+        to_us >= from_us + 2 * IDLE_DRAWN_US
+            && !to_scale
+                .iter()
+                .any(|period| period.start < to_us && period.end > from_us)
+    };
+
     // An interval ends at a whole second, at which the axis resumes with a label.
     let gaps = busy.windows(2).map(|pair| {
         let to_us = pair[1].saturating_sub(MARGIN_US);
         (pair[0] + MARGIN_US, to_us - to_us % SECOND_US)
     });
-    gaps.filter(|(from_us, to_us)| *to_us >= from_us + 2 * IDLE_DRAWN_US)
-        .collect()
+    gaps.filter(is_idle).collect()
 }
 
 /// Draws a band down to `bottom` for each shortened interval, with its real duration at `y`.
-pub(super) fn draw(canvas: &mut Canvas, y: f64, bottom: f64) {
+/// The events before `begin_us` are unknown.
+pub(super) fn draw(canvas: &mut Canvas, begin_us: u64, y: f64, bottom: f64) {
     let intervals = canvas.scale.idle.clone();
     if !intervals.is_empty() {
         canvas.draw_row_label("shortened", y + 11.0);
@@ -46,7 +61,12 @@ pub(super) fn draw(canvas: &mut Canvas, y: f64, bottom: f64) {
         };
         let [from, to] = [span.0, span.1].map(format_time_since_start);
         canvas.in_zoomable_group(|chart, scale| {
-            let title = format!("no event for {length}, from {from} to {to}; not to scale");
+            let what = if span.1 <= begin_us {
+                "not drawn"
+            } else {
+                "no event"
+            };
+            let title = format!("{what} for {length}, from {from} to {to}; not to scale");
             bar(chart, scale, "idle", span, (y, 15.0), title);
             bar(chart, scale, "idle across", span, (y, bottom - y), "");
         });

@@ -1,9 +1,10 @@
-//! Draws one lane per node with its states over time, the epochs below them, and host stalls in the
-//! background.
+//! Draws one lane per node with its states over time, the quorum and the epochs below them, and
+//! host stalls in the background.
 
 use super::super::canvas::{Canvas, bar};
 use super::super::{format_duration, format_time_since_start};
 use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};
+use crate::observe::account::{format_span, length_us};
 
 /// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;
@@ -37,6 +38,35 @@ pub(super) fn lane(canvas: &mut Canvas, lane: &TimelineLane, y: f64) {
         };
         let text = (tone, span.state.as_str());
         canvas.draw_interval_label(text, (span.from_us, span.to_us), y + 16.0);
+    }
+}
+
+/// Draws when a leader had a quorum, and the outages on top of that.
+pub(super) fn quorum(canvas: &mut Canvas, timeline: &RunTimeline, y: f64) {
+    let Some(first) = &timeline.account.first_leader else {
+        return;
+    };
+    canvas.draw_row_label("quorum", y + 13.0);
+    let whole = (first.at_us.max(timeline.begin_us), timeline.end_us);
+    canvas.in_zoomable_group(|chart, scale| {
+        bar(
+            chart,
+            scale,
+            "lane quorum",
+            whole,
+            (y, 18.0),
+            "a leader has a quorum",
+        );
+    });
+
+    for outage in timeline.outages() {
+        let span = (outage.start, outage.end);
+        let text = format!("no quorum for {}", format_span(length_us(&outage)));
+        let title = format!("{text}, from {}", format_time_since_start(outage.start));
+        canvas.in_zoomable_group(|chart, scale| {
+            bar(chart, scale, "lane outage", span, (y, 18.0), title);
+        });
+        canvas.draw_interval_label(("onleader", &text), span, y + 13.0);
     }
 }
 

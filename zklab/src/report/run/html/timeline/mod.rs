@@ -1,4 +1,4 @@
-//! The timeline: faults, one lane per node, epochs, elections and plots on a shared time axis.
+//! The timeline: faults, one lane per node, the quorum, epochs, elections and plots on a shared time axis.
 //! Several runs are stacked and aligned at their first faults.
 
 mod faults;
@@ -15,6 +15,7 @@ use super::plots::Plots;
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::timeline::{NodeDisplayState, RunTimeline};
 use crate::analysis::witness::WitnessEntry;
+use crate::observe::account::format_time;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::read::RunData;
 
@@ -31,6 +32,7 @@ const ELECTION_NUMBERS_HEIGHT: f64 = 26.0;
 struct Layout {
     faults: FaultRows,
     lanes: f64,
+    quorum: f64,
     epochs: f64,
     /// Y coordinate below the epochs.
     end: f64,
@@ -40,10 +42,12 @@ impl Layout {
     fn of(timeline: &RunTimeline, scale: &TimeScale, top: f64) -> Self {
         let faults = FaultRows::of(&timeline.faults, scale, top);
         let lanes = faults.end();
-        let epochs = lanes + timeline.lanes.len() as f64 * lanes::LANE_SPACING + 4.0;
+        let quorum = lanes + timeline.lanes.len() as f64 * lanes::LANE_SPACING + 4.0;
+        let epochs = quorum + 23.0;
         Self {
             faults,
             lanes,
+            quorum,
             epochs,
             end: epochs + 24.0,
         }
@@ -61,6 +65,7 @@ fn draw_run(canvas: &mut Canvas, timeline: &RunTimeline, layout: &Layout, end: f
         );
     }
     layout.faults.draw(canvas, timeline, layout.lanes);
+    lanes::quorum(canvas, timeline, layout.quorum);
     lanes::epochs(canvas, timeline, layout.epochs);
 }
 
@@ -73,7 +78,7 @@ pub(super) fn draw(
     histories: &[OwnerHistory],
 ) {
     let idle = match run_dir.run.is_live() {
-        true => idle::intervals(run_dir, timeline.end_us),
+        true => idle::intervals(run_dir, timeline),
         false => Vec::new(),
     };
     let idle_height = if idle.is_empty() {
@@ -99,6 +104,13 @@ pub(super) fn draw(
     let plots = Plots::new(run_dir, timeline, scale.length_us, plots_y);
     let height = plots.end() + 6.0;
 
+    if timeline.begin_us > 0 {
+        let note = format!(
+            "The timeline and the elections below start at {}. `zklab report --html` takes longer, and draws all that the lab has kept.",
+            format_time(timeline.begin_us)
+        );
+        page.element("p", &[("class", &"note")], note);
+    }
     legend(page, &[timeline], !timeline.elections.is_empty());
     write_zoom_controls(page);
 
@@ -106,7 +118,7 @@ pub(super) fn draw(
     draw_run(&mut canvas, timeline, &layout, height);
     owners::draw_lanes(&mut canvas, histories, timeline.end_us, owners_y);
     plots.draw(&mut canvas);
-    idle::draw(&mut canvas, top, height);
+    idle::draw(&mut canvas, timeline.begin_us, top, height);
     marks::elections(&mut canvas, &timeline.elections, (layout.lanes, layout.end));
     marks::draw_witness_ops(&mut canvas, witness, height);
     canvas.finish(
@@ -204,6 +216,16 @@ fn legend(page: &mut Markup, timelines: &[&RunTimeline], has_marks: bool) {
         .collect();
     if timelines.iter().any(|timeline| !timeline.faults.is_empty()) {
         entries.push(("struck", "fault", "injected; affected nodes are hatched"));
+    }
+    if timelines
+        .iter()
+        .any(|timeline| timeline.outages().next().is_some())
+    {
+        entries.push((
+            "outage",
+            "no quorum",
+            "no leader has a running, connected quorum",
+        ));
     }
     if timelines.iter().any(|timeline| !timeline.stalls.is_empty()) {
         entries.push(("stalled", "stall", "the host stalled"));

@@ -1,0 +1,220 @@
+//! The account of a lab: its incidents, with their outages, elections, catch-ups and write pauses.
+//!
+//! Every command, report and limit takes these figures from here. The account is a function of the
+//! recorded events, and leaves out what they do not show. Times are in microseconds since the start
+//! of the lab.
+//!
+//! - **Without quorum:** from the moment that no leader has a running, connected quorum, until a
+//!   leader serves again (`state`).
+//! - **Caught up:** the server serves, and has applied what the leader had when the server was
+//!   started or healed. Time in which a fault keeps the server away or there is no quorum does not
+//!   count (`catch_ups`).
+//! - **Write pause:** a write was waiting, and no write was acknowledged (`write_pause`).
+
+mod builder;
+mod catch_ups;
+pub(crate) mod state;
+#[cfg(test)]
+mod tests;
+mod text;
+pub mod write_pause;
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::builder::AccountBuilder;
+pub use self::text::{describe_catch_ups, format_ms, format_size, format_span, format_time};
+use crate::event::election::{CatchUp, Criterion, ElectionRecord};
+use crate::event::{FaultDetails, FaultKind};
+use crate::id::NodeId;
+
+/// What happened in a lab during some period.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Account {
+    /// The settings that differ from the defaults, if the events show them.
+    pub settings: Option<Vec<String>>,
+    /// The last election before the first incident.
+    pub first_leader: Option<Election>,
+    /// The incidents, in time order.
+    pub incidents: Vec<Incident>,
+    /// The last start or heal.
+    pub healed_us: Option<u64>,
+    /// When there was a quorum after `healed_us`, and all reachable servers had caught up.
+    pub caught_up_us: Option<u64>,
+    /// The longest write pause, whether in an incident or not.
+    pub longest_write_pause_us: Option<Range<u64>>,
+    /// The votes and the synchronizations of the period's last election.
+    pub last_election: Option<ElectionRecord>,
+    /// What the account lacks, as sentences.
+    pub notes: Vec<String>,
+    /// End of the period.
+    pub end_us: u64,
+}
+
+/// Time from a fault or an unexpected event until no fault is left and all servers have caught up.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Incident {
+    /// Start of the incident.
+    pub from_us: u64,
+    /// End of the incident, unless it is still open.
+    pub to_us: Option<u64>,
+    /// The faults, starts and unexpected events, in time order.
+    pub steps: Vec<IncidentStep>,
+}
+
+/// A fault, a start or an unexpected event, with what followed it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IncidentStep {
+    /// Time of the step.
+    pub at_us: u64,
+    /// Description of the step, such as `kill leader (n3)`.
+    pub what: String,
+    /// Whether the step is a server's exit that the lab did not cause.
+    pub is_crash: bool,
+    /// Whether the step is a fault that has not been healed.
+    pub is_active: bool,
+    /// When the fault was healed, unless a start healed it, which is a step of its own.
+    pub healed_us: Option<u64>,
+    /// The outages that began with this step.
+    pub outages: Vec<Outage>,
+    /// The elections that ended an outage after this step.
+    pub elections: Vec<Election>,
+    /// The catch-ups after this step or its heal.
+    pub catch_ups: Vec<NodeCatchUp>,
+    /// The longest write pause after this step, if the lab's clients were writing.
+    pub write_pause_us: Option<Range<u64>>,
+}
+
+/// Time without quorum.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Outage {
+    /// When no leader had a running, connected quorum any more.
+    pub from_us: u64,
+    /// When a server was first seen to leave its role during the outage.
+    pub noticed_us: Option<u64>,
+    /// The last start or heal during the outage.
+    pub healed_us: Option<u64>,
+    /// When a leader served again, if one has.
+    pub to_us: Option<u64>,
+}
+
+/// A new epoch with its leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Election {
+    /// When the epoch was established.
+    pub at_us: u64,
+    /// The epoch.
+    pub epoch: i64,
+    /// The leader, unless it failed before it was observed.
+    pub leader: Option<NodeId>,
+    /// Why the leader won, if all votes were observed.
+    pub decided_by: Option<Criterion>,
+}
+
+/// One server's way to the leader's state.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct NodeCatchUp {
+    /// The server.
+    pub node: NodeId,
+    /// The event from which the time counts.
+    pub after: CatchUpCause,
+    /// Time of that event.
+    pub from_us: u64,
+    /// When the server had caught up, or was interrupted. `None` while it lags.
+    pub to_us: Option<u64>,
+    /// Whether another fault ended the catch-up before it was complete.
+    pub is_interrupted: bool,
+    /// Whether the server had to join the leader again.
+    pub has_rejoined: bool,
+    /// The learner synchronization, if one was observed.
+    pub sync: Option<CatchUp>,
+    /// Size of the snapshot, if the packets showed it.
+    pub snapshot_bytes: Option<u64>,
+    /// Number of transactions that a serving server lacked when it was first polled.
+    pub lacked: Option<u64>,
+}
+
+/// Event after which a server has to catch up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CatchUpCause {
+    /// A leader has a quorum again.
+    Quorum,
+    /// The server was started.
+    Start,
+    /// A fault was healed.
+    Heal,
+    /// The server stopped serving, although no fault kept it from the leader.
+    Dropout,
+}
+
+impl Outage {
+    /// Returns the time of the outage. One that has not ended lasts until `end_us`.
+    pub fn during(&self, end_us: u64) -> Range<u64> {
+        self.from_us..self.to_us.unwrap_or(end_us).max(self.from_us)
+    }
+
+    /// Returns the time from the loss of the quorum, or from the last start or heal after that,
+    /// until the end of the outage.
+    pub fn regain_us(&self, end_us: u64) -> u64 {
+        let from_us = self.healed_us.unwrap_or(self.from_us);
+        self.during(end_us).end.saturating_sub(from_us)
+    }
+}
+
+impl NodeCatchUp {
+    /// Returns the duration. A catch-up that has not ended lasts until `end_us`.
+    pub fn length_us(&self, end_us: u64) -> u64 {
+        self.to_us.unwrap_or(end_us).saturating_sub(self.from_us)
+    }
+}
+
+/// Returns the length of a period.
+pub fn length_us(period: &Range<u64>) -> u64 {
+    period.end.saturating_sub(period.start)
+}
+
+/// Returns true if a fault can leave a server behind that keeps running. After its heal, the lab
+/// records the leader's zxid, and when each server reaches it.
+pub fn may_delay_replication(fault: &FaultDetails) -> bool {
+    let mut links = fault.links.iter();
+    let hits_servers =
+        !fault.nodes.is_empty() || links.any(|name| state::parse_link(name).is_some());
+    hits_servers && fault.what != FaultKind::Client && !fault.what.ends_processes()
+}
+
+impl Account {
+    /// Returns the steps of all incidents, in time order.
+    pub fn steps(&self) -> impl DoubleEndedIterator<Item = &IncidentStep> {
+        self.incidents.iter().flat_map(|incident| &incident.steps)
+    }
+
+    /// Returns the outages of all incidents.
+    pub fn outages(&self) -> impl Iterator<Item = &Outage> {
+        self.steps().flat_map(|step| &step.outages)
+    }
+
+    /// Returns the catch-ups of all incidents.
+    pub fn catch_ups(&self) -> impl Iterator<Item = &NodeCatchUp> {
+        self.steps().flat_map(|step| &step.catch_ups)
+    }
+
+    /// Returns the elections after that of [`Self::first_leader`], ordered by epoch.
+    pub fn elections(&self) -> Vec<&Election> {
+        let mut elections = Vec::from_iter(self.steps().flat_map(|step| &step.elections));
+        elections.sort_by_key(|election| election.epoch);
+        elections
+    }
+
+    /// Returns the longest [`Outage::regain_us`], or `None` if the quorum is still missing.
+    pub fn longest_quorum_regain_us(&self) -> Option<u64> {
+        let mut longest_us = 0;
+        for outage in self.outages() {
+            longest_us = longest_us.max(outage.regain_us(outage.to_us?));
+        }
+        Some(longest_us)
+    }
+}

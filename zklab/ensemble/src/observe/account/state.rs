@@ -1,0 +1,378 @@
+//! The state of an ensemble according to its events: which servers run, serve and are connected.
+//!
+//! A server reports its old role until a timeout expires, so the faults count too. A server's own
+//! event feed takes precedence over packets, and packets over polls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use zkd_proto::ids::{Epoch, Zxid};
+
+use crate::ensemble::faults::Fault;
+use crate::event::{
+    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
+};
+use crate::id::{NodeId, VotingRole};
+
+/// What keeps a server away from the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Down,
+    Paused,
+    CutOff { leader: NodeId },
+}
+
+impl Obstacle {
+    /// Returns true if an active fault is of the kind and in the place to keep `node` away like this.
+    pub(crate) fn may_be_caused_by(self, node: NodeId, fault: &Fault) -> bool {
+        match self {
+            Self::Down => fault.what.ends_processes() && fault.nodes.contains(&node),
+            Self::Paused => fault.what == FaultKind::Pause && fault.nodes.contains(&node),
+            Self::CutOff { leader } => {
+                let mut links = fault.links.iter().filter_map(|name| parse_link(name));
+                links.any(|link| link == (node, leader) || link == (leader, node))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Down => f.write_str("is down"),
+            Self::Paused => f.write_str("is paused"),
+            Self::CutOff { leader } => write!(f, "is cut off from the leader {leader}"),
+        }
+    }
+}
+
+/// Place of a server in the member list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Membership {
+    #[default]
+    Voter,
+    Observer,
+    /// The server was added as a voter, and does not serve yet.
+    Joining,
+    Removed,
+}
+
+#[derive(Clone, Debug, Default)]
+struct ServerState {
+    membership: Membership,
+    is_running: bool,
+    /// Whether the lab has told the process to stop, which it does once it has left its role.
+    is_stopping: bool,
+    has_feed: bool,
+    /// Ids of the faults that pause the process.
+    pauses: BTreeSet<String>,
+    serving_epoch: Option<i64>,
+    /// The newest epoch that the server is known to have left.
+    left_epoch: Option<i64>,
+    /// Whether the packets have shown it to serve, and no fault since can hide its next vote. A poll
+    /// that finds such a server LOOKING is late.
+    is_seen_in_packets: bool,
+}
+
+/// State machine that follows the members, the leader and the links of a lab.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EnsembleState {
+    servers: BTreeMap<NodeId, ServerState>,
+    /// The directed links that carry nothing.
+    cut_links: BTreeSet<(NodeId, NodeId)>,
+    /// The quorum connections on which a fault has withheld a message.
+    blocked_connections: BTreeSet<(NodeId, NodeId)>,
+    /// The newest epoch in which a server has served.
+    epoch: Option<i64>,
+    /// The leader of that epoch. A poll can find a follower first.
+    leader: Option<NodeId>,
+    /// The last leader that a quorum has acknowledged, with its epoch.
+    elected: Option<(NodeId, i64)>,
+    /// Whether the leader serves, and its quorum has not been seen to yet. Each voter that has not
+    /// left the epoch may then be a part of that quorum.
+    is_forming: bool,
+}
+
+/// Parses the name of a link between two servers, such as `n1>n2`.
+pub(super) fn parse_link(name: &str) -> Option<(NodeId, NodeId)> {
+    let (from, to) = name.split_once('>')?;
+    Some((from.parse().ok()?, to.parse().ok()?))
+}
+
+/// Returns true if a server that serves in `epoch` and has applied `zxid` has reached `goal`.
+pub(crate) fn has_reached(goal: HexZxid, epoch: i64, zxid: Option<HexZxid>) -> bool {
+    // Apache ZooKeeper's followers report a zxid of their epoch only after its first write.
+    let start_of_epoch = HexZxid(Zxid::new(Epoch(epoch), 0).0);
+    zxid.max(Some(start_of_epoch)) >= Some(goal)
+}
+
+impl EnsembleState {
+    /// Applies an event. Returns false if the event cannot have changed the state.
+    pub(crate) fn observe(&mut self, event: &LabEvent) -> bool {
+        match &event.kind {
+            LabEventKind::LabStarted {
+                voters, observers, ..
+            } => {
+                for node in voters {
+                    self.server(*node).membership = Membership::Voter;
+                }
+                for node in observers {
+                    self.server(*node).membership = Membership::Observer;
+                }
+            }
+            LabEventKind::LinksCut { links } => {
+                self.cut_links = links.iter().filter_map(|name| parse_link(name)).collect();
+                self.distrust_packets();
+            }
+            LabEventKind::WireMessage(message) => {
+                // Votes use a connection of their own.
+                if message.fate == DeliveryStatus::Delivered || message.vote.is_some() {
+                    return false;
+                }
+                self.blocked_connections.insert((message.from, message.to));
+            }
+            LabEventKind::FaultOn(fault) => self.on_fault_injected(fault),
+            LabEventKind::FaultOff(fault) => self.on_fault_healed(fault),
+            _ => {
+                return event
+                    .node
+                    .is_some_and(|node| self.on_node_event(node, event));
+            }
+        }
+        true
+    }
+
+    fn on_fault_injected(&mut self, fault: &FaultDetails) {
+        self.distrust_packets();
+        for &node in &fault.nodes {
+            let server = self.server(node);
+            // zkd keeps serving after SIGTERM while it transfers its role, and reports the end.
+            let may_keep_serving = server.has_feed && fault.what != FaultKind::Kill;
+            if fault.what == FaultKind::Pause {
+                server.pauses.insert(fault.id.clone());
+            } else if fault.what.ends_processes() && may_keep_serving {
+                server.is_stopping = true;
+            } else if fault.what.ends_processes() {
+                self.set_running(node, false);
+            }
+        }
+    }
+
+    fn on_fault_healed(&mut self, fault: &FaultDetails) {
+        for &node in &fault.nodes {
+            self.server(node).pauses.remove(&fault.id);
+        }
+        if matches!(fault.what, FaultKind::Drop | FaultKind::Hold) {
+            for link in fault.links.iter().filter_map(|name| parse_link(name)) {
+                self.blocked_connections.remove(&link);
+            }
+        }
+    }
+
+    fn on_node_event(&mut self, node: NodeId, event: &LabEvent) -> bool {
+        let server = self.server(node);
+        server.has_feed |= event.src == EventSource::Zkd;
+        let is_outdated = match event.src {
+            EventSource::Wire => server.has_feed,
+            EventSource::Probe => server.is_seen_in_packets,
+            _ => false,
+        };
+
+        match event.kind {
+            LabEventKind::NodeAdded { membership } => {
+                server.membership = match membership {
+                    VotingRole::Voter => Membership::Joining,
+                    VotingRole::Observer => Membership::Observer,
+                };
+            }
+            LabEventKind::NodeRemoved { .. } => server.membership = Membership::Removed,
+            LabEventKind::NodeSpawned { .. } => self.set_running(node, true),
+            LabEventKind::NodeExited { .. } => {
+                self.set_running(node, false);
+                self.distrust_packets();
+            }
+            LabEventKind::ElectionStarted { .. }
+            | LabEventKind::NodeNotServing { .. }
+            | LabEventKind::SteppedDown { .. }
+            | LabEventKind::NodeStopping { .. }
+                if !is_outdated =>
+            {
+                server.left_epoch = server.serving_epoch.take().or(server.left_epoch);
+                server.is_seen_in_packets = false;
+            }
+            LabEventKind::LeaderElected { epoch } => {
+                self.elected = Some((node, epoch));
+                if self.epoch == Some(epoch) {
+                    self.leader = Some(node);
+                }
+            }
+            LabEventKind::NodeServing { role, epoch, .. } => {
+                server.is_running = true;
+                server.membership = match (server.membership, role) {
+                    (Membership::Removed, _) => Membership::Removed,
+                    (_, Role::Observer) => Membership::Observer,
+                    _ => Membership::Voter,
+                };
+                self.on_serving(node, role.leads(), epoch);
+            }
+            LabEventKind::UpToDate { leader, epoch } => {
+                self.on_serving_in_packets(leader, true, epoch);
+                self.on_serving_in_packets(node, false, epoch);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Handles UPTODATE, which shows for a server without a feed that it serves.
+    fn on_serving_in_packets(&mut self, node: NodeId, leads: bool, epoch: i64) {
+        let server = self.server(node);
+        // The packet can arrive after its sender has left.
+        let has_left = leads && server.left_epoch >= Some(epoch);
+        if server.has_feed || !server.is_running || has_left {
+            return;
+        }
+
+        server.is_seen_in_packets = true;
+        if server.serving_epoch != Some(epoch) {
+            self.on_serving(node, leads, epoch);
+        }
+    }
+
+    fn on_serving(&mut self, node: NodeId, leads: bool, epoch: i64) {
+        self.server(node).serving_epoch = Some(epoch);
+
+        // A standalone server has no epoch, so a leader also counts if there is no other.
+        if leads && (Some(epoch) >= self.epoch || !self.has_serving_leader()) {
+            self.establish(epoch, Some(node));
+        } else if !leads {
+            // The learner has a new connection.
+            self.blocked_connections
+                .retain(|(from, to)| *from != node && *to != node);
+            // Before the first leader, a polled epoch may be one of imported data.
+            if self.epoch.is_some_and(|known| known < epoch) {
+                let elected = self.elected.filter(|(_, elected)| *elected == epoch);
+                self.establish(epoch, elected.map(|(leader, _)| leader));
+            }
+        }
+
+        let serving = self.voters().filter(|(node, _)| self.is_serving(*node));
+        if serving.count() >= self.quorum_size() {
+            self.is_forming = false;
+        }
+    }
+
+    fn establish(&mut self, epoch: i64, leader: Option<NodeId>) {
+        self.epoch = Some(epoch);
+        self.leader = leader;
+        self.is_forming = true;
+    }
+
+    fn set_running(&mut self, node: NodeId, is_running: bool) {
+        let left_epoch = self.epoch;
+        let server = self.server(node);
+        *server = ServerState {
+            membership: server.membership,
+            is_running,
+            left_epoch,
+            ..ServerState::default()
+        };
+    }
+
+    fn distrust_packets(&mut self) {
+        for server in self.servers.values_mut() {
+            server.is_seen_in_packets = false;
+        }
+    }
+
+    fn server(&mut self, node: NodeId) -> &mut ServerState {
+        self.servers.entry(node).or_default()
+    }
+
+    /// Returns the servers that have not been removed.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        let members = self.servers.iter();
+        let members = members.filter(|(_, server)| server.membership != Membership::Removed);
+        members.map(|(node, _)| *node).collect()
+    }
+
+    fn voters(&self) -> impl Iterator<Item = (NodeId, &ServerState)> {
+        let servers = self.servers.iter().map(|(node, server)| (*node, server));
+        servers.filter(|(_, server)| server.membership == Membership::Voter)
+    }
+
+    fn quorum_size(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// Returns the newest epoch in which a server has served.
+    pub(crate) fn epoch(&self) -> Option<i64> {
+        self.epoch
+    }
+
+    /// Returns the leader of the newest epoch, whether it still serves or not.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
+    fn has_serving_leader(&self) -> bool {
+        self.leader.is_some_and(|leader| self.is_serving(leader))
+    }
+
+    /// Returns true if the server has a process that no fault has ended.
+    pub(crate) fn is_running(&self, node: NodeId) -> bool {
+        self.servers
+            .get(&node)
+            .is_some_and(|server| server.is_running)
+    }
+
+    /// Returns true if the server reports that it serves in any epoch.
+    pub(super) fn claims_to_serve(&self, node: NodeId) -> bool {
+        let server = self.servers.get(&node);
+        server.is_some_and(|server| server.serving_epoch.is_some())
+    }
+
+    /// Returns true if the server reports that it serves in the newest epoch.
+    pub(crate) fn is_serving(&self, node: NodeId) -> bool {
+        let server = self.servers.get(&node);
+        self.epoch.is_some() && server.is_some_and(|server| server.serving_epoch == self.epoch)
+    }
+
+    /// Returns what keeps a server away from the leader of the newest epoch, if anything does.
+    pub(crate) fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
+        let Some(server) = self.servers.get(&node).filter(|server| server.is_running) else {
+            return Some(Obstacle::Down);
+        };
+        if server.is_stopping && server.serving_epoch.is_none() {
+            return Some(Obstacle::Down);
+        }
+        if !server.pauses.is_empty() {
+            return Some(Obstacle::Paused);
+        }
+
+        let leader = self.leader?;
+        let is_blocked = |link: &(NodeId, NodeId)| {
+            self.cut_links.contains(link) || self.blocked_connections.contains(link)
+        };
+        let is_cut_off = [(node, leader), (leader, node)].iter().any(is_blocked);
+        is_cut_off.then_some(Obstacle::CutOff { leader })
+    }
+
+    /// Returns true if a leader serves, and has a running, connected quorum.
+    pub(crate) fn has_quorum(&self) -> bool {
+        let is_in_quorum = |node: NodeId, server: &ServerState| {
+            let may_be_unobserved = self.is_forming || self.leader == Some(node);
+            let has_joined =
+                self.is_serving(node) || may_be_unobserved && server.left_epoch != self.epoch;
+            has_joined && self.obstacle(node).is_none()
+        };
+        let members = self
+            .voters()
+            .filter(|(node, server)| is_in_quorum(*node, server));
+        let members = Vec::from_iter(members.map(|(node, _)| node));
+
+        self.epoch.is_some()
+            && members.len() >= self.quorum_size()
+            && self.leader.is_none_or(|leader| members.contains(&leader))
+    }
+}

@@ -1,0 +1,334 @@
+//! Selects and lays out the steps of an account, for the terminal, Markdown, JUnit and HTML.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::Printer;
+use crate::analysis::witness;
+use crate::observe::account::{Account, IncidentStep, format_time, length_us};
+use crate::scenario::artifacts::load_series::LoadSeries;
+use crate::scenario::artifacts::read::{RunJson, RunOutcome};
+
+/// Number of lines up to which the terminal shows every step.
+const COMPLETE_LINES_MAX: usize = 34;
+/// Maximum number of steps shown for a failure.
+const FAILURE_STEPS_MAX: usize = 4;
+
+/// One or more simultaneous steps, with what followed them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AccountRow {
+    /// The time since the start of the lab, such as `4.4 s`.
+    pub(crate) time: String,
+    pub(crate) heading: String,
+    pub(crate) findings: Vec<String>,
+}
+
+/// Returns the rows of some steps.
+pub(crate) fn rows_of<'a>(
+    account: &Account,
+    steps: impl IntoIterator<Item = &'a IncidentStep>,
+) -> Vec<AccountRow> {
+    let mut rows: Vec<AccountRow> = Vec::new();
+    for step in steps {
+        let row = AccountRow {
+            time: format_time(step.at_us),
+            heading: step.heading(),
+            findings: step.findings(account.end_us),
+        };
+        // One command can inject several faults, or start several servers.
+        let verb = |row: &AccountRow| row.heading.split(' ').next().map(str::to_owned);
+        match rows.last_mut() {
+            Some(last) if last.time == row.time && verb(last) == verb(&row) => {
+                last.heading = format!("{}; {}", last.heading, row.heading);
+                last.findings.extend(row.findings);
+            }
+            _ => rows.push(row),
+        }
+    }
+    rows
+}
+
+/// Returns the rows of the first leader and of all steps.
+pub(crate) fn all_rows(account: &Account) -> Vec<AccountRow> {
+    let first = account.first_leader.iter().map(|election| AccountRow {
+        time: format_time(election.at_us),
+        heading: election.describe(),
+        findings: Vec::new(),
+    });
+    first.chain(rows_of(account, account.steps())).collect()
+}
+
+/// Returns the steps with the longest outage, write pause and catch-up, the first crash, and the
+/// last step.
+fn worst_steps(account: &Account) -> Vec<&IncidentStep> {
+    let steps = Vec::from_iter(account.steps());
+    let end_us = account.end_us;
+    let longest = |length_us: &dyn Fn(&IncidentStep) -> Option<u64>| {
+        let lengths = steps.iter().enumerate();
+        let lengths = lengths.filter_map(|(index, step)| Some((length_us(step)?, index)));
+        lengths.max().map(|(_, index)| index)
+    };
+
+    let chosen = [
+        longest(&|step| longest_outage_us(step, end_us)),
+        longest(&|step| step.write_pause_us.as_ref().map(length_us)),
+        longest(&|step| step.catch_ups.iter().map(|one| one.length_us(end_us)).max()),
+        steps.iter().position(|step| step.is_crash),
+        steps.len().checked_sub(1),
+    ];
+    let chosen: BTreeSet<usize> = chosen.into_iter().flatten().collect();
+    chosen.into_iter().map(|index| steps[index]).collect()
+}
+
+fn longest_outage_us(step: &IncidentStep, end_us: u64) -> Option<u64> {
+    let outages = step.outages.iter().map(|outage| outage.during(end_us));
+    outages.map(|outage| length_us(&outage)).max()
+}
+
+/// Formats rows as lines. `fit` breaks a line, whose continuation has the given indentation.
+pub(crate) fn format_rows(rows: &[AccountRow], fit: impl Fn(&str, usize) -> String) -> Vec<String> {
+    let width = rows.iter().map(|row| row.time.len()).max().unwrap_or(0);
+    let mut lines = Vec::new();
+    for row in rows {
+        let heading = format!("{:>width$}  {}", row.time, row.heading);
+        lines.extend(fit(&heading, width + 2).lines().map(str::to_owned));
+        for finding in &row.findings {
+            let finding = format!("{:width$}    {finding}", "");
+            lines.extend(fit(&finding, width + 6).lines().map(str::to_owned));
+        }
+    }
+    lines
+}
+
+/// Prints the steps of an account, or the worst ones if all would not fit a screen.
+pub(crate) fn print_steps(out: &Printer, account: &Account) {
+    let fit = |text: &str, indent| out.wrap(text, indent);
+    let mut lines = format_rows(&all_rows(account), fit);
+    if lines.len() > COMPLETE_LINES_MAX && !out.verbose {
+        let intro = format!(
+            "{} faults, starts and other events; -v and the HTML file list all. These had the \
+             longest outage, write pause or catch-up, or came last:",
+            account.steps().count()
+        );
+        lines = vec![fit(&intro, 0)];
+        lines.extend(format_rows(&rows_of(account, worst_steps(account)), fit));
+    }
+
+    if !lines.is_empty() {
+        out.line(&format!("\n{}\n", lines.join("\n")));
+    }
+    for note in &account.notes {
+        out.line(&fit(&format!("note: {note}"), 6));
+    }
+}
+
+/// Prints the outages, elections and catch-ups of an account, without the steps.
+pub(crate) fn print_findings(out: &Printer, account: &Account) {
+    for step in account.steps() {
+        for line in step.findings(account.end_us) {
+            out.line(&out.wrap(&format!("  {line}"), 4));
+        }
+    }
+}
+
+/// The part of its account with which the report of a failed run starts.
+#[derive(Debug)]
+pub(crate) struct FailureAccount {
+    /// How the steps relate to the failure.
+    pub(crate) intro: String,
+    pub(crate) rows: Vec<AccountRow>,
+    /// The settings that differ from the defaults.
+    pub(crate) settings: Option<String>,
+}
+
+impl FailureAccount {
+    /// Returns `None` if the run has not failed, or has no account.
+    pub(crate) fn of(run: &RunJson) -> Option<Self> {
+        use RunOutcome::{Bug, Died, Missed};
+        let account = run.account.as_ref()?;
+        if !matches!(run.outcome, Bug | Died | Missed) {
+            return None;
+        }
+
+        let (mut intro, mut steps) = match failure_period(run, account) {
+            Some(period) => steps_near(account, &period),
+            None => {
+                let intro = "the failure has no time of its own; the worst incidents and the last";
+                (intro.to_owned(), worst_steps(account))
+            }
+        };
+        if steps.is_empty() {
+            "no fault or unexpected event preceded the failure".clone_into(&mut intro);
+        } else if steps.len() > FAILURE_STEPS_MAX {
+            intro += &format!(" (the first {FAILURE_STEPS_MAX} of {} steps)", steps.len());
+            steps.truncate(FAILURE_STEPS_MAX);
+        }
+
+        Some(Self {
+            intro,
+            rows: rows_of(account, steps),
+            settings: account.describe_settings(),
+        })
+    }
+
+    /// Formats the account as lines. `fit` is that of [`format_rows`].
+    pub(crate) fn lines(&self, fit: impl Fn(&str, usize) -> String) -> Vec<String> {
+        let colon = if self.rows.is_empty() { "" } else { ":" };
+        let mut lines = vec![fit(&format!("{}{colon}", self.intro), 2)];
+        let rows = format_rows(&self.rows, &fit);
+        lines.extend(rows.iter().map(|line| format!("  {line}")));
+        lines.extend(self.settings.iter().map(|text| fit(text, 2)));
+        Vec::from_iter(
+            lines
+                .iter()
+                .flat_map(|text| text.lines())
+                .map(str::to_owned),
+        )
+    }
+
+    /// Formats the account for a terminal, with every line indented.
+    pub(crate) fn terminal_lines(&self, out: &Printer, indent: usize) -> Vec<String> {
+        let narrow = Printer {
+            width: out.width - indent - 2,
+            ..out.clone()
+        };
+        let lines = self.lines(|text, indent| narrow.wrap(text, indent));
+        Vec::from_iter(lines.iter().map(|line| format!("{:indent$}{line}", "")))
+    }
+}
+
+/// Returns the time within which a run has failed, if its evidence shows that.
+fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
+    let end_us = account.end_us;
+    match run.outcome {
+        RunOutcome::Bug => {
+            let witness = witness::of_run(run, &LoadSeries::default());
+            let times_us = || witness.iter().filter_map(|entry| entry.from_us);
+            let first_us = times_us().min()?;
+            // An entry without a time is a part of the final state.
+            let is_timed = witness.iter().all(|entry| entry.from_us.is_some());
+            let last_us = times_us().max().filter(|_| is_timed);
+            return Some(first_us..last_us.unwrap_or(end_us));
+        }
+        RunOutcome::Died => {
+            let crash = account.steps().find(|step| step.is_crash)?;
+            return Some(crash.at_us..crash.at_us);
+        }
+        _ => {}
+    }
+
+    let missed = run.expects.iter().find(|expect| !expect.ok)?;
+    match missed.what.as_str() {
+        "no_writes_max" => account.longest_write_pause_us.clone(),
+        "quorum_regained_within" => {
+            let outage = account
+                .outages()
+                .max_by_key(|outage| outage.regain_us(end_us));
+            outage.map(|outage| outage.during(end_us))
+        }
+        "converge_within" | "all serve" => Some(account.healed_us?..end_us),
+        _ => run.program_failed_us.map(|us| us..us),
+    }
+}
+
+/// Returns the steps of the incidents during `period`, or else of the last one before it, and a
+/// phrase that says which they are.
+fn steps_near<'a>(account: &'a Account, period: &Range<u64>) -> (String, Vec<&'a IncidentStep>) {
+    let time = match [period.start, period.end].map(format_time) {
+        [from, to] if from == to => format!("at {from}"),
+        [from, to] => format!("between {from} and {to}"),
+    };
+
+    let begun = (account.incidents).partition_point(|incident| incident.from_us <= period.end);
+    let begun = &account.incidents[..begun];
+    let ended =
+        begun.partition_point(|incident| incident.to_us.is_some_and(|us| us < period.start));
+    let (relation, incidents) = match &begun[ended..] {
+        [] => ("after this incident", &begun[ended.saturating_sub(1)..]),
+        [_] => ("in this incident", &begun[ended..]),
+        several => ("in one of these incidents", several),
+    };
+
+    // Of a long incident, the steps from just before the period matter most.
+    let steps = incidents.iter().flat_map(|incident| &incident.steps);
+    let mut steps = Vec::from_iter(steps.filter(|step| step.at_us <= period.end));
+    let earlier = steps.partition_point(|step| step.at_us <= period.start);
+    let skipped = earlier
+        .saturating_sub(2)
+        .min(steps.len().saturating_sub(FAILURE_STEPS_MAX));
+    steps.drain(..skipped);
+
+    let omission = match skipped {
+        0 => String::new(),
+        count => format!(", after {count} earlier steps of it"),
+    };
+    (format!("failed {time}, {relation}{omission}"), steps)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns a run with one incident of 1 s every 10 s, each with an outage of up to 6 ms.
+    fn run_with(count: u64, mut run: Value) -> RunJson {
+        let incidents = (1..=count).map(|number| {
+            let at_us = number * 10_000_000;
+            let outage = json!({"from_us": at_us, "to_us": at_us + number % 7 * 1000});
+            let step = json!({"at_us": at_us, "what": format!("fault {number}"),
+                "outages": [outage], "is_crash": number == 3});
+            json!({"from_us": at_us, "to_us": at_us + 1_000_000, "steps": [step]})
+        });
+        run["account"] = json!({"settings": ["forceSync=no"], "end_us": 100_000_000,
+            "incidents": Vec::from_iter(incidents),
+            "longest_write_pause_us": {"start": 20_000_100, "end": 20_900_000}});
+        RunJson::from_json(&run)
+    }
+
+    fn failure(run: Value) -> String {
+        let failure = FailureAccount::of(&run_with(5, run));
+        let lines = failure.map(|failure| failure.lines(|text, _| text.to_owned()));
+        lines.unwrap_or_default().join("\n")
+    }
+
+    #[test]
+    fn failure_names_its_incident_and_the_settings() {
+        let missed = |what: &str| json!({"verdict": "missed", "expects": [{"what": what}]});
+        let program = |ended_us: u64| {
+            let mut run = missed("your command");
+            run["programs"] = json!([{"ok": false, "ended_us": ended_us}]);
+            run
+        };
+
+        for (run, intro, faults) in [
+            (missed("no_writes_max"), "in this incident", "2"),
+            (missed("quorum_regained_within"), "in this incident", "5"),
+            (
+                json!({"verdict": "died"}),
+                "at 30.0 s, in this incident",
+                "3",
+            ),
+            (program(41_000_000), "in this incident", "4"),
+            (program(41_000_001), "after this incident", "4"),
+            (program(9_999_999), "no fault", ""),
+            (missed("ops_min"), "no time of its own", "35"),
+        ] {
+            let text = failure(run);
+            let shown = text.split("s  fault ").skip(1).map(|rest| &rest[..1]);
+            assert_eq!(String::from_iter(shown), faults, "{text}");
+            assert!(
+                text.contains(intro) && text.ends_with("settings: forceSync=no"),
+                "{text}"
+            );
+        }
+        assert_eq!(failure(json!({"verdict": "pass"})), "");
+    }
+
+    #[test]
+    fn long_account_is_reduced_to_its_worst_steps() {
+        let account = run_with(500, json!({})).account.unwrap();
+        let worst = worst_steps(&account).into_iter().map(|step| &step.what);
+        assert_eq!(Vec::from_iter(worst), ["fault 3", "fault 496", "fault 500"]);
+    }
+}

@@ -1,0 +1,54 @@
+//! The account at the start of a report: the elections, outages and catch-ups in words.
+
+use crate::observe::account::Account;
+use crate::report::account::{AccountRow, FailureAccount, all_rows};
+use crate::report::capitalize;
+use crate::report::markup::Markup;
+
+/// Number of rows up to which the whole account is shown without a click.
+const UNFOLDED_ROWS_MAX: usize = 20;
+
+/// Writes the summary, the settings and all steps.
+pub(super) fn write(page: &mut Markup, account: &Account) {
+    let parts = [Some(account.summary()), account.describe_settings()];
+    let sentences = parts.iter().flatten().map(|text| capitalize(text) + ".");
+    page.element("p", &[], Vec::from_iter(sentences).join(" "));
+
+    let rows = all_rows(account);
+    if rows.len() > UNFOLDED_ROWS_MAX {
+        page.open("details", &[]);
+        page.element("summary", &[], "All faults, starts and other events");
+        write_rows(page, &rows);
+        page.close("details");
+    } else {
+        write_rows(page, &rows);
+    }
+
+    for note in &account.notes {
+        page.element("p", &[("class", &"note")], capitalize(note) + ".");
+    }
+}
+
+/// Writes the incident in which a run has failed, and the settings.
+pub(super) fn write_failure(page: &mut Markup, failure: &FailureAccount) {
+    let end = if failure.rows.is_empty() { "." } else { ":" };
+    page.element("p", &[], capitalize(&failure.intro) + end);
+    write_rows(page, &failure.rows);
+    if let Some(settings) = &failure.settings {
+        page.element("p", &[], capitalize(settings) + ".");
+    }
+}
+
+fn write_rows(page: &mut Markup, rows: &[AccountRow]) {
+    page.open("ol", &[("class", &"account")]);
+    for row in rows {
+        page.open("li", &[]);
+        page.element("time", &[], &row.time);
+        page.text(" ").element("b", &[], &row.heading);
+        for finding in &row.findings {
+            page.element("div", &[], finding);
+        }
+        page.close("li");
+    }
+    page.close("ol");
+}
