@@ -1,7 +1,7 @@
 //! Determines the user who owns a server's data, and lets root write as that user.
 //!
 //! Invariant: root changes its own ids and never those of a file, and a command that would follow a
-//! user's link runs as that user. A link therefore cannot give its owner another user's file.
+//! user's link does not run as root.
 
 use std::ffi::CString;
 use std::fs::{self, Metadata};
@@ -47,7 +47,7 @@ struct OwnedEntry {
 }
 
 impl DataOwner {
-    /// Returns the owner of a link on the way to the data, and otherwise that of the data.
+    /// Returns the owner of the data, or of a link that may have been planted to redirect root.
     pub(super) fn of(dirs: &DataDirs) -> Result<Self, CommandError> {
         let version_dirs = [&dirs.data, &dirs.logs].map(|dir| dir.join(VERSION_DIR));
         let all_dirs = [&version_dirs[0], &version_dirs[1], &dirs.data, &dirs.logs];
@@ -57,10 +57,12 @@ impl DataOwner {
         let link = walked
             .filter_map(|path| path.foreign_link)
             .find_map(OwnedEntry::read);
+        // An administrator may own a link to the data of a service user, but none inside dataDir.
+        let is_of_root = dir.metadata.uid() == 0;
         let evidence = match link {
-            Some(link) => link,
-            None if dir.metadata.uid() != 0 => dir.clone(),
-            None => find_entry_of_user(&all_dirs, &dir).unwrap_or_else(|| dir.clone()),
+            Some(link) if is_of_root || link.path.ends_with(VERSION_DIR) => link,
+            _ if !is_of_root => dir.clone(),
+            _ => find_entry_of_user(&all_dirs, &dir).unwrap_or_else(|| dir.clone()),
         };
 
         let mut ids = ProcessIds::of_owner(&evidence.metadata);
@@ -153,7 +155,7 @@ impl DataOwner {
         if self.is_caller_root && !self.ids.user.is_root() {
             error.problems += &format!(
                 "\nzkd writes as user {}, who owns {}; the server's user must own dataDir, \
-                 dataLogDir, their contents and any link to them",
+                 dataLogDir and their contents",
                 self.ids.user,
                 self.evidence.display()
             );

@@ -328,7 +328,7 @@ fn a_volume_below_a_private_directory_can_be_purged_and_restored() {
 }
 
 #[test]
-fn the_server_can_use_what_root_restores_into_a_directory_of_its_group() {
+fn the_server_can_use_what_root_restores_into_a_shared_or_linked_directory() {
     if !Uid::effective().is_root() {
         eprintln!("skipped: only root can give files to other users");
         return;
@@ -339,6 +339,8 @@ fn the_server_can_use_what_root_restores_into_a_directory_of_its_group() {
         "chown -R 0:4243 data; chmod -R g+rwX data",
         "chown -R 0:4243 data; chmod -R g+rwX data; chown 4242 data/*/log.*",
         "rm -r data/*; chown 0:4243 data; chmod 770 data",
+        "mv data disk; ln -s disk data; chown -R 4242:4242 disk; chown -h 4244 data",
+        "rm -r data; mkdir -m 777 disk; ln -s disk data; chown 4242 disk; chown -h 4244 data",
     ] {
         let dir = backed_up_server();
         assert!(

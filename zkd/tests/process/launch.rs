@@ -118,6 +118,11 @@ fn the_ipv4_flag_closes_ipv6_and_is_named_if_no_address_remains() {
     let (code, log) = node.run_to_exit();
     assert_eq!(code, Some(14), "{log}");
     assert!(log.contains("preferIPv4Stack=true disables IPv6"), "{log}");
+
+    let mut check = Command::new(env!("CARGO_BIN_EXE_zkd"));
+    check.arg("check").arg(node.config_file());
+    let output = check.envs(node.environment.clone()).output().unwrap();
+    assert_eq!(output.status.code(), Some(14), "{output:?}");
 }
 
 #[test]

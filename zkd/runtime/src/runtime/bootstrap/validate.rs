@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::ErrorKind;
+use std::net::Ipv6Addr;
 
 use nix::unistd::{AccessFlags, access};
 
@@ -148,6 +149,7 @@ impl ValidatedConfig {
         kerberos::check::require_library(&config).map_err(ServeError::invalid_config)?;
         let tls = check_tls(&config).map_err(ServeError::invalid_config)?;
         validate_ports(&config)?;
+        validate_ip_family(&config)?;
         validate_dirs(&config)?;
 
         Ok(Self {
@@ -210,6 +212,31 @@ fn validate_ports(config: &Config) -> Result<(), ServeError> {
                     config.file
                 ),
             ));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a port that has only IPv6 addresses while IPv6 is disabled.
+fn validate_ip_family(config: &Config) -> Result<(), ServeError> {
+    if !config.is_ipv4_only {
+        return Ok(());
+    }
+
+    let is_ipv6 = |host: Option<&str>| {
+        let literal = host.map(|host| host.trim_matches(['[', ']']).parse::<Ipv6Addr>());
+        matches!(literal, Some(Ok(ip)) if !ip.is_unspecified() && ip.to_ipv4_mapped().is_none())
+    };
+    let listeners = listeners(config);
+    for (key, _, _) in &listeners {
+        let mut of_key = listeners.iter().filter(|(other, _, _)| other == key);
+        if of_key.all(|(_, host, _)| is_ipv6(*host)) {
+            let message = format!(
+                "{}: {key} has only an IPv6 address, but java.net.preferIPv4Stack=true disables \
+                 IPv6; change one of them",
+                config.file
+            );
+            return Err(ServeError::new(ExitStatus::BindFailed, message));
         }
     }
     Ok(())
