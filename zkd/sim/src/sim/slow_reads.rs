@@ -17,12 +17,12 @@ use crate::storage::catch_up::CatchUpReader;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::{LogReader, Storage, StorageError};
 
-/// Time that a slow disk takes to read one byte: 40 KB/s.
-const SLOW_READ_US_PER_BYTE: u64 = 25;
+/// Time that a slow disk takes to read one byte: 10 KB/s.
+const SLOW_READ_US_PER_BYTE: u64 = 100;
 /// Size of the chunks for a learner on a slow disk. As in the runtime, one spans several reads.
 const SLOW_CHUNK_BYTES: usize = 16 << 10;
 /// Bytes that a read may cost besides its transactions: a header, a seek and a partial chunk.
-const READ_OVERHEAD_BYTES: u64 = 8 << 10;
+const READ_OVERHEAD_BYTES: u64 = 6 << 10;
 /// Interval at which a paused server checks whether it can take the result of a read.
 const PAUSED_POLL_US: u64 = 20_000;
 
