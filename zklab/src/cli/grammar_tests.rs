@@ -221,18 +221,25 @@ fn number_before_a_role_is_rejected_in_every_command_and_step() {
     let roles = ROLES.into_iter().chain(["follower[1]"]);
     // Each form with one role, and each role with at least one form.
     for (form, role) in forms.into_iter().zip(roles.cycle()) {
-        for targets in [format!("2 {role}"), format!("n1 2 {role}")] {
+        let is_unique = matches!(role, "leader" | "follower[1]");
+        let count = if is_unique { 1 } else { 2 };
+        for targets in [format!("{count} {role}"), format!("n3 {count} {role}")] {
             let line = form.replace("{}", &targets);
             let Err(ParseError::Ambiguous(error)) = parse_line(&line) else {
                 panic!("{line} is accepted");
             };
             let step = registry::parse(&line, &StepOptions::default(), 5).unwrap_err();
 
-            assert!(error.hint.unwrap().contains(&format!("`n2 {role}`")));
+            assert!(error.hint.unwrap().contains(&format!("`n{count} {role}`")));
             assert_eq!(step.cause, error.cause, "{line}");
         }
 
-        for targets in [format!("n2 {role}"), format!("2,{role}"), "2 3".to_owned()] {
+        for targets in [
+            format!("n2 {role}"),
+            format!("2,{role}"),
+            "2 3".to_owned(),
+            "2 leader".to_owned(),
+        ] {
             let line = form.replace("{}", &targets);
             let parsed = parse_line(&line);
             assert!(!matches!(parsed, Err(ParseError::Ambiguous(_))), "{line}");

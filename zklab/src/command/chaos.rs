@@ -94,10 +94,28 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
+/// Rejects a number of nodes that contradicts the running lab, to which `scenario` is adapted.
+fn check_counts(args: &ChaosArgs, name: &str, scenario: &Scenario) -> Result<(), LabError> {
+    let given = args.lab.flags(&[]);
+    let observers = args.lab.observers.filter(|count| *count > 0);
+    for (flag, wanted, actual) in [
+        ("--nodes", Some(args.nodes), scenario.lab.nodes.largest()),
+        ("--observers", observers, scenario.lab.observers.largest()),
+    ] {
+        if given.contains(&flag) && wanted.is_some_and(|count| u64::from(count) != actual) {
+            let cause = format!("{flag} applies only to a new lab, and lab {name} has {actual}");
+            return Err(LabError::usage(cause).hint(format!("remove {flag}")));
+        }
+    }
+    Ok(())
+}
+
 impl RoundSource {
     /// Validates the options, and selects the lab and the servers.
     fn new(context: &Context, args: &ChaosArgs, seed: HexSeed) -> Result<Self, LabError> {
-        let existing = target_lab::select_existing_lab(context, &args.lab.flags(&[]))?;
+        // These may repeat what a running lab has.
+        const COUNTS: [&str; 2] = ["--nodes", "--observers"];
+        let existing = target_lab::select_existing_lab(context, &args.lab.flags(&COUNTS))?;
 
         let spec = ChaosSpec {
             nodes: args.nodes,
@@ -108,6 +126,7 @@ impl RoundSource {
         if let Some(existing) = existing {
             let mut scenario = spec.scenario()?;
             existing.adapt_scenario(&mut scenario);
+            check_counts(args, &existing.name, &scenario)?;
             return Ok(Self::RunningLab(Box::new(existing), Box::new(scenario)));
         }
 

@@ -31,7 +31,7 @@ use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::record::Summary;
 use crate::scenario::runner::kubernetes::ClusterTarget;
 use crate::scenario::spec::discover;
-use crate::scenario::{Case, HostMonitor, Plan, RunDir, RunRecord, Verdict};
+use crate::scenario::{Case, HostMonitor, Plan, RunDir, RunRecord, Verdict, shell_path};
 use crate::supervisor::client;
 use crate::supervisor::protocol::HexSeed;
 
@@ -114,12 +114,13 @@ fn validate_labs(
     args: &RunArgs,
     generators: &[CaseGenerator],
 ) -> Result<(), LabError> {
+    let has_overrides = !args.lab.flags(&["--server", "--net"]).is_empty();
     let has_several_labs = generators.len() > 1 || generators.iter().any(|one| one.count() > 1);
     for generator in generators {
         for plan in generator.first_plans().filter(|_| has_several_labs) {
             plan?.lab().check_several_labs(args.jobs > 1)?;
         }
-        for warning in generator.validate_labs()? {
+        for warning in generator.validate_labs(has_overrides)? {
             context.out.warn(&warning);
         }
     }
@@ -515,7 +516,7 @@ pub(super) fn run_queue(
             work.abort(&results, |line| progress.line(out, line));
             break;
         }
-        let (queued, record) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
+        let (queued, mut record) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
             Ok(Err(_)) if interrupt::is_requested() => break work.abort(&results, |_| ()),
             Ok(done) => done?,
             Err(RecvTimeoutError::Disconnected) => break,
@@ -525,6 +526,7 @@ pub(super) fn run_queue(
         let case = &queued.case;
         target_lab::delete_workload_znodes(case);
         lock(&work.running).remove(&case.folder);
+        prefer_replay(case, &mut record, options)?;
         if record.unfinished {
             summary.unfinished += 1;
             progress.line(
@@ -572,6 +574,25 @@ pub(super) fn run_queue(
     }
     summary.ms = ms(now_us() - begun);
     Ok(summary)
+}
+
+/// Makes `replay` the command that reproduces a kept case, if the original command would use files
+/// that may change, or a data directory that the case has changed.
+fn prefer_replay(
+    case: &Case,
+    record: &mut RunRecord,
+    options: &RunOptions,
+) -> Result<(), LabError> {
+    let has_own_lab = case.on.is_none() && options.cluster.is_none();
+    let is_kept = options.keep.keeps(record.verdict == Verdict::Pass);
+    let names_files = RunDir::has_saved_files(&case.folder) || case.plan.lab().has_data_directory();
+    match RunDir::open(&case.folder) {
+        Ok(dir) if has_own_lab && is_kept && names_files => {
+            record.repro = format!("zklab replay {}", shell_path(&case.folder));
+            dir.write_json("run.json", record)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Adds a verdict to the summary. Returns true if it counts as failed. A case that has not run

@@ -139,3 +139,70 @@ fn moved_run_has_its_links_and_replay_says_what_differs() {
     assert!(!lab.dir().join("kept").exists());
     assert_eq!(read_last(&lab, "lab-files/profile.toml"), profile);
 }
+
+#[test]
+fn moved_project_replays_with_its_own_server() {
+    let lab = ScenarioFixture::new();
+    let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    std::fs::create_dir(lab.dir().join("ci")).unwrap();
+    std::os::unix::fs::symlink(zkd, lab.dir().join("ci/server")).unwrap();
+    lab.file("ci/short.toml", SHORT);
+    let exit_code = |dir: &str, line: &str| {
+        let mut command = lab.fixture.command(line);
+        command
+            .current_dir(lab.dir().join(dir))
+            .output()
+            .unwrap()
+            .status
+            .code()
+    };
+
+    let first = exit_code("ci", "run short.toml -n 1 --net loopback --server ./server");
+    std::fs::rename(lab.dir().join("ci"), lab.dir().join("mine")).unwrap();
+    let second = exit_code("mine", "replay runs/last");
+    assert!(
+        matches!((first, second), (Some(0 | 4), Some(0 | 4))),
+        "{first:?} {second:?}"
+    );
+}
+
+#[test]
+fn invalid_lab_of_a_file_stops_no_other_scenario() {
+    let lab = ScenarioFixture::new();
+    lab.file("java.toml", "lab.jvm = '-Xmx256m'");
+    let (code, text) = run(&lab, "run java.toml clean --dry-run");
+    assert!(
+        code == 0 && text.contains("warning: java.toml: --jvm"),
+        "{text}"
+    );
+}
+
+#[test]
+fn discarded_case_is_reproduced_from_its_scenario() {
+    let lab = ScenarioFixture::new();
+    lab.file("links.toml", "sites = 1");
+    lab.file("short.toml", SHORT);
+    let line = "--json run short.toml -n 1 --net proxy --profile links.toml --keep never";
+    let (_, text) = run(&lab, line);
+    assert!(text.contains(r#""repro":"zklab run short.toml"#), "{text}");
+}
+
+#[test]
+fn chaos_accepts_only_the_size_of_a_running_lab() {
+    let lab = ScenarioFixture::new();
+    assert_eq!(run(&lab, "up -n 1 --net loopback").0, 0);
+    let chaos = |nodes| {
+        run(
+            &lab,
+            &format!(
+                "-L default chaos -n {nodes} --faults proc --for 500ms --round 500ms --intensity 1"
+            ),
+        )
+    };
+
+    let (code, text) = chaos(3);
+    assert!(code == 2 && text.contains("lab default has 1"), "{text}");
+    let (code, text) = chaos(1);
+    assert!(text.contains("repeat: "), "{code}: {text}");
+    assert_eq!(run(&lab, "down").0, 0);
+}

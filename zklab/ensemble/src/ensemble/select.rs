@@ -79,7 +79,7 @@ pub fn expand_all_numbers(selectors: &[impl AsRef<str>]) -> Vec<String> {
 /// Rejects selectors such as `2 followers`, in which the number could be a node or a count.
 ///
 /// # Errors
-/// Fails if a number directly precedes a role. The hint shows how to write each meaning.
+/// Fails if a number could count the next role. The hint shows how to write each meaning.
 pub fn reject_count_before_role(selectors: &[impl AsRef<str>]) -> Result<(), LabError> {
     let words = Vec::from_iter(selectors.iter().map(AsRef::as_ref));
     for (number, next) in words.iter().zip(words.iter().skip(1)) {
@@ -92,6 +92,9 @@ pub fn reject_count_before_role(selectors: &[impl AsRef<str>]) -> Result<(), Lab
         let Some(count) = number.parse::<u8>().ok().filter(|_| is_role) else {
             continue;
         };
+        if count != 1 && is_unique_role(role) {
+            continue;
+        }
 
         let cause = format!(
             "\"{number} {next}\" is ambiguous: {number} could be a count or the node n{count}; \
@@ -105,6 +108,11 @@ pub fn reject_count_before_role(selectors: &[impl AsRef<str>]) -> Result<(), Lab
     Ok(())
 }
 
+/// Returns true if only one node can have the role, so that no number but 1 can count it.
+fn is_unique_role(role: &str) -> bool {
+    role == "leader" || parse_indexed_role(role).is_some()
+}
+
 /// Describes how to select this many targets of a role.
 fn example_of_count(count: u8, role: &str) -> String {
     let name = |index: u8| match role {
@@ -114,7 +122,7 @@ fn example_of_count(count: u8, role: &str) -> String {
     };
     match role {
         ALL_APPS_SELECTOR => "name each application".to_owned(),
-        _ if role == "leader" || parse_indexed_role(role).is_some() => {
+        _ if is_unique_role(role) => {
             format!("write only `{role}`, which is one node")
         }
         _ => {

@@ -23,6 +23,7 @@ use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
     validate_node,
 };
+use super::syntax::word_to_path;
 use super::{FaultContext, Request};
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
@@ -625,15 +626,15 @@ fn parse_step(
 
     let (profile, settings) = match settings {
         ["profile", name, rest @ ..] => {
-            let found =
-                LinkProfile::open(name).map_err(|failure| StepParseError::new(failure.cause))?;
+            let found = LinkProfile::open(&word_to_path(name))
+                .map_err(|failure| StepParseError::new(failure.cause))?;
             (Some(Box::new(found)), rest)
         }
         settings => (None, settings),
     };
     let (trace, settings) = match settings {
         ["trace", file, rest @ ..] => {
-            let found = LinkSettingsTrace::open(file.as_ref());
+            let found = LinkSettingsTrace::open(word_to_path(file).as_ref());
             (Some(found.map_err(StepParseError::from_lab_error)?), rest)
         }
         settings => (None, settings),

@@ -363,7 +363,7 @@ pub(super) fn split_nodes_and_settings<'a, 'b>(
 /// Removes `server VALUE` from the end of a step, and locates that server.
 pub(super) fn take_server(words: &mut Vec<&str>) -> Result<Option<ServerKind>, StepParseError> {
     let wanted = syntax::take_last_value(words, "server");
-    let server = wanted.map(|wanted| ServerKind::find(Some(wanted)));
+    let server = wanted.map(|wanted| ServerKind::find(Some(&syntax::word_to_path(wanted))));
     server.transpose().map_err(StepParseError::from_lab_error)
 }
 

@@ -298,6 +298,21 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
     Ok(Vec::from_iter([verb].into_iter().chain(rest)).join(" "))
 }
 
+/// Stands for a space in the path of a step, because a step is split at spaces.
+const SPACE_IN_PATH: &str = "\u{2423}";
+
+/// Converts a path to one word of a step.
+#[must_use]
+pub fn path_to_word(path: &str) -> String {
+    path.replace(' ', SPACE_IN_PATH)
+}
+
+/// Returns the path that a word of a step names.
+#[must_use]
+pub fn word_to_path(word: &str) -> String {
+    word.replace(SPACE_IN_PATH, " ")
+}
+
 fn unquote(word: &str) -> &str {
     let inside = |quote| word.strip_prefix(quote)?.strip_suffix(quote);
     inside('\'').or_else(|| inside('"')).unwrap_or(word)

@@ -10,6 +10,7 @@ use crate::cli::bench::BenchArgs;
 use crate::cli::{
     ChaosArgs, ReplayArgs, RunArgs, ShrinkArgs, TestArgs, UpArgs, command_with_grouped_help,
 };
+use crate::fault::syntax::word_to_path;
 use crate::scenario::spec::discover;
 use crate::scenario::{LabDescription, Plan, RunDir, ServerSelection};
 use crate::supervisor::protocol::HexSeed;
@@ -188,10 +189,10 @@ fn save_and_move(plan: &Plan, project: &Path) -> (Plan, tempfile::TempDir) {
         .save_plan(plan)
         .unwrap();
     let other = tempfile::tempdir().unwrap();
-    fs::rename(project.join("run"), other.path().join("moved")).unwrap();
+    fs::rename(project.join("run"), other.path().join("run (1)")).unwrap();
     fs::remove_dir_all(project).unwrap();
     (
-        plan_of_file(&other.path().join("moved/scenario.toml")),
+        plan_of_file(&other.path().join("run (1)/scenario.toml")),
         other,
     )
 }
@@ -311,7 +312,7 @@ fn files_of_steps_are_found_beside_the_scenario_and_saved() {
     let (moved, _dir) = save_and_move(&plan, dir.path());
     let read = |index: usize| {
         let recorded = moved.steps[index].with_own_files(&plan.steps[index].do_);
-        fs::read_to_string(recorded.rsplit(' ').next().unwrap()).unwrap()
+        fs::read_to_string(word_to_path(recorded.rsplit(' ').next().unwrap())).unwrap()
     };
     assert_eq!([read(0), read(1)], [PROFILE, "0 10mbit\n"]);
 }

@@ -47,6 +47,16 @@ impl SavedRun {
                 lab.own.server = Some(record.server_word.clone());
                 lab.own.version_of = record.version_of.clone().into_iter().collect();
             }
+            // A path as it was typed comes first, so that a moved project runs its own servers.
+            if is_present(&record.server_word) {
+                lab.own.server = Some(record.server_word.clone());
+            }
+            for (node, server) in &mut lab.own.version_of {
+                if let Some(typed) = record.version_of.get(node).filter(|word| is_present(word)) {
+                    server.clone_from(typed);
+                }
+            }
+
             // `--server` replaces all servers of the original.
             if overrides.server.is_some() {
                 lab.own.version_of.clear();
@@ -180,4 +190,9 @@ impl SavedRun {
             ));
         }
     }
+}
+
+/// Returns true if a `--server` value names a file or a directory that exists.
+fn is_present(server: &str) -> bool {
+    Path::new(server.strip_prefix("apache:").unwrap_or(server)).exists()
 }

@@ -116,15 +116,21 @@ impl CaseGenerator {
     }
 
     /// Validates the labs of the first seeds that this host can run, and returns the warnings.
-    pub(super) fn validate_labs(&self) -> Result<BTreeSet<String>, LabError> {
+    /// Without `has_overrides`, an invalid lab is the fault of this scenario alone. That is a
+    /// warning, because it fails only this scenario's cases.
+    pub(super) fn validate_labs(&self, has_overrides: bool) -> Result<BTreeSet<String>, LabError> {
         let file = &self.scenario.file;
         let mut warnings = BTreeSet::new();
         for number in 0..self.seeds.min(SEEDS_VALIDATED_UP_FRONT) {
             for servers in &self.servers {
                 let plan = self.plan_for(number, servers)?;
-                if supported_network_for_plan(self.net, &plan).is_ok() {
-                    let found = plan.validate_lab(servers);
-                    warnings.extend(found.map_err(|why| nothing_started_error(file, &why))?);
+                if supported_network_for_plan(self.net, &plan).is_err() {
+                    continue;
+                }
+                match plan.validate_lab(servers) {
+                    Ok(found) => warnings.extend(found),
+                    Err(why) if has_overrides => return Err(nothing_started_error(file, &why)),
+                    Err(why) => drop(warnings.insert(why.cause)),
                 }
             }
         }
@@ -158,6 +164,8 @@ impl CaseGenerator {
             Err(why) => (NetKind::Loopback, Some(why)),
         };
 
+        // The command line would fail for the side of a comparison that has no JVM.
+        let has_all_options = plan.own.settings.jvm == self.scenario.lab.own.settings.jvm;
         let case = Case {
             plan,
             servers: servers.clone(),
@@ -166,7 +174,7 @@ impl CaseGenerator {
             stall_limit_us: self.stall_limit_us,
             on: None,
             subject: None,
-            lab_options: Some(self.lab_options.clone()),
+            lab_options: has_all_options.then(|| self.lab_options.clone()),
         };
         Ok(QueuedCase { case, unsupported })
     }

@@ -59,11 +59,8 @@ impl RunDir {
         let mut copies = BTreeMap::<String, String>::new();
         for step in &mut plan.steps {
             step.do_ = map_step_files(&step.do_, |option, path| {
-                if option == "server" {
-                    return Ok(map_server_path(path, absolute_if_present));
-                }
-                // An application can have the name of an option.
-                if !Path::new(path).is_file() {
+                // A server is not copied, and an application can have the name of an option.
+                if option == "server" || !Path::new(path).is_file() {
                     return Ok(path.to_owned());
                 }
 

@@ -141,17 +141,12 @@ impl Case {
         run_dir.save_plan(&plan)
     }
 
-    /// Returns the command that reproduces the case. That is `replay` if the scenario is neither a
-    /// file nor built in, or if the run directory has copies of files that may change.
+    /// Returns the command that reproduces the case. A scenario that is neither a file nor built in
+    /// can only be replayed from the run directory.
     fn repro_command(&self) -> String {
         let plan = &self.plan;
         let has_scenario = Path::new(&plan.file).exists() || builtin::by_name(&plan.file).is_some();
-        let has_copies = RunDir::has_saved_files(&self.folder);
-        let Some(options) = self
-            .lab_options
-            .as_ref()
-            .filter(|_| has_scenario && !has_copies)
-        else {
+        let Some(options) = self.lab_options.as_ref().filter(|_| has_scenario) else {
             return format!("zklab replay {}", shell_path(&self.folder));
         };
 

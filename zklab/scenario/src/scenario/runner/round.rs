@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::{Case, run_within};
 use crate::clock::now_us;
 use crate::error::LabError;
-use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::EarlyEnd;
 use crate::scenario::artifacts::record::RunRecord;
 use crate::supervisor::protocol::UpRequest;
@@ -62,9 +61,7 @@ impl RoundOptions {
 
     /// Stores the round's command in its record, and ends the lab's startup at the deadline.
     pub(super) fn apply(&self, record: &mut RunRecord, request: &mut UpRequest) {
-        // The command would read the original files, which may change.
-        let has_copies = RunDir::has_saved_files(record.folder.as_ref());
-        if let Some(command) = self.repeat_command.as_ref().filter(|_| !has_copies) {
+        if let Some(command) = &self.repeat_command {
             record.repro.clone_from(command);
         }
         if let Some(deadline_us) = self.deadline_us {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
 use crate::fault::LinkProfile;
+use crate::fault::syntax::{path_to_word, word_to_path};
 
 /// Directory with the copies of these files, beside the `scenario.toml` of a run directory.
 pub(crate) const SAVED_FILES_DIR: &str = "lab-files";
@@ -24,7 +25,6 @@ fn real_parent(file: &str) -> PathBuf {
     let parent = Path::new(file).with_file_name(".");
     let parent = parent.canonicalize().unwrap_or(parent);
     let current = std::env::current_dir().unwrap_or_default();
-    // A step cannot contain a path with spaces, which the current directory may have.
     parent.strip_prefix(current).unwrap_or(&parent).to_owned()
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn map_step_files<E>(
             _ => false,
         };
         replaced.push(if is_file {
-            replace(option, value)?
+            path_to_word(&replace(option, &word_to_path(value))?)
         } else {
             (*value).to_owned()
         });
