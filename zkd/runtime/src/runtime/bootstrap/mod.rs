@@ -155,6 +155,14 @@ fn serve_on(
     database.publish_state(&metrics.data);
     emit_recovered(&mut event_log, &metrics, &database.recovered, load_started);
 
+    // After a fast load, a TRUNC that repeats it costs less than a SNAP over an unknown network.
+    let is_load_slow = load_started.elapsed() >= Duration::from_millis(config.init_limit_ms() / 4);
+    let replayed_log_bytes = match is_load_slow {
+        true => database.storage.replayed_log_bytes(),
+        false => 0,
+    };
+
+    let peer = (peer, replayed_log_bytes);
     let started = runtime.block_on(start_services(
         config, peer, dirs, database, event_log, metrics, pod,
     ));
@@ -208,7 +216,7 @@ fn emit_recovered(
 
 async fn start_services(
     config: &Config,
-    peer_config: PeerConfig,
+    (peer_config, replayed_log_bytes): (PeerConfig, u64),
     dirs: DataDirs<RealDisk>,
     database: Database<RealDisk>,
     mut event_log: EventLog,
@@ -231,7 +239,6 @@ async fn start_services(
     let ports = open_ensemble_ports(config, my_id, handshake, fd_budget, &links, &sender, events);
     let (election, quorum_port) = ports.await?;
 
-    let replayed_log_bytes = database.storage.replayed_log_bytes();
     let storage = StorageThread::start(
         database.storage,
         (database.upkeep, clean_stop),
