@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Self
 
 Address = tuple[str, int]
 POLL_INTERVAL = 0.015
@@ -53,7 +54,7 @@ class Observers:
         self.threads = [threading.Thread(target=self.poll, args=(node,)) for node in addresses]
         self.threads.append(threading.Thread(target=self.write))
 
-    def __enter__(self) -> Observers:
+    def __enter__(self) -> Self:
         for thread in self.threads:
             thread.start()
         self.wait_until_all_serve()

@@ -205,14 +205,16 @@ fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
             let witness = witness::of_run(run, &LoadSeries::default());
             let times_us = || witness.iter().filter_map(|entry| entry.from_us);
             let first_us = times_us().min()?;
-            // An entry without a time is a part of the final state.
+
+            // The final state has no time, and a single operation may be a write that was lost later.
             let is_timed = witness.iter().all(|entry| entry.from_us.is_some());
-            let last_us = times_us().max().filter(|_| is_timed);
+            let last_us = times_us().max().filter(|_| is_timed && witness.len() > 1);
             return Some(first_us..last_us.unwrap_or(end_us));
         }
         RunOutcome::Died => {
-            let crash = account.steps().find(|step| step.is_crash)?;
-            return Some(crash.at_us..crash.at_us);
+            // A fault can excuse some of several exits.
+            let crashes = || account.steps().filter(|step| step.is_crash);
+            return Some(crashes().next()?.at_us..crashes().next_back()?.at_us);
         }
         _ => {}
     }
@@ -301,7 +303,15 @@ mod tests {
             run
         };
 
+        let bug = |times_us: &[u64]| {
+            let op = |t_us| json!({"k": "op", "id": 1, "t0": t_us, "t1": t_us});
+            let witness = Vec::from_iter(times_us.iter().map(op));
+            json!({"verdict": "bug", "checks": [{"verdict": "fail", "witness": witness}]})
+        };
+
         for (run, intro, faults) in [
+            (bug(&[35_000_000]), "in one of these incidents", "45"),
+            (bug(&[15_000_000, 25_000_000]), "in this incident", "2"),
             (missed("no_writes_max"), "in this incident", "2"),
             (missed("quorum_regained_within"), "in this incident", "5"),
             (

@@ -176,7 +176,7 @@ fn running_lab_has_a_report() {
             "leads epoch 4",
             "no quorum for ",
             "caught up in ",
-            ", still active",
+            ", not healed",
         ],
     );
     lab.fixture.expect(2, "report --junit j.xml");

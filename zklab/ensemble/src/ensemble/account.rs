@@ -77,14 +77,19 @@ impl Ensemble {
         self.journal.elapsed_us().saturating_sub(delay_us)
     }
 
-    /// Returns the account from `since_us` on the system clock until now.
-    pub(crate) async fn account_since(&self, since_us: u64) -> Account {
-        let now_us = self.journal.elapsed_us();
+    /// Waits until the account includes all events so far.
+    pub(crate) async fn await_accounted(&self) {
         let last_us = self.live_account().recent.last().map(|event| event.t_us);
         if let Some(last_us) = last_us {
             let wait_us = last_us.saturating_sub(self.accounted_until_us());
             tokio::time::sleep(Duration::from_micros(wait_us)).await;
         }
+    }
+
+    /// Returns the account from `since_us` on the system clock until now.
+    pub(crate) async fn account_since(&self, since_us: u64) -> Account {
+        let now_us = self.journal.elapsed_us();
+        self.await_accounted().await;
 
         let period = self.journal.since_start(since_us)..now_us;
         self.live_account().builder.account(period)

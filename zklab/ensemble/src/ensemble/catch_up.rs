@@ -13,9 +13,9 @@ use super::Ensemble;
 use super::poll::{POLL_INTERVAL_MIN, POLL_INTERVAL_UNSETTLED_MAX, POLL_TIMEOUT};
 use crate::clock::now_us;
 use crate::event::election::count_between;
-use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind};
+use crate::event::{EventSource, HexZxid, LabEventKind};
 use crate::id::NodeId;
-use crate::observe::account::may_delay_replication;
+use crate::observe::account::is_heal;
 use crate::observe::account::state::{EnsembleState, has_reached};
 use crate::probe::four_letter;
 
@@ -221,14 +221,6 @@ impl Ensemble {
         let mut nodes = live.state.nodes();
         nodes.retain(|node| live.state.obstacle(*node).is_none());
         nodes
-    }
-}
-
-fn is_heal(event: &LabEvent) -> bool {
-    match &event.kind {
-        LabEventKind::FaultOff(fault) => may_delay_replication(fault),
-        LabEventKind::LinksCut { .. } => true,
-        _ => false,
     }
 }
 

@@ -314,6 +314,7 @@ async fn wait_until_caught_up(
 
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     let mut poller = ZxidPoller::new();
+    lab.await_accounted().await;
     loop {
         check_no_crash(lab, scope, begin_us)?;
         poller.poll(lab, &nodes).await;

@@ -242,6 +242,7 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
         })
         .and_then(|()| ensemble.start(spec.id));
     if let Err(failure) = started {
+        record_removal(ensemble, spec);
         unregister_node(lab, spec, use_reconfig)?;
         return Err(failure);
     }
@@ -514,6 +515,11 @@ async fn destroy_node(
 ) -> Result<(), LabError> {
     let ensemble = &lab.ensemble;
     let id = spec.id;
+
+    // After a reconfiguration, the others no longer count this node, although it still runs.
+    if use_reconfig {
+        record_removal(ensemble, spec);
+    }
     if ensemble.reported_state(id).process.is_some() {
         ensemble.signal(id, signal)?;
         // A paused process does not handle SIGTERM until it is resumed.
@@ -524,9 +530,18 @@ async fn destroy_node(
         }
     }
 
+    if !use_reconfig {
+        record_removal(ensemble, spec);
+    }
     let healed = unregister_node(lab, spec, use_reconfig)?;
     network::record_healed(ensemble, healed).await?;
     Ok(())
+}
+
+fn record_removal(lab: &Ensemble, spec: &NodeSpec) {
+    let membership = spec.membership;
+    let kind = LabEventKind::NodeRemoved { membership };
+    (lab.journal).push(now_us(), Some(spec.id), EventSource::Lab, kind);
 }
 
 /// Removes a node from the lab, from the link faults and from the other nodes' configuration files,
@@ -549,10 +564,6 @@ fn unregister_node(
     ensemble.relay().remove_node(id);
     ensemble.net.leave(id);
     ensemble.remove_node(id);
-    let kind = LabEventKind::NodeRemoved {
-        membership: spec.membership,
-    };
-    ensemble.journal.push(now, Some(id), EventSource::Lab, kind);
 
     if use_reconfig {
         ensemble.write_zoo_cfgs()?;

@@ -14,8 +14,8 @@ use crate::id::NodeId;
 use crate::node::process::ExitReason;
 use crate::observe::election_recorder::ElectionRecorder;
 
-const UNRECORDED_LINKS_NOTE: &str = "the state of the links was not recorded, so an outage in a \
-                                     partition counts from when the servers noticed";
+const UNRECORDED_LINKS_NOTE: &str =
+    "the state of the links was not recorded, so times around a partition may be inexact";
 
 /// State machine that turns events, in the order of their times, into an [`Account`].
 #[derive(Debug, Default)]
@@ -125,6 +125,7 @@ impl AccountBuilder {
             (LabEventKind::NodeRemoved { .. }, Some(node)) => {
                 self.add_step(t_us, format!("remove {node}"));
             }
+            (_, Some(node)) if self.state.is_removed(node) => {}
             (LabEventKind::NodeSpawned { .. }, Some(node)) => self.on_start(t_us, node),
             (
                 &LabEventKind::NodeExited {
@@ -284,7 +285,7 @@ impl AccountBuilder {
         }
 
         let step = self.current_step;
-        (self.catch_ups).update(t_us, &self.state, step, &mut self.steps);
+        (self.catch_ups).update(event, &self.state, step, &mut self.steps);
         if !has_quorum || self.catch_ups.has_pending() {
             self.caught_up_us = self.caught_up_us.filter(|_| self.healed_us < Some(t_us));
             return;

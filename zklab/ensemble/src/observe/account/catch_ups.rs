@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::state::{EnsembleState, Obstacle, has_reached};
-use super::{CatchUpCause, IncidentStep, NodeCatchUp};
+use super::{CatchUpCause, IncidentStep, NodeCatchUp, is_heal};
 use crate::event::election::{CatchUp, ElectionRecord, count_between};
 use crate::event::{HexZxid, LabEvent, LabEventKind};
 use crate::id::NodeId;
@@ -103,6 +103,7 @@ impl CatchUpTracker {
 
     pub(super) fn on_dropout(&mut self, node: NodeId) {
         let progress = self.node(node);
+        progress.sync = None;
         match &mut progress.pending {
             Some(pending) => pending.record.has_rejoined = true,
             None => progress.next = Some((CatchUpCause::Dropout, None)),
@@ -119,11 +120,12 @@ impl CatchUpTracker {
     /// Begins, interrupts and completes catch-ups according to the state. `step` is the last step.
     pub(super) fn update(
         &mut self,
-        t_us: u64,
+        event: &LabEvent,
         state: &EnsembleState,
         step: Option<usize>,
         steps: &mut [IncidentStep],
     ) {
+        let t_us = event.t_us;
         let members = state.nodes();
         self.nodes.retain(|node, _| members.contains(node));
 
@@ -154,7 +156,7 @@ impl CatchUpTracker {
             if let Some(step) = next_step.or(step)
                 && (next.is_some() || away_step.is_some())
             {
-                progress.begin(node, t_us, cause, step, state);
+                progress.begin(node, event, cause, step, state);
                 if let Some(pending) = &mut progress.pending {
                     pending.was_away = away_step.is_some();
                 }
@@ -240,19 +242,23 @@ impl NodeProgress {
     fn begin(
         &mut self,
         node: NodeId,
-        t_us: u64,
+        event: &LabEvent,
         after: CatchUpCause,
         step: usize,
         state: &EnsembleState,
     ) {
-        let is_serving = state.is_serving(node);
-        let has_joined_now = is_serving && self.sync.is_some() && after == CatchUpCause::Quorum;
-        if is_serving && !has_joined_now {
+        let t_us = event.t_us;
+        let is_joining = matches!(
+            event.kind,
+            LabEventKind::NodeServing { .. } | LabEventKind::UpToDate { .. }
+        );
+        let has_kept_serving = state.is_serving(node) && !(is_joining && event.node == Some(node));
+        if has_kept_serving {
             self.sync = None;
         }
 
-        // A server that has kept serving can lack whatever was written meanwhile.
-        let needs_goal = is_serving && !has_joined_now && after == CatchUpCause::Heal;
+        // Such a server can lack whatever was written during the fault.
+        let needs_goal = has_kept_serving && is_heal(event);
         self.pending = Some(PendingCatchUp {
             step,
             record: NodeCatchUp {
@@ -261,7 +267,7 @@ impl NodeProgress {
                 from_us: t_us,
                 to_us: None,
                 is_interrupted: false,
-                has_rejoined: !is_serving || has_joined_now,
+                has_rejoined: !has_kept_serving,
                 sync: None,
                 snapshot_bytes: None,
                 lacked: None,

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use self::builder::AccountBuilder;
 pub use self::text::{describe_catch_ups, format_ms, format_size, format_span, format_time};
 use crate::event::election::{CatchUp, Criterion, ElectionRecord};
-use crate::event::{FaultDetails, FaultKind};
+use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::id::NodeId;
 
 /// What happened in a lab during some period.
@@ -177,9 +177,18 @@ pub fn length_us(period: &Range<u64>) -> u64 {
     period.end.saturating_sub(period.start)
 }
 
-/// Returns true if a fault can leave a server behind that keeps running. After its heal, the lab
-/// records the leader's zxid, and when each server reaches it.
-pub fn may_delay_replication(fault: &FaultDetails) -> bool {
+/// Returns true for the events after which the lab records the leader's zxid, and when each server
+/// reaches it.
+pub(crate) fn is_heal(event: &LabEvent) -> bool {
+    match &event.kind {
+        LabEventKind::FaultOff(fault) => may_delay_replication(fault),
+        LabEventKind::LinksCut { .. } => true,
+        _ => false,
+    }
+}
+
+/// Returns true if a fault can leave a server behind that keeps running.
+fn may_delay_replication(fault: &FaultDetails) -> bool {
     let mut links = fault.links.iter();
     let hits_servers =
         !fault.nodes.is_empty() || links.any(|name| state::parse_link(name).is_some());

@@ -199,6 +199,7 @@ impl EnsembleState {
             {
                 server.left_epoch = server.serving_epoch.take().or(server.left_epoch);
                 server.is_seen_in_packets = false;
+                self.forget_blocked_connections(node);
             }
             LabEventKind::LeaderElected { epoch } => {
                 self.elected = Some((node, epoch));
@@ -246,9 +247,7 @@ impl EnsembleState {
         if leads && (Some(epoch) >= self.epoch || !self.has_serving_leader()) {
             self.establish(epoch, Some(node));
         } else if !leads {
-            // The learner has a new connection.
-            self.blocked_connections
-                .retain(|(from, to)| *from != node && *to != node);
+            self.forget_blocked_connections(node);
             // Before the first leader, a polled epoch may be one of imported data.
             if self.epoch.is_some_and(|known| known < epoch) {
                 let elected = self.elected.filter(|(_, elected)| *elected == epoch);
@@ -260,6 +259,11 @@ impl EnsembleState {
         if serving.count() >= self.quorum_size() {
             self.is_forming = false;
         }
+    }
+
+    /// Handles a change of a server's role, after which it uses new connections.
+    fn forget_blocked_connections(&mut self, node: NodeId) {
+        (self.blocked_connections).retain(|(from, to)| *from != node && *to != node);
     }
 
     fn establish(&mut self, epoch: i64, leader: Option<NodeId>) {
@@ -324,6 +328,11 @@ impl EnsembleState {
         self.servers
             .get(&node)
             .is_some_and(|server| server.is_running)
+    }
+
+    pub(super) fn is_removed(&self, node: NodeId) -> bool {
+        let server = self.servers.get(&node);
+        server.is_some_and(|server| server.membership == Membership::Removed)
     }
 
     /// Returns true if the server reports that it serves in any epoch.

@@ -269,6 +269,41 @@ fn leader_that_stops_gracefully_serves_until_it_leaves_and_does_not_catch_up() {
 }
 
 #[test]
+fn follower_that_replaces_a_blocked_connection_has_caught_up_without_a_heal() {
+    let mut lab = RecordedLab::new(3, "zkd");
+    lab.fault(1000, "fault.on", "hold", 3);
+    let held = json!({"from": "n3", "to": "n1", "msg": "PROPOSAL", "fate": "held"});
+    lab.add(2000, 3, "wire", "wire.message", held);
+    lab.leave(3000, 1);
+    lab.serve(3200, 1, "follower", 1);
+
+    assert!(lab.lines()[1].starts_with("n1 caught up 200 ms after losing the leader"));
+}
+
+#[test]
+fn removed_voter_no_longer_counts() {
+    let mut lab = RecordedLab::new(4, "zkd");
+    lab.kill(1000, 1);
+    lab.add(
+        2000,
+        2,
+        "lab",
+        "node.removed",
+        json!({"membership": "voter"}),
+    );
+    lab.leave(2001, 2);
+    lab.add(
+        2002,
+        2,
+        "proc",
+        "node.exited",
+        json!({"code": 0, "expected": true}),
+    );
+
+    assert_eq!(lab.lines(), ["kill n1, not healed", "remove n2"]);
+}
+
+#[test]
 fn polls_in_any_order_show_one_outage() {
     let mut prng = Prng::new(1);
     for _ in 0..200 {
@@ -443,6 +478,6 @@ fn idle_time_reads_and_the_end_of_a_session_are_no_write_pause() {
     assert_eq!(pauses(&[(OpKind::Get, 10..900, Outcome::Ok)]), []);
     assert_eq!(pauses(&[(OpKind::Close, 10..900, Outcome::Ok)]), []);
 
-    let lost = (OpKind::Set, 300..0, Outcome::Unknown);
+    let lost = (OpKind::Set, 300..300, Outcome::Unknown);
     assert_eq!(pauses(&[write(10..12), lost]), [10..12, 300..1000]);
 }

@@ -116,7 +116,7 @@ impl IncidentStep {
     pub fn heading(&self) -> String {
         match self.healed_us {
             Some(us) => format!("{}, healed at {}", self.what, format_time(us)),
-            None if self.is_active => format!("{}, still active", self.what),
+            None if self.is_active => format!("{}, not healed", self.what),
             None => self.what.clone(),
         }
     }

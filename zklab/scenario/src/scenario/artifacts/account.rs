@@ -1,8 +1,15 @@
 //! Feeds the events of a run to the account.
 
-use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind};
+use std::collections::BTreeMap;
+
+use crate::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::observe::account::AccountBuilder;
+
+/// The action in a run's schedule that restarts all servers after the last step.
+pub(crate) const RELOAD_ACTION: &str = "restart all hard";
+/// Note of an account that ends before that action.
+pub(crate) const RELOAD_NOTE: &str = "the final restart, which checks the stored data, is left out";
 
 /// A server's zxid at one time.
 pub(crate) type ZxidSample = (u64, NodeId, HexZxid);
@@ -12,9 +19,7 @@ pub(crate) type ZxidSample = (u64, NodeId, HexZxid);
 /// A run on a cluster, and one of release 0.7 or earlier, has no events for the servers' zxids
 /// after a heal, so its samples take their place.
 pub(crate) fn replay(events: &[LabEvent], samples: &[ZxidSample], end_us: u64) -> AccountBuilder {
-    let has_zxids =
-        (events.iter()).any(|event| matches!(event.kind, LabEventKind::LabStarted { .. }));
-    let derived = if has_zxids {
+    let derived = if is_recorded_for_account(events) {
         Vec::new()
     } else {
         zxid_events(events, samples)
@@ -22,6 +27,47 @@ pub(crate) fn replay(events: &[LabEvent], samples: &[ZxidSample], end_us: u64) -
 
     let all = events.iter().chain(&derived);
     AccountBuilder::from_events(all.filter(|event| event.t_us < end_us))
+}
+
+fn is_recorded_for_account(events: &[LabEvent]) -> bool {
+    (events.iter()).any(|event| matches!(event.kind, LabEventKind::LabStarted { .. }))
+}
+
+/// Adds the cut links to events that lack them, as far as their partitions show them. The events
+/// must be in time order.
+pub(crate) fn add_cut_links(events: &mut Vec<LabEvent>) {
+    if is_recorded_for_account(events) {
+        return;
+    }
+
+    // The links of each active partition, and whether it is switched on.
+    let mut partitions: BTreeMap<&str, (&[String], bool)> = BTreeMap::new();
+    let mut derived = Vec::new();
+    for event in events.iter() {
+        match &event.kind {
+            // A firewall lets the existing connections continue.
+            LabEventKind::FaultOn(fault)
+                if fault.what == FaultKind::Partition && !fault.fault.contains("firewall") =>
+            {
+                partitions.insert(&fault.id, (&fault.links, true));
+            }
+            LabEventKind::FaultOff(fault) if fault.what == FaultKind::Partition => {
+                partitions.remove(fault.id.as_str());
+            }
+            LabEventKind::FaultFlipped { id, on } => {
+                partitions.entry(id).and_modify(|(_, is_on)| *is_on = *on);
+            }
+            _ => continue,
+        }
+
+        let active = partitions.values().filter(|(_, is_on)| *is_on);
+        let links = active.flat_map(|(links, _)| links.to_vec()).collect();
+        derived.push(LabEvent {
+            kind: LabEventKind::LinksCut { links },
+            ..event.clone()
+        });
+    }
+    events.extend(derived);
 }
 
 fn zxid_events(events: &[LabEvent], samples: &[ZxidSample]) -> Vec<LabEvent> {

@@ -566,8 +566,15 @@ impl RunData {
 
     /// Feeds all events to an account, including those of the run's setup and its final checks.
     pub fn replay(&self) -> AccountBuilder {
+        self.replay_before(u64::MAX)
+    }
+
+    fn replay_before(&self, end_us: u64) -> AccountBuilder {
         let events = self.events.iter();
         let events = events.filter_map(|event| LabEvent::deserialize(&event.rest).ok());
+        let mut events = Vec::from_iter(events);
+        account::add_cut_links(&mut events);
+
         let samples = self.samples.iter().filter_map(|sample| {
             Some((
                 sample.t_us,
@@ -575,17 +582,24 @@ impl RunData {
                 HexZxid(sample.zxid?.0),
             ))
         });
-        account::replay(&Vec::from_iter(events), &Vec::from_iter(samples), u64::MAX)
+        account::replay(&events, &Vec::from_iter(samples), end_us)
     }
 
     /// Computes the account of a run that was cut short, or that an earlier release has recorded.
     fn unsaved_account(&self) -> Account {
-        let mut builder = self.replay();
+        let mut final_steps = self.deeds.iter().filter(|action| action.step == "final");
+        let reload = final_steps.find(|action| action.what == account::RELOAD_ACTION);
+        let reload_us = reload.map(|action| action.t_us);
+
+        let mut builder = self.replay_before(reload_us.unwrap_or(u64::MAX));
         for gap in self.longest_write_gaps(0, usize::MAX) {
             builder.add_write_pause(gap.from_us..gap.to_us);
         }
         let end_us = self.events.last().map_or(0, |event| event.t_us);
-        let mut account = builder.account(0..end_us);
+        let mut account = builder.account(0..reload_us.unwrap_or(end_us));
+        account
+            .notes
+            .extend(reload_us.map(|_| account::RELOAD_NOTE.to_owned()));
 
         let scenario = self.scenario.parse::<toml::Table>().unwrap_or_default();
         let entries = scenario

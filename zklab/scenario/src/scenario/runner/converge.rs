@@ -15,6 +15,7 @@ use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
 use crate::id::NodeId;
 use crate::probe::readiness;
+use crate::scenario::artifacts::account::RELOAD_ACTION;
 use crate::scenario::artifacts::facts::{Convergence, FinalWait, TreeComparison, WaitEnd};
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::spec::{FinalCondition, FinalHeal};
@@ -143,7 +144,7 @@ impl Executor {
             hard: true,
             server: None,
         };
-        self.run_final_action("restart all hard", Request::Fault(restart))
+        self.run_final_action(RELOAD_ACTION, Request::Fault(restart))
             .await;
 
         let took = self.wait_converged(None, self.converge_timeout()).await;

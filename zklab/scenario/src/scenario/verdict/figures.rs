@@ -15,8 +15,6 @@ use crate::scenario::artifacts::record::LoadRecord;
 use crate::scenario::artifacts::recovery::Recovery;
 use crate::scenario::spec::expect::Measurements;
 
-const RELOAD_NOTE: &str = "the final restart, which checks the stored data, is left out";
-
 /// What a run measured. Times are in microseconds on the event timeline.
 pub(super) struct RunFigures {
     pub(super) measured: Measurements,
@@ -129,7 +127,7 @@ fn account_of(run: &RunEvidence, write_pauses: &[Range<u64>]) -> Account {
     let mut account = builder.account(facts.begin_us..reload_us.unwrap_or(facts.end_us));
     account
         .notes
-        .extend(reload_us.map(|_| RELOAD_NOTE.to_owned()));
+        .extend(reload_us.map(|_| account::RELOAD_NOTE.to_owned()));
     account
 }
 

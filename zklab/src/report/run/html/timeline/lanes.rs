@@ -66,7 +66,7 @@ pub(super) fn quorum(canvas: &mut Canvas, timeline: &RunTimeline, y: f64) {
         canvas.in_zoomable_group(|chart, scale| {
             bar(chart, scale, "lane outage", span, (y, 18.0), title);
         });
-        canvas.draw_interval_label(("onleader", &text), span, y + 13.0);
+        canvas.draw_interval_label(("onoutage", &text), span, y + 13.0);
     }
 }
 
