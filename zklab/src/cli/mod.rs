@@ -123,7 +123,6 @@ pub enum Color {
 
 /// Subcommand of `zklab`.
 #[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "one value exists per process")]
 pub enum Command {
     /// Run a short demo: election, leader failure and recovery
     Demo,
