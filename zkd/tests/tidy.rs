@@ -34,7 +34,7 @@ const CRATES: [(&str, &str); 15] = [
     ("zklab/bench", "bench"),
     (
         "zklab/ensemble",
-        "syscall clock_skew disk node ensemble load observe fault supervisor",
+        "syscall clock_skew disk node account ensemble load observe fault supervisor",
     ),
     ("zklab/scenario", "scenario sweep"),
     ("zklab/testing", "select"),

@@ -44,5 +44,6 @@ pub use {
     zklab_scenario::scenario,
 };
 
+use zklab_ensemble::account;
 use zklab_net::traffic;
 use zklab_scenario::sweep;

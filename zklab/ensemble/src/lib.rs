@@ -2,6 +2,7 @@
 //!
 //! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
+pub mod account;
 pub mod clock_skew;
 pub mod disk;
 pub mod ensemble;

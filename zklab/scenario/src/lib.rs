@@ -9,5 +9,5 @@ mod compat;
 
 use zklab_base::{clock, error, event, id};
 use zklab_check::{check, history};
-use zklab_ensemble::{disk, ensemble, fault, load, node, observe, supervisor};
+use zklab_ensemble::{account, disk, ensemble, fault, load, node, observe, supervisor};
 use zklab_net::{net, probe, relay, traffic};

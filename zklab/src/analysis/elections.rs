@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
+use crate::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
 use crate::event::election::ElectionRecord;
 use crate::event::{EventSource, LabEventKind};
-use crate::observe::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
 use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Outcome of an election.

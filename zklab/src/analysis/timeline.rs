@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::elections::{self, Election};
-use crate::observe::account::Account;
+use crate::account::Account;
 use crate::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
 
 /// State of a node, as a timeline lane displays it.

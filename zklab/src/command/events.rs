@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Context, hangup};
+use crate::account::format_span;
 use crate::cli::EventsArgs;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::election::{CatchUp, RESULT_KIND};
@@ -13,7 +14,6 @@ use crate::event::{
 };
 use crate::id::NodeId;
 use crate::node::process::ExitReason;
-use crate::observe::account::format_span;
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{LabInfo, Request};

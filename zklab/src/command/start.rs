@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::wait::await_caught_up;
 use super::{Context, nodes};
+use crate::account::{Account, describe_catch_ups};
 use crate::cli::NodesArgs;
 use crate::error::{Exit, LabError};
-use crate::observe::account::{Account, describe_catch_ups};
 use crate::supervisor::protocol::{Fault, LabInfo, Request};
 
 pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Printer;
+use crate::account::{Account, IncidentStep, format_time, length_us};
 use crate::analysis::witness;
-use crate::observe::account::{Account, IncidentStep, format_time, length_us};
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 

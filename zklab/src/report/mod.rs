@@ -203,13 +203,13 @@ impl Printer {
 /// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
 #[must_use]
 pub fn format_ms(ms: f64) -> String {
-    crate::observe::account::format_ms(ms)
+    crate::account::format_ms(ms)
 }
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub fn format_bytes(count: u64) -> String {
-    crate::observe::account::format_size(count)
+    crate::account::format_size(count)
 }
 
 /// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.

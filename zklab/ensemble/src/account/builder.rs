@@ -8,11 +8,11 @@ use std::ops::Range;
 use super::catch_ups::CatchUpTracker;
 use super::state::{EnsembleState, parse_link};
 use super::{Account, Election, Incident, IncidentStep, Outage, length_us};
+use crate::account::election_recorder::ElectionRecorder;
 use crate::event::election::ElectionRecord;
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::node::process::ExitReason;
-use crate::observe::election_recorder::ElectionRecorder;
 
 const UNRECORDED_LINKS_NOTE: &str =
     "the state of the links was not recorded, so times around a partition may be inexact";

@@ -3,7 +3,7 @@
 //! The descriptions state only what happened and in which order. A fault is attributed to the
 //! leader only if it hit that server while it led.
 
-use super::waterfall::join_names;
+use super::join_names;
 use crate::event::{FaultDetails, FaultKind};
 use crate::id::NodeId;
 

@@ -13,6 +13,8 @@
 
 mod builder;
 mod catch_ups;
+mod election_faults;
+pub mod election_recorder;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
@@ -24,7 +26,9 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 pub use self::builder::AccountBuilder;
-pub use self::text::{describe_catch_ups, format_ms, format_size, format_span, format_time};
+pub use self::text::{
+    describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
+};
 use crate::event::election::{CatchUp, Criterion, ElectionRecord};
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::id::NodeId;

@@ -8,11 +8,11 @@ use std::fmt;
 
 use zkd_proto::ids::{Epoch, Zxid};
 
-use crate::ensemble::faults::Fault;
 use crate::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
 };
 use crate::id::{NodeId, VotingRole};
+use crate::net::link::LinkFaults;
 
 /// What keeps a server away from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,13 +23,19 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    /// Returns true if an active fault is of the kind and in the place to keep `node` away like this.
-    pub(crate) fn may_be_caused_by(self, node: NodeId, fault: &Fault) -> bool {
+    /// Returns true if a fault of this kind, on these nodes and links, can keep `node` away like this.
+    pub(crate) fn may_be_caused_by(
+        self,
+        node: NodeId,
+        kind: FaultKind,
+        nodes: &[NodeId],
+        links: &[String],
+    ) -> bool {
         match self {
-            Self::Down => fault.what.ends_processes() && fault.nodes.contains(&node),
-            Self::Paused => fault.what == FaultKind::Pause && fault.nodes.contains(&node),
+            Self::Down => kind.ends_processes() && nodes.contains(&node),
+            Self::Paused => kind == FaultKind::Pause && nodes.contains(&node),
             Self::CutOff { leader } => {
-                let mut links = fault.links.iter().filter_map(|name| parse_link(name));
+                let mut links = links.iter().filter_map(|name| parse_link(name));
                 links.any(|link| link == (node, leader) || link == (leader, node))
             }
         }
@@ -91,6 +97,11 @@ pub(crate) struct EnsembleState {
     /// Whether the leader serves, and its quorum has not been seen to yet. Each voter that has not
     /// left the epoch may then be a part of that quorum.
     is_forming: bool,
+}
+
+/// Returns true if a link carries nothing from one server to another.
+pub(crate) fn separates_servers(link: &LinkFaults) -> bool {
+    link.is_blocked() || link.loss.max(link.corrupt) >= 1.0
 }
 
 /// Parses the name of a link between two servers, such as `n1>n2`.

@@ -1,3 +1,5 @@
+//! Tests of the account on constructed events. `scripts/accounts` tests it on real labs.
+
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
 

@@ -7,7 +7,6 @@ use zkd_proto::event::SyncMode;
 use super::{Account, CatchUpCause, Election, IncidentStep, NodeCatchUp, length_us};
 use crate::clock::ms;
 use crate::event::election::Criterion;
-use crate::observe::waterfall::join_names;
 
 /// Number of a step's elections up to which each has a line.
 const ELECTIONS_LISTED_MAX: usize = 3;
@@ -46,6 +45,23 @@ pub fn format_size(count: u64) -> String {
 #[must_use]
 pub fn format_time(us: u64) -> String {
     format!("{:.1} s", us as f64 / 1e6)
+}
+
+/// Joins up to 7 names with spaces and counts the rest. An empty list yields "itself", for a leader
+/// that is its own quorum.
+#[must_use]
+pub fn join_names<T: std::fmt::Display>(nodes: &[T]) -> String {
+    const SHOWN_MAX: usize = 7;
+    let names: Vec<String> = nodes
+        .iter()
+        .take(SHOWN_MAX)
+        .map(ToString::to_string)
+        .collect();
+    match nodes.len() {
+        0 => "itself".to_owned(),
+        1..=SHOWN_MAX => names.join(" "),
+        count => format!("{} and {} more", names.join(" "), count - SHOWN_MAX),
+    }
 }
 
 fn format_count(count: u64, noun: &str) -> String {

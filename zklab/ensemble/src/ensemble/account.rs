@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::Ensemble;
+use crate::account::election_recorder::ElectionRecorder;
+use crate::account::state::EnsembleState;
+use crate::account::{Account, AccountBuilder, length_us};
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::net::dissect::REPORT_DELAY_MAX;
 use crate::node::NodeSpec;
-use crate::observe::account::state::EnsembleState;
-use crate::observe::account::{Account, AccountBuilder, length_us};
-use crate::observe::election_recorder::ElectionRecorder;
 
 /// The account so far, and the present state.
 #[derive(Debug)]

@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Ensemble;
 use super::poll::{POLL_INTERVAL_MIN, POLL_INTERVAL_UNSETTLED_MAX, POLL_TIMEOUT};
+use crate::account::is_heal;
+use crate::account::state::{EnsembleState, has_reached};
 use crate::clock::now_us;
 use crate::event::election::count_between;
 use crate::event::{EventSource, HexZxid, LabEventKind};
 use crate::id::NodeId;
-use crate::observe::account::is_heal;
-use crate::observe::account::state::{EnsembleState, has_reached};
 use crate::probe::four_letter;
 
 /// Server that has not caught up.
@@ -127,7 +127,9 @@ impl ZxidPoller {
     fn describe_lag(&self, lab: &Ensemble, state: &EnsembleState, node: NodeId) -> Option<String> {
         if let Some(obstacle) = state.obstacle(node) {
             let mut faults = lab.active_faults();
-            faults.retain(|fault| obstacle.may_be_caused_by(node, fault));
+            faults.retain(|fault| {
+                obstacle.may_be_caused_by(node, fault.what, &fault.nodes, &fault.links)
+            });
             let ids = Vec::from_iter(faults.into_iter().map(|fault| fault.id));
             return Some(match &ids[..] {
                 [] => obstacle.to_string(),

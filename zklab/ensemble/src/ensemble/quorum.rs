@@ -5,7 +5,7 @@
 
 use super::Ensemble;
 use super::status::{NodeState, NodeStatus};
-use crate::fault::links::active::separates_servers;
+use crate::account::state::separates_servers;
 use crate::id::{NodeId, VotingRole};
 
 /// Returns the number of voters in the leader's quorum, and adds a note to each server that reports

@@ -13,6 +13,7 @@ use super::registry::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, TABLE, validate_nodes,
 };
 use super::{FaultContext, Request, clock, disk, message, network, signal};
+use crate::account::Account;
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::catch_up::{LaggingNode, ZxidPoller};
@@ -21,7 +22,6 @@ use crate::ensemble::target::Target;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::FaultKind;
 use crate::id::NodeId;
-use crate::observe::account::Account;
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_heal::*;

@@ -12,9 +12,9 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::record::data::Stat;
 
 use super::handle::LoadHandle;
+use crate::account::length_us;
+use crate::account::write_pause::WriteWaits;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
-use crate::observe::account::length_us;
-use crate::observe::account::write_pause::WriteWaits;
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]

@@ -19,11 +19,11 @@ use zkd_proto::client::SessionState;
 use zkd_proto::ids::Zxid;
 use zkd_proto::log;
 
+use crate::account::length_us;
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
-use crate::observe::account::length_us;
 use crate::probe::session::{Session, SessionError};
 
 /// Session timeout, chosen to be much longer than an election.

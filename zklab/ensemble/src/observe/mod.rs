@@ -1,9 +1,6 @@
-//! External observation of an ensemble: the account of its incidents, elections reconstructed from
-//! packets and split into phases, the messages about each transaction, and host stalls.
+//! External observation of an ensemble: elections reconstructed from packets and split into phases,
+//! the messages about each transaction, and host stalls.
 
-pub mod account;
-mod election_faults;
-pub mod election_recorder;
 pub mod elections;
 pub mod ownership;
 pub mod stall;

@@ -16,6 +16,7 @@ use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
 
+pub use crate::account::join_names;
 #[doc(hidden)]
 pub use crate::compat::in_observe_waterfall::*;
 
@@ -425,23 +426,6 @@ pub fn leader_of_epoch(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
         LabEventKind::LeaderElected { epoch: of } if of == epoch => event.node,
         _ => None,
     })
-}
-
-/// Joins up to 7 names with spaces and counts the rest. An empty list yields "itself", for a leader
-/// that is its own quorum.
-#[must_use]
-pub fn join_names<T: std::fmt::Display>(nodes: &[T]) -> String {
-    const SHOWN_MAX: usize = 7;
-    let names: Vec<String> = nodes
-        .iter()
-        .take(SHOWN_MAX)
-        .map(ToString::to_string)
-        .collect();
-    match nodes.len() {
-        0 => "itself".to_owned(),
-        1..=SHOWN_MAX => names.join(" "),
-        count => format!("{} and {} more", names.join(" "), count - SHOWN_MAX),
-    }
 }
 
 /// Explains each epoch between `old_epoch` and `new_epoch`, which was proposed but never served

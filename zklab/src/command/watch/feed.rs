@@ -11,13 +11,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::account::Account;
 use crate::clock::now_us;
 use crate::command::call_supervisor;
 use crate::ensemble::status::Status;
 use crate::error::{ErrorContext, LabError};
 use crate::event::LabEvent;
 use crate::fault::registry::{StepOptions, parse};
-use crate::observe::account::Account;
 use crate::probe::session::{Session, SessionError};
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::feed::Update;
+use crate::account::{Account, IncidentStep};
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::election::ElectionRecord;
 use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
-use crate::observe::account::{Account, IncidentStep};
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
 use crate::supervisor::protocol::LabInfo;
 

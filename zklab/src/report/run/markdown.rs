@@ -3,12 +3,12 @@
 
 use super::html::{ComparisonRow, rows, titles};
 use super::{describe_networks, format_accepted, format_totals};
+use crate::account::{Account, format_time};
 use crate::analysis::owners::takeovers_of;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::analysis::{rule_text, time_text};
-use crate::observe::account::{Account, format_time};
 use crate::report::account::{AccountRow, FailureAccount, all_rows};
 use crate::report::takeover::describe_outcome;
 use crate::report::{capitalize, format_ms};

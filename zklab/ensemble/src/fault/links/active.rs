@@ -14,6 +14,7 @@ use super::change::LinkChange;
 use super::history::{LinkHistory, LinkState};
 use super::partition::{ClientScope, LATER_NODE, LinkEnds, PartitionStyle};
 use super::profile::LinkProfile;
+use crate::account::state::separates_servers;
 use crate::clock::now_us;
 use crate::id::NodeId;
 use crate::net::link::LinkFaults;
@@ -150,11 +151,6 @@ struct LayerStack {
     /// The names of the links that separate two servers.
     cut_links: watch::Sender<Vec<String>>,
     prng: Prng,
-}
-
-/// Returns true if a link carries nothing from one server to another.
-pub(crate) fn separates_servers(link: &LinkFaults) -> bool {
-    link.is_blocked() || link.loss.max(link.corrupt) >= 1.0
 }
 
 fn cut_link_names(matrix: &LinkMatrix) -> Vec<String> {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::account::AccountBuilder;
 use crate::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
 use crate::id::NodeId;
-use crate::observe::account::AccountBuilder;
 
 /// The action in a run's schedule that restarts all servers after the last step.
 pub(crate) const RELOAD_ACTION: &str = "restart all hard";

@@ -20,10 +20,10 @@ use super::facts::{self, RunFacts};
 use super::load_series::{LoadSeries, WriteGap};
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use super::recovery::Recovery;
+use crate::account::{Account, AccountBuilder, length_us};
 use crate::error::{Exit, LabError};
 use crate::event::{HexZxid, LabEvent};
 use crate::node::Settings;
-use crate::observe::account::{Account, AccountBuilder, length_us};
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 use crate::scenario::spec::expect::{ExpectationResult, Timing};
 

@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use super::applications::ApplicationRecord;
 use super::recovery::Recovery;
+use crate::account::Account;
 use crate::error::Exit;
 use crate::event::{HexZxid, Role};
 use crate::id::NodeId;
-use crate::observe::account::Account;
 use crate::scenario::spec::expect::ExpectationResult;
 use crate::scenario::spec::{checks, matrix};
 use crate::supervisor::protocol::HexSeed;

@@ -5,9 +5,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::coverage::RecoveryCoverage;
+use crate::account::Account;
 use crate::clock::ms;
 use crate::id::NodeId;
-use crate::observe::account::Account;
 use crate::observe::waterfall::join_names;
 
 /// Response of the ensemble to the steps of a run.

@@ -10,11 +10,11 @@ use zkd_proto::error::ErrorCode;
 
 use super::allowance::session_config;
 use super::errors::is_session_error;
+use crate::account::write_pause::WriteWaits;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
 use crate::id::NodeId;
 use crate::load::monitors::WRITE_INTERVAL;
 use crate::load::session_log::{ClientRole, Contact, SessionRecord};
-use crate::observe::account::write_pause::WriteWaits;
 use crate::observe::stall::LostTime;
 use crate::relay::HexSessionId;
 use crate::scenario::artifacts::facts::RunFacts;

@@ -1,6 +1,6 @@
 //! The account at the start of a report: the elections, outages and catch-ups in words.
 
-use crate::observe::account::Account;
+use crate::account::Account;
 use crate::report::account::{AccountRow, FailureAccount, all_rows};
 use crate::report::capitalize;
 use crate::report::markup::Markup;

@@ -6,11 +6,11 @@ use std::fmt::Display;
 
 use super::player::{self, ElectionFocus};
 use super::{election_summary, format_duration, format_time_since_start};
+use crate::account::{Account, NodeCatchUp};
 use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
 use crate::event::election::ElectionRecord;
-use crate::observe::account::{Account, NodeCatchUp};
 use crate::report::markup::{Markup, format_coordinate};
 use crate::scenario::artifacts::read::RecordedEvent;
 

@@ -3,8 +3,8 @@
 
 use super::super::canvas::{Canvas, bar};
 use super::super::{format_duration, format_time_since_start};
+use crate::account::{format_span, length_us};
 use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};
-use crate::observe::account::{format_span, length_us};
 
 /// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;

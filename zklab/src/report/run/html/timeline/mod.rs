@@ -12,10 +12,10 @@ use self::faults::FaultRows;
 use super::canvas::{Canvas, IDLE_DRAWN_US, TimeScale};
 use super::owners;
 use super::plots::Plots;
+use crate::account::format_time;
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::timeline::{NodeDisplayState, RunTimeline};
 use crate::analysis::witness::WitnessEntry;
-use crate::observe::account::format_time;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::read::RunData;
 
