@@ -72,6 +72,8 @@ struct ServerState {
     has_feed: bool,
     /// Ids of the faults that pause the process.
     pauses: BTreeSet<String>,
+    /// Whether the process has ever reported that it serves.
+    has_served: bool,
     serving_epoch: Option<i64>,
     /// The newest epoch that the server is known to have left.
     left_epoch: Option<i64>,
@@ -220,6 +222,7 @@ impl EnsembleState {
             }
             LabEventKind::NodeServing { role, epoch, .. } => {
                 server.is_running = true;
+                server.has_served = true;
                 server.membership = match (server.membership, role) {
                     (Membership::Removed, _) => Membership::Removed,
                     (_, Role::Observer) => Membership::Observer,
@@ -241,7 +244,9 @@ impl EnsembleState {
         let server = self.server(node);
         // The packet can arrive after its sender has left.
         let has_left = leads && server.left_epoch >= Some(epoch);
-        if server.has_feed || !server.is_running || has_left {
+        // A new JVM can take long from UPTODATE until it serves, which a poll then always shows.
+        let is_starting = !leads && !server.has_served;
+        if server.has_feed || !server.is_running || has_left || is_starting {
             return;
         }
 

@@ -306,6 +306,18 @@ fn removed_voter_no_longer_counts() {
 }
 
 #[test]
+fn started_apache_server_has_caught_up_only_when_it_serves() {
+    let mut lab = RecordedLab::new(3, "probe");
+    lab.kill(1000, 1);
+    lab.restart(2000, 1);
+    let up_to_date = json!({"leader": "n3", "epoch": 1});
+    lab.add(2500, 1, "wire", "learner.uptodate", up_to_date);
+    lab.serve(2950, 1, "follower", 1);
+
+    assert!(lab.lines()[2].starts_with("n1 caught up in 950 ms"));
+}
+
+#[test]
 fn polls_in_any_order_show_one_outage() {
     let mut prng = Prng::new(1);
     for _ in 0..200 {
