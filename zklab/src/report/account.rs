@@ -72,7 +72,12 @@ fn worst_steps(account: &Account) -> Vec<&IncidentStep> {
     let chosen = [
         longest(&|step| longest_outage_us(step, end_us)),
         longest(&|step| step.write_pause_us.as_ref().map(length_us)),
-        longest(&|step| step.catch_ups.iter().map(|one| one.length_us(end_us)).max()),
+        longest(&|step| {
+            step.catch_ups
+                .iter()
+                .map(|catch_up| catch_up.length_us(end_us))
+                .max()
+        }),
         steps.iter().position(|step| step.is_crash),
         steps.len().checked_sub(1),
     ];

@@ -139,7 +139,10 @@ impl Process {
             // A TRUNC or a SNAP may have searched the log for the first transaction to remove.
             self.reads.pending_bytes = self.dirs.disk.bytes_read() - before;
             self.reads.needed_bytes = READ_OVERHEAD_BYTES;
-        } else if !results.iter().all(|it| is_durable(it) || is_read(it)) {
+        } else if !results
+            .iter()
+            .all(|result| is_durable(result) || is_read(result))
+        {
             self.reads.pending_bytes = 0;
         }
 

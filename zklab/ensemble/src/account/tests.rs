@@ -267,7 +267,11 @@ fn leader_that_stops_gracefully_serves_until_it_leaves_and_does_not_catch_up() {
     lab.elect(1030, 2, &[2, 1]);
 
     assert_eq!(lab.outages_ms(), vec![1020..1030; 1]);
-    assert!(lab.account().catch_ups().all(|one| one.node == NodeId(1)));
+    assert!(
+        lab.account()
+            .catch_ups()
+            .all(|catch_up| catch_up.node == NodeId(1))
+    );
 }
 
 #[test]

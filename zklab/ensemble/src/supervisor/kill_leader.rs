@@ -256,9 +256,9 @@ async fn kill_once(
     }
     let catch_ups = account
         .catch_ups()
-        .filter(|one| survivors.contains(&one.node));
+        .filter(|catch_up| survivors.contains(&catch_up.node));
     let converged_us = catch_ups
-        .filter_map(|one| one.to_us)
+        .filter_map(|catch_up| catch_up.to_us)
         .chain(outage_end_us)
         .max();
 

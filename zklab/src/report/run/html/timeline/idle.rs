@@ -29,7 +29,7 @@ pub(super) fn intervals(run_dir: &RunData, timeline: &RunTimeline) -> Vec<(u64, 
     busy.sort_unstable();
 
     let catch_ups = timeline.account.catch_ups();
-    let catch_ups = catch_ups.map(|one| one.from_us..one.to_us.unwrap_or(end_us));
+    let catch_ups = catch_ups.map(|catch_up| catch_up.from_us..catch_up.to_us.unwrap_or(end_us));
     let mut to_scale = Vec::from_iter(timeline.outages().chain(catch_ups));
     to_scale.retain(|period| period.start >= timeline.begin_us);
     let is_idle = |&(from_us, to_us): &(u64, u64)| {
