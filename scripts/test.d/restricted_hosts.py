@@ -106,7 +106,7 @@ def run_commands(home: Path, has_small_shm: bool) -> None:
     if up["net"] != "proxy" or (has_small_shm and up["data"] != "disk"):
         sys.exit("the lab does not suit the restricted host")
     for command in [*readme_commands(home), "zklab clock n1 --jump 1h", "zklab down"]:
-        uses_run_directory = command.split()[1] in ("run", "report")
+        uses_run_directory = command.startswith(("zklab run ", "zklab report "))
         run(command, home, None if uses_run_directory else lab)
     run("zklab chaos --for 2s --seed 1", home, None)
     for net in ("auto", "loopback"):
