@@ -6,7 +6,8 @@
 //! committed writes, which a leader would then copy to its learners. Apache ZooKeeper checks
 //! consecutive transactions since 3.9.4, and not at all before.
 //!
-//! A transaction at or below the last zxid is skipped, because some servers log a zxid twice.
+//! A transaction at or below the last zxid is skipped, because some servers log a zxid twice. So is
+//! corruption among the transactions that the snapshot contains.
 //!
 //! The first transaction of a new epoch may follow any zxid, so zxids alone cannot reveal a gap
 //! before it. The sync marker ([`super::sync_marker`]), the name of an unreadable snapshot and the
@@ -297,7 +298,7 @@ impl Replay {
         // With an empty index, every record is validated.
         let index = LogIndex::default();
         let mut logs = LogReader::with_index(disk, Zxid(self.last.0 + 1), &index)?;
-        let truncate_at = match self.apply_records(disk, &mut logs, options, until) {
+        let truncate_at = match self.apply_records(disk, &mut logs, options, until, notes) {
             Err(error) if self.mode != ReadMode::Strict && error.is_damage() => {
                 self.damage.get_or_insert(error);
                 None
@@ -345,8 +346,9 @@ impl Replay {
         logs: &mut LogReader<D>,
         options: &StorageOptions,
         until: Option<Zxid>,
+        notes: &mut Vec<RecoveryNote>,
     ) -> Result<Option<TruncatePoint>, StorageError> {
-        while let Some(record) = logs.next_record()? {
+        while let Some(record) = next_needed_record(logs, notes)? {
             if until.is_some_and(|until| record.zxid > until) {
                 return Ok(Some(TruncatePoint {
                     name: logs.file().to_owned(),
@@ -486,6 +488,25 @@ impl Replay {
                 found,
                 expected: digest.tree_digest,
             });
+        }
+    }
+}
+
+/// Returns the next record after the snapshot. Corruption before those records is only reported: a
+/// learner does not read its old log when it installs a snapshot, so it cannot remove it then.
+#[inline]
+fn next_needed_record<D: Disk>(
+    logs: &mut LogReader<D>,
+    notes: &mut Vec<RecoveryNote>,
+) -> Result<Option<LogRecord>, StorageError> {
+    loop {
+        match logs.next_record() {
+            Err(StorageError::Corrupt { path, offset, .. })
+                if logs.skip_corruption_before_start(offset)? =>
+            {
+                notes.push(RecoveryNote::CorruptionSkipped { path, offset });
+            }
+            next => return next,
         }
     }
 }

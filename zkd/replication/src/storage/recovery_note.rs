@@ -75,6 +75,13 @@ pub enum RecoveryNote {
         /// Whether epoch files show that a database existed before.
         lost: bool,
     },
+    /// A transaction log is corrupt among the transactions that the snapshot contains.
+    CorruptionSkipped {
+        /// The log.
+        path: PathBuf,
+        /// The offset of the first corrupt record.
+        offset: u64,
+    },
 }
 
 impl fmt::Display for RecoveryNote {
@@ -86,6 +93,12 @@ impl fmt::Display for RecoveryNote {
             Self::TornTail { path, offset } => write!(
                 f,
                 "truncated a torn write at the end of {}; the file now ends at offset {offset}",
+                path.display()
+            ),
+            Self::CorruptionSkipped { path, offset } => write!(
+                f,
+                "skipped corruption in {} at offset {offset}; no data is missing, because the \
+                 snapshot contains those transactions, but check the disk",
                 path.display()
             ),
             Self::UnfinishedLog { path } => write!(

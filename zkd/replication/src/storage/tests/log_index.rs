@@ -119,10 +119,7 @@ fn a_read_stops_when_it_is_no_longer_wanted() {
         let txns = reader.read_while(&disk, (Zxid(1), Zxid(5_000)), 1 << 20, is_wanted);
         assert_eq!(txns.unwrap(), None);
     });
-    assert!(
-        cost < disk.get(Dir::Log, "log.1").len() as u64 / 4,
-        "{cost}"
-    );
+    assert!((32 << 10..64 << 10).contains(&cost), "{cost}");
 }
 
 /// The logs have repeated zxids and records of many sizes, and change after they were indexed.
@@ -189,5 +186,108 @@ fn damage_in_the_requested_range_is_still_an_error() {
         disk.edit(Dir::Log, "log.1", flip);
         assert!(reader.read(&disk, (Zxid(71), Zxid(100)), 1 << 20).is_err());
         disk.edit(Dir::Log, "log.1", flip);
+    }
+}
+
+/// Flips a bit in the record of the transaction `zxid`.
+fn corrupt_record(disk: &FaultyDisk, records: &[LogRecord], zxid: i64, prng: &mut Prng) {
+    let record = &records[zxid as usize - 1];
+    let length = (record.txn.len() + txn_log::RECORD_FRAMING_LEN) as u64;
+    let at = (record.offset + prng.below(length)) as usize;
+    let bit = 1 << prng.below(8);
+    disk.edit(Dir::Log, "log.1", |bytes| bytes[at] ^= bit);
+}
+
+/// Returns the tree after the transactions 1 to `last`.
+fn tree_at(last: i64) -> DataTree {
+    let (disk, _) = storage_with_log(last, false);
+    recover_clean(&disk).tree
+}
+
+/// The SNAP lies within the log, at its end, or after it. Any record may be corrupt.
+#[test]
+fn a_server_restarts_after_a_snap_whatever_its_old_log_contains() {
+    let mut prng = Prng::new(1);
+    let mut skipped_count = 0;
+    for snap in (24..=31).chain([40]) {
+        let tree = tree_at(snap);
+        for corrupt in 1..=30 {
+            let (disk, mut storage) = storage_with_log(30, false);
+            corrupt_record(&disk, &raw_records(&disk, "log.1"), corrupt, &mut prng);
+            storage.write_snapshot(&tree).unwrap();
+
+            let (_, recovered) = open(&disk).unwrap();
+            assert_eq!(recovered.untrusted, None, "{snap} {corrupt}");
+            assert_eq!(recovered.last_zxid, Zxid(snap), "{corrupt}");
+            assert_eq!(recovered.tree.digest(), tree.digest());
+            skipped_count += recovered.notes.len();
+        }
+    }
+    assert!(skipped_count > 0);
+}
+
+#[test]
+fn recovery_skips_corruption_only_if_the_snapshot_contains_those_transactions() {
+    const SNAPSHOT: i64 = 12;
+    const LAST: i64 = 20;
+    let mut prng = Prng::new(2);
+    for first in 1..LAST {
+        for last in first..LAST.min(first + 3) {
+            let (disk, _) = storage_with_log(LAST, false);
+            snapshot::write_tree(&disk, &tree_at(SNAPSHOT), Zxid(SNAPSHOT), &options()).unwrap();
+            let records = raw_records(&disk, "log.1");
+            for zxid in first..=last {
+                corrupt_record(&disk, &records, zxid, &mut prng);
+            }
+
+            let opened = open(&disk);
+            if last > SNAPSHOT {
+                let is_rejected = matches!(opened, Err(StorageError::Corrupt { .. }));
+                assert!(is_rejected, "{first} {last}");
+                continue;
+            }
+            let (_, recovered) = opened.unwrap();
+            let note = RecoveryNote::CorruptionSkipped {
+                path: disk.path(Dir::Log, "log.1"),
+                offset: records[first as usize - 1].offset,
+            };
+            assert_eq!(recovered.notes, [note]);
+            assert_eq!(recovered.tree.digest(), tree_at(LAST).digest());
+        }
+    }
+}
+
+#[test]
+fn a_repeated_zxid_does_not_excuse_the_corruption_before_it() {
+    let disk = FaultyDisk::with_unique_device_id();
+    snapshot::write_tree(&disk, &tree_at(5), Zxid(5), &options()).unwrap();
+    let mut writer = LogWriter::new(disk.clone(), 0, true, Zxid::ZERO);
+    for zxid in [1, 2, 3, 4, 5, 6, 4, 5] {
+        writer.append(Zxid(zxid), &txn(zxid)).unwrap();
+    }
+    writer.close().unwrap();
+
+    corrupt_record(&disk, &raw_records(&disk, "log.1"), 6, &mut Prng::new(3));
+    assert!(matches!(open(&disk), Err(StorageError::Corrupt { .. })));
+}
+
+#[test]
+fn only_the_newest_logs_keep_their_index() {
+    const TXNS_PER_LOG: i64 = 200;
+    for (log_count, is_indexed) in [(32, true), (33, false)] {
+        let (disk, mut storage) = storage_with_log(TXNS_PER_LOG, false);
+        for zxid in TXNS_PER_LOG + 1..TXNS_PER_LOG + log_count {
+            storage.start_log_chain();
+            storage.append(Zxid(zxid), &txn(zxid)).unwrap();
+        }
+        storage.sync().unwrap();
+
+        let reader = CatchUpReader::for_storage(&storage, 1 << 20);
+        let cost = cost_of(&disk, || {
+            let range = (Zxid(TXNS_PER_LOG - 5), Zxid(TXNS_PER_LOG));
+            let txns = reader.read(&disk, range, 1 << 20);
+            assert_eq!(txns.unwrap().unwrap().len(), 5);
+        });
+        assert_eq!(cost < SEARCH_BYTES_MAX, is_indexed, "{log_count}: {cost}");
     }
 }

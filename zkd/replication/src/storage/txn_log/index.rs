@@ -88,13 +88,13 @@ impl LogIndex {
 }
 
 impl IndexCursor {
-    /// Returns the last entry whose zxid is at most `zxid`.
-    pub(super) fn at_or_before(&self, zxid: Zxid) -> Option<IndexEntry> {
+    /// Returns the last entry whose zxid is less than `zxid`.
+    pub(super) fn before(&self, zxid: Zxid) -> Option<IndexEntry> {
         if planted::is(Planted::IndexIgnored) {
             return None;
         }
         let entries = self.file.entries.lock();
-        let count = entries.partition_point(|entry| entry.zxid <= zxid);
+        let count = entries.partition_point(|entry| entry.zxid < zxid);
         entries[..count].last().copied()
     }
 

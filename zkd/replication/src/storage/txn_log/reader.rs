@@ -141,9 +141,10 @@ impl<F: DiskFile> FileReader<F> {
         Ok(next)
     }
 
-    /// Moves forward to the last indexed record whose zxid is at most `zxid`, and that is intact.
+    /// Moves forward to the last indexed record before `zxid` that is intact. If the log is then
+    /// truncated at `zxid`, that record shows recovery that any skipped corruption precedes it.
     fn seek(&mut self, index: &IndexCursor, mut zxid: Zxid) -> Result<(), StorageError> {
-        while let Some(entry) = index.at_or_before(zxid)
+        while let Some(entry) = index.before(zxid)
             && entry.offset > self.offset()
         {
             let found = LogRecord::read_at(&self.file, self.size, entry.offset)
@@ -154,7 +155,7 @@ impl<F: DiskFile> FileReader<F> {
                 self.chunk_end = entry.offset;
                 break;
             }
-            zxid = Zxid(entry.zxid.0 - 1);
+            zxid = entry.zxid;
         }
         Ok(())
     }
@@ -420,6 +421,27 @@ impl<D: Disk> LogReader<D> {
                 ReadOutcome::End(end, ending) => self.finish_file(end, ending),
             }
         }
+    }
+
+    /// Moves past the corruption at `offset` of the current file, and returns true if it hides only
+    /// records before `from`. The intact records on both sides of it must show that. Otherwise the
+    /// reader must not be used further.
+    pub(in crate::storage) fn skip_corruption_before_start(
+        &mut self,
+        offset: u64,
+    ) -> Result<bool, StorageError> {
+        let is_record = offset >= FileHeader::LEN as u64;
+        let Some((_, reader)) = self.current.as_mut().filter(|_| is_record) else {
+            return Ok(false);
+        };
+        let Some(next_offset) = reader.skip_corruption(offset)? else {
+            return Ok(false);
+        };
+
+        let previous = reader.last_zxid_and_offset.map(|(zxid, _)| zxid);
+        let next = LogRecord::read_at(&reader.file, reader.size, next_offset)
+            .map_err(|e| StorageError::io("read", &reader.path, e))?;
+        Ok(next.is_some_and(|(next, _)| previous < Some(next.zxid) && next.zxid <= self.from))
     }
 
     /// Returns the next transactions as far as they are buffered, without validating them.
