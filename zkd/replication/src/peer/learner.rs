@@ -12,6 +12,7 @@ mod pending_requests;
 mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use zkd_proto::log;
 
@@ -33,11 +34,8 @@ use crate::zab::{BatchId, History, LearnerReady, Proposal, Write, ZabPhase};
 
 use self::pending_requests::{PendingRenewal, Requester};
 use super::looking::NextRole;
+use super::startup_load::StartupLoad;
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role};
-
-/// A TRUNC may replay a log of up to 1/3 of the tree's size, which is also the default limit of a
-/// DIFF from the log. With a longer one, the learner requests a SNAP.
-const TREE_BYTES_PER_REPLAYED_BYTE: u64 = 3;
 
 /// State of a follower or observer.
 pub(super) struct LearnerRole {
@@ -137,9 +135,11 @@ impl LearnerRole {
         zab.diff_bytes_left = core.limits.held_diff_max;
         let tree_bytes = core.server.tree().read().approximate_data_size();
         zab.snap_bytes = tree_bytes.unsigned_abs();
-        let replay_bytes_max = zab.snap_bytes / TREE_BYTES_PER_REPLAYED_BYTE;
-        zab.prefers_snap_to_reload =
-            core.replayed_log_bytes > replay_bytes_max.max(core.limits.link_window as u64);
+        zab.prefers_snap_to_reload = core.startup_load.costs_more_than_snap(
+            zab.snap_bytes,
+            core.limits.link_window as u64,
+            Duration::from_millis(config.tick_time_ms) * config.init_limit,
+        );
         let mut observers = ObserverMaster::default();
         observers.limits = core.limits;
         if let Some(epoch) = core.epoch_requiring_snap {
@@ -537,7 +537,7 @@ impl LearnerRole {
         core.epoch_requiring_snap = zab.epoch_requiring_snap();
         if core.epoch_requiring_snap.is_some() {
             // If that SNAP fails too, the next TRUNC uses the files.
-            core.replayed_log_bytes = 0;
+            core.startup_load = StartupLoad::default();
         }
         if !self.connected && core.record_failed_attempt() {
             let now = core.now.instant;

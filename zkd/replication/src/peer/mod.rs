@@ -29,18 +29,21 @@ mod quorum_decoder;
 mod recovered;
 mod restore;
 mod standalone;
+mod startup_load;
 #[cfg(test)]
 mod tests;
 mod txn_encoder;
 mod txn_source;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use end_session::UnsupportedByLeader;
 pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE};
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
 
+use self::startup_load::StartupLoad;
 use crate::config::ThrottleConfig;
 use crate::election::{self, Election, ElectionConfig, Notification};
 use crate::event::{PeerEvent, ServerState};
@@ -370,9 +373,9 @@ struct PeerCore {
     /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
     /// history.
     epoch_requiring_snap: Option<Epoch>,
-    /// See [`QuorumPeer::with_replayed_log_bytes`]. It is 0 once this server has served, because
-    /// its tree then has only committed transactions.
-    replayed_log_bytes: u64,
+    /// It is reset once this server has served, because its tree then has only committed
+    /// transactions.
+    startup_load: StartupLoad,
     /// The known defect of this server's history. A leader's snapshot clears it.
     defect: HistoryDefect,
     /// The epoch in which a digest mismatch made this server copy the leader's tree. A second
@@ -417,7 +420,7 @@ impl PeerCore {
             lists: PeerMemberLists::default(),
             conflicts: Conflicts::default(),
             epoch_requiring_snap: None,
-            replayed_log_bytes: 0,
+            startup_load: StartupLoad::default(),
             defect: HistoryDefect::None,
             digest_repair_epoch: None,
             restore: None,
@@ -470,11 +473,14 @@ impl QuorumPeer {
         self
     }
 
-    /// Sets the bytes of transaction log that recovery has read. A TRUNC that removes a transaction
-    /// from the tree would read them again.
+    /// Sets the bytes of transaction log that recovery has read, and the time that it took. A TRUNC
+    /// that removes a transaction from the tree would repeat that work.
     #[must_use]
-    pub fn with_replayed_log_bytes(mut self, bytes: u64) -> Self {
-        self.core.replayed_log_bytes = bytes;
+    pub fn with_startup_load(mut self, log_bytes: u64, duration: Duration) -> Self {
+        self.core.startup_load = StartupLoad {
+            log_bytes,
+            duration,
+        };
         self
     }
 

@@ -2,6 +2,7 @@
 
 use zkd_proto::log;
 
+use super::startup_load::StartupLoad;
 use super::{DriverCommand, Envelope, PeerCore, StartServing, WriteBatch};
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, LinkId, Zxid};
@@ -64,7 +65,7 @@ impl PeerCore {
             .iter_mut()
             .for_each(|it| it.set_peer_epoch(epoch));
         self.awaits_first_commit = true;
-        self.replayed_log_bytes = 0;
+        self.startup_load = StartupLoad::default();
         self.out.serve = Some(StartServing { state, zxid });
         let (epoch, zxid) = (epoch.0, zxid.0);
         self.out

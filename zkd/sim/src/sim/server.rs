@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -302,9 +303,10 @@ impl SimServer {
         let reads = LogReads::new(&database.storage, recovered.snapshot_zxid, profile);
         let (tree, state) = RecoveredState::split(recovered);
         zk.replace_tree(tree);
+        // A simulated load takes no time. It counts as slow, so that the sizes decide on a SNAP.
         let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state)
             .with_data_state(recovery.report.reason, database.protected)
-            .with_replayed_log_bytes(database.storage.replayed_log_bytes());
+            .with_startup_load(database.storage.replayed_log_bytes(), Duration::MAX);
         if seed.is_multiple_of(2) && profile.has_eager_clients {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
         }

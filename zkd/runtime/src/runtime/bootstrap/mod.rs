@@ -153,18 +153,17 @@ fn serve_on(
     }
     disk.remove_initialize_marker()?;
     database.publish_state(&metrics.data);
-    emit_recovered(&mut event_log, &metrics, &database.recovered, load_started);
+    let load_duration = load_started.elapsed();
+    emit_recovered(&mut event_log, &metrics, &database.recovered, load_duration);
 
-    // After a fast load, a TRUNC that repeats it costs less than a SNAP over an unknown network.
-    let is_load_slow = load_started.elapsed() >= Duration::from_millis(config.init_limit_ms() / 4);
-    let replayed_log_bytes = match is_load_slow {
-        true => database.storage.replayed_log_bytes(),
-        false => 0,
-    };
-
-    let peer = (peer, replayed_log_bytes);
     let started = runtime.block_on(start_services(
-        config, peer, dirs, database, event_log, metrics, pod,
+        config,
+        peer,
+        dirs,
+        (database, load_duration),
+        event_log,
+        metrics,
+        pod,
     ));
     run_driver(runtime, started)
 }
@@ -198,7 +197,7 @@ fn emit_recovered(
     event_log: &mut EventLog,
     metrics: &Metrics,
     recovered: &RecoveredData,
-    begin: StdInstant,
+    load_duration: Duration,
 ) {
     metrics.startup_txns_loaded.record(recovered.replayed);
     for note in &recovered.notes {
@@ -210,15 +209,15 @@ fn emit_recovered(
     event_log.emit(PeerEvent::Recovered {
         zxid: recovered.last_zxid.0,
         znodes: recovered.tree.node_count() as u64,
-        took_us: u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX),
+        took_us: u64::try_from(load_duration.as_micros()).unwrap_or(u64::MAX),
     });
 }
 
 async fn start_services(
     config: &Config,
-    (peer_config, replayed_log_bytes): (PeerConfig, u64),
+    peer_config: PeerConfig,
     dirs: DataDirs<RealDisk>,
-    database: Database<RealDisk>,
+    (database, load_duration): (Database<RealDisk>, Duration),
     mut event_log: EventLog,
     metrics: Arc<Metrics>,
     pod: Option<Pod>,
@@ -239,6 +238,7 @@ async fn start_services(
     let ports = open_ensemble_ports(config, my_id, handshake, fd_budget, &links, &sender, events);
     let (election, quorum_port) = ports.await?;
 
+    let replayed_log_bytes = database.storage.replayed_log_bytes();
     let storage = StorageThread::start(
         database.storage,
         (database.upkeep, clean_stop),
@@ -252,7 +252,7 @@ async fn start_services(
 
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
     let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
-    let peer = peer.with_replayed_log_bytes(replayed_log_bytes);
+    let peer = peer.with_startup_load(replayed_log_bytes, load_duration);
     let peer = peer.with_data_state(database.report.reason, database.protected);
     let status = Arc::new(StatusSource::new(
         &server, config, &metrics, &sender, &dirs.disk,
