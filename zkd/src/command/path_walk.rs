@@ -100,3 +100,31 @@ pub(super) fn without_aliases(text: &str) -> String {
     }
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use nix::unistd::Uid;
+
+    use super::*;
+
+    #[test]
+    fn only_the_links_of_root_are_followed_and_as_many_as_linux_follows() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().canonicalize().unwrap();
+        std::fs::create_dir(dir.join("0")).unwrap();
+
+        for count in 1..=LINKS_MAX + 2 {
+            let link = dir.join(count.to_string());
+            symlink((count - 1).to_string(), &link).unwrap();
+
+            let walked = WalkedPath::new(&link).unwrap();
+            if Uid::effective().is_root() {
+                assert_eq!(walked.dir_path == dir.join("0"), link.is_dir(), "{count}");
+            } else {
+                assert_eq!(walked.foreign_link, Some(link));
+            }
+        }
+    }
+}

@@ -403,6 +403,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn name_is_resolved_again_during_a_dial_but_not_at_once() {
+        let (old, _kept) = unresponsive_address().await;
+        let new = SocketAddr::new([127, 0, 0, 2].into(), old.port());
+        let _listener = TcpListener::bind(new).await.unwrap();
+        let server = TestNameServer::new(NameServerMode::Responding(old.ip()));
+        let named = [(HOST.to_owned(), old.port())];
+
+        let start = Instant::now();
+        let dial = super::connect_any(&named, &server.resolver, TIMEOUT);
+        let (dialed, ()) = tokio::join!(dial, async {
+            while !is_dialled(old) {
+                tokio::task::yield_now().await;
+            }
+            server.set(NameServerMode::Responding(new.ip()));
+        });
+        assert_eq!(dialed.unwrap().address, new);
+        assert!(start.elapsed() >= RESOLVE_INTERVAL);
+    }
+
+    #[tokio::test]
     async fn last_address_is_dialed_until_a_lookup_replaces_it() {
         use NameServerMode::{NoSuchName, Refusing, Responding, Silent};
         let first = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -20,7 +20,7 @@ pub(super) const FRESH_RESULT_WAIT: Duration = Duration::from_millis(200);
 /// A lookup that takes longer is logged.
 const SLOW_LOOKUP: Duration = Duration::from_secs(1);
 /// Number of keys, and so of threads. The key that has been idle for longest is forgotten first.
-const KEYS_MAX: usize = 1024;
+pub(super) const KEYS_MAX: usize = 1024;
 
 /// Why a lookup has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,6 +2,7 @@
 
 use parking_lot::Condvar;
 
+use super::table::{FRESH_RESULT_WAIT, KEYS_MAX};
 use super::*;
 
 /// The only name that [`TestNameServer`] knows.
@@ -113,4 +114,50 @@ async fn a_reverse_name_outlasts_a_failure_but_not_its_removal() {
         let found = resolver.look_up_reverse(address(1)).await;
         assert_eq!(found.is_some(), is_kept, "{mode:?}");
     }
+}
+
+#[test]
+fn a_pod_address_expires() {
+    let resolver = TestNameServer::new(NameServerMode::Refusing).resolver;
+    let margin = Duration::from_secs(15);
+    for (age, expected) in [
+        (
+            POD_ADDRESS_VALIDITY.saturating_sub(margin),
+            Some(address(1)),
+        ),
+        (POD_ADDRESS_VALIDITY, None),
+    ] {
+        let entry = (address(1), Instant::now() - age);
+        resolver.pod_addresses.lock().insert(HOST.to_owned(), entry);
+        assert_eq!(resolver.pod_address(HOST), expected);
+    }
+}
+
+#[test]
+fn a_caller_waits_for_a_lookup_only_while_it_is_new() {
+    let mut state = TestNameServer::new(NameServerMode::Refusing)
+        .resolver
+        .state(HOST);
+    assert_eq!(state.wait_until(), None);
+
+    // A start in the future keeps the result independent of this test's speed.
+    let start = Instant::now() + Duration::from_secs(60);
+    state.pending_since = Some(start);
+    assert_eq!(state.wait_until(), Some(start + FRESH_RESULT_WAIT));
+
+    state.pending_since = Some(Instant::now() - FRESH_RESULT_WAIT);
+    assert_eq!(state.wait_until(), None);
+}
+
+#[tokio::test]
+async fn a_full_table_forgets_the_key_that_has_been_idle_for_longest() {
+    let table = LookupTable::new(|key: &usize| Ok(*key));
+    for key in 0..KEYS_MAX {
+        table.look_up(&key).await;
+    }
+    assert!((0..KEYS_MAX).all(|key| table.state(&key).value == Some(key)));
+
+    table.look_up(&KEYS_MAX).await;
+    assert_eq!(table.state(&0).value, None);
+    assert!((1..=KEYS_MAX).all(|key| table.state(&key).value == Some(key)));
 }

@@ -170,7 +170,8 @@ fn parse_versions(lab: &Section<'_>) -> Result<Vec<(NodeId, String)>, LabError> 
         return Ok(Vec::new());
     };
     parse_pairs(lab, "version_of", |text| {
-        let (node, server) = (text.split_once('='))
+        let (node, server) = text
+            .split_once('=')
             .ok_or_else(|| format!("{text:?} is not of the form n3=SERVER"))?;
         Ok((
             expand_numbers(node).parse()?,
