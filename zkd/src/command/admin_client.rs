@@ -6,6 +6,7 @@ mod local_socket;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use clap::Args;
@@ -234,13 +235,9 @@ impl AdminClient {
         to: &Endpoint,
         request: &AdminRequest<'_>,
     ) -> Result<Value, AdminError> {
-        let read_timeout = Some(self.timeout + request.duration);
+        let read_timeout = self.timeout + request.duration;
         let url = match local_socket::connect(&to.local_socket_addresses) {
-            Ok(stream) => {
-                stream.set_read_timeout(read_timeout)?;
-                let response = exchange(stream, &format!("{}\n", request.command))?;
-                return parse_response(&response);
-            }
+            Ok(stream) => return call_on(stream, request.command, read_timeout),
             Err(error) => to.url.as_ref().ok_or(error)?,
         };
 
@@ -259,7 +256,7 @@ impl AdminClient {
             url.authority(),
             self.authorization
         );
-        stream.set_read_timeout(read_timeout)?;
+        stream.set_read_timeout(Some(read_timeout))?;
         let response = match &self.tls {
             Some(tls) => exchange(tls.connect(stream, &url.host)?, &head),
             None => exchange(stream, &head),
@@ -274,6 +271,20 @@ impl AdminClient {
         }
         result
     }
+}
+
+/// Runs a command through the Unix socket of the server that has one of these client ports.
+pub(super) fn call_local(
+    addresses: &[(String, u16)],
+    command: &str,
+    timeout: Duration,
+) -> Result<Value, AdminError> {
+    call_on(local_socket::connect(addresses)?, command, timeout)
+}
+
+fn call_on(stream: UnixStream, command: &str, timeout: Duration) -> Result<Value, AdminError> {
+    stream.set_read_timeout(Some(timeout))?;
+    parse_response(&exchange(stream, &format!("{command}\n"))?)
 }
 
 /// Sends `request` and reads until the connection ends. A server that rejects the caller may close

@@ -38,6 +38,7 @@ mod shell_access;
 mod slow_clients;
 mod standalone;
 mod startup_errors;
+mod step_down;
 mod storage_corruption;
 mod subtree_restore;
 mod tls;

@@ -73,6 +73,20 @@ impl Election {
         }
     }
 
+    /// Returns the voter that has announced the newest established epoch, if that is later than the
+    /// epoch with which this server entered the election. A leader's vote gets its own epoch only
+    /// once that is established ([`Self::set_peer_epoch`]).
+    pub(crate) fn announced_leader(&self) -> Option<ServerId> {
+        let (own_epoch, _) = self.own_epoch_and_zxid;
+        let announcements = self.peers.iter().filter_map(|(&sid, peer)| {
+            let notification = &peer.last.as_ref()?.notification;
+            (notification.state == ServerState::Leading)
+                .then_some((notification.vote.peer_epoch, sid))
+        });
+        let (epoch, sid) = announcements.max()?;
+        (epoch > own_epoch).then_some(sid)
+    }
+
     /// Enters a role without an election, because a reconfiguration has designated `leader`.
     /// Returns this server's role. Apache counterpart: `QuorumPeer.updateVote`.
     pub fn enter_role_without_election(&mut self, now: Instant, leader: ServerId) -> ServerState {

@@ -9,6 +9,7 @@
 mod early_reads;
 mod requests;
 mod sessions;
+mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,6 +18,7 @@ use zkd_proto::log;
 use self::early_reads::BlockedReads;
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
+use self::transfer::Transfer;
 use super::looking::{EarlyLearners, NextRole};
 use super::txn_source::TxnSource;
 
@@ -50,6 +52,7 @@ pub(super) struct Leading {
     forwarded_ids: Ids,
     /// The latest transaction that changed a session's timeout.
     last_session_timeout_txn: Zxid,
+    transfer: Option<Transfer>,
     /// True once the epoch is established and clients are served.
     serving: bool,
     /// True if the leadership has ended because its followers were silent for `syncLimit`.
@@ -104,6 +107,7 @@ impl Leading {
             responses: PendingResponses::default(),
             blocked_reads: BTreeMap::new(),
             last_session_timeout_txn: Zxid::ZERO,
+            transfer: None,
             serving: false,
             has_timed_out: false,
             forwarded_ids: Ids::default(),
@@ -125,7 +129,11 @@ impl Leading {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let source = self.serving.then(|| self.source.poll_timeout());
-        self.zab.poll_timeout().into_iter().chain(source).min()
+        let next = self.zab.poll_timeout().into_iter().chain(source).min();
+        match &self.transfer {
+            Some(transfer) => next.into_iter().chain([transfer.step_deadline]).min(),
+            None => next,
+        }
     }
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
@@ -204,6 +212,10 @@ impl Leading {
         // The outcome depends on the tree, which must have the whole history.
         if core.out.replay.is_empty() {
             core.resolve_conflicts(&mut self.zab);
+        }
+
+        if self.is_transferring() {
+            self.advance_transfer(core);
         }
 
         loop {

@@ -32,6 +32,7 @@ mod standalone;
 mod startup_load;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod txn_encoder;
 mod txn_source;
 
@@ -42,6 +43,7 @@ pub use end_session::UnsupportedByLeader;
 pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE};
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
+pub use transfer::TransferError;
 
 use self::startup_load::StartupLoad;
 use crate::config::ThrottleConfig;
@@ -383,6 +385,8 @@ struct PeerCore {
     digest_repair_epoch: Option<Epoch>,
     /// The progress of the last restore on this server.
     restore: Option<RestoreState>,
+    /// Why the last transfer to a chosen server was abandoned, if it was.
+    transfer_error: Option<TransferError>,
     /// Set while client connections are held for the next leader.
     failover: Option<Failover>,
     /// The transactions that the tree lacks, between two roles.
@@ -424,6 +428,7 @@ impl PeerCore {
             defect: HistoryDefect::None,
             digest_repair_epoch: None,
             restore: None,
+            transfer_error: None,
             failover: None,
             tail: None,
             leases: lease::LeaseSchedule::default(),

@@ -59,6 +59,18 @@ pub(super) struct FeedSource<'a> {
     pub(super) window: usize,
 }
 
+impl FeedSource<'_> {
+    /// Returns the part of this history that is committed and does not exceed `last`.
+    pub(super) fn committed_until(&self, last: Zxid) -> Self {
+        static NO_PROPOSALS: VecDeque<Proposal> = VecDeque::new();
+        Self {
+            last_txn: self.last_txn.min(last),
+            outstanding: &NO_PROPOSALS,
+            ..*self
+        }
+    }
+}
+
 /// The last packet of learner synchronization that has left a feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FeedStage {

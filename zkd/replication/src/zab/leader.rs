@@ -219,6 +219,8 @@ pub struct Leader {
     next_half_tick_checks_quorum: bool,
     /// Set during a planned step-down, in which nothing more is proposed.
     pub(super) planned_step_down: Option<StepDownReason>,
+    /// The only learner that is sent the transactions after this zxid. See [`Self::propose_to`].
+    pub(super) sole_recipient: Option<(ServerId, Zxid)>,
     is_over: bool,
     /// Ids that two live servers have used in this epoch. Each is logged once.
     pub(super) logged_duplicate_ids: BTreeSet<ServerId>,
@@ -264,6 +266,7 @@ impl Leader {
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
             planned_step_down: None,
+            sole_recipient: None,
             has_oracle_grant: false,
             rule: config.view.verifier().clone(),
             is_over: false,
@@ -390,6 +393,29 @@ impl Leader {
     /// Panics if the zxid is not [`Self::next_zxid`], because two transactions must never share a
     /// zxid.
     pub fn propose(&mut self, proposal: Proposal) {
+        self.propose_and_time(proposal, |_| true);
+    }
+
+    /// Proposes a transaction like [`Self::propose`], but sends it only to the follower `sid` until
+    /// [`Self::resume_broadcast`]. To the other learners, this is a delay in the network.
+    pub(crate) fn propose_to(&mut self, sid: ServerId, proposal: Proposal) {
+        self.advance_feeds();
+        self.sole_recipient = Some((sid, self.last_proposed()));
+        self.propose_and_time(proposal, |link| link.sid == sid);
+    }
+
+    /// Lets all learners have the transaction of [`Self::propose_to`].
+    pub(crate) fn resume_broadcast(&mut self) {
+        self.sole_recipient = None;
+    }
+
+    /// Proposes a transaction, and starts the `syncLimit` timers of its recipients.
+    #[inline]
+    fn propose_and_time(
+        &mut self,
+        proposal: Proposal,
+        is_recipient: impl Fn(&LearnerLink) -> bool,
+    ) {
         if self.is_over {
             return;
         }
@@ -399,7 +425,9 @@ impl Leader {
             "a proposal takes the next zxid of an established epoch"
         );
         for link in self.links.values_mut() {
-            link.on_proposed(proposal.zxid, self.now);
+            if is_recipient(link) {
+                link.on_proposed(proposal.zxid, self.now);
+            }
         }
         self.bytes.proposed += proposal.txn.len() + TXN_OVERHEAD;
         self.writes.write(Write::Txn(proposal.clone()));

@@ -207,10 +207,17 @@ impl Leader {
             window: self.limits.link_window,
         };
         let mut oldest = None::<Zxid>;
-        for feed in self.links.values_mut().flat_map(|link| &mut link.feed) {
-            self.out
-                .read
-                .extend(feed.advance(&source, &mut self.out.send));
+        for link in self.links.values_mut() {
+            let Some(feed) = &mut link.feed else {
+                continue;
+            };
+            let read = match self.sole_recipient {
+                Some((sid, last_shared)) if sid != link.sid => {
+                    feed.advance(&source.committed_until(last_shared), &mut self.out.send)
+                }
+                _ => feed.advance(&source, &mut self.out.send),
+            };
+            self.out.read.extend(read);
             oldest = Some(oldest.map_or(feed.position(), |zxid| zxid.min(feed.position())));
         }
         self.writes.retain_committed(oldest, self.logged_until);

@@ -55,6 +55,7 @@ pub(crate) use heartbeat_link::{Heartbeat, LeaseGrace};
 pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;
 pub use transition::StepDownReason;
+pub(crate) use transition::TRANSFER_TIMEOUT_MS;
 
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};

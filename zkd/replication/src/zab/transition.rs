@@ -23,8 +23,8 @@ use crate::time::Instant;
 /// Time in ms that a leader replaced by a reconfiguration stays connected, so that its learners can
 /// receive the commit.
 const DEPOSED_GRACE_MS: u64 = 100;
-/// Maximum time in ms that a leader transfer waits for outstanding proposals.
-const TRANSFER_TIMEOUT_MS: u64 = 500;
+/// Maximum time in ms that a leader transfer waits for outstanding proposals, or for its target.
+pub(crate) const TRANSFER_TIMEOUT_MS: u64 = 500;
 
 /// Reason for a leader's planned step-down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +70,23 @@ impl Leader {
             self.step_down_if_drained();
         }
         self.planned_step_down.is_some()
+    }
+
+    /// Ends the leadership in favor of `successor`, without waiting for outstanding proposals.
+    pub(crate) fn step_down_for(&mut self, now: Instant, successor: ServerId) {
+        self.planned_step_down = Some(HandOver(successor));
+        // Ending now would drop the commits that the driver has not collected yet.
+        self.timers.set(LeaderTimer::StepDown, now + 1);
+    }
+
+    /// Returns true if `sid` is a follower that has been sent UPTODATE.
+    pub(crate) fn is_serving_follower(&self, sid: ServerId) -> bool {
+        self.serving_followers().any(|link| link.sid == sid)
+    }
+
+    /// Returns true if the voter `sid` has acknowledged the proposal `zxid`.
+    pub(crate) fn has_logged(&self, sid: ServerId, zxid: Zxid) -> bool {
+        self.proposals.has_acked(sid, zxid)
     }
 
     /// Returns true if this server and its synchronized followers form a quorum under `rule`.

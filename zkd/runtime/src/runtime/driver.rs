@@ -282,6 +282,9 @@ impl RuntimeDriver {
             DriverInput::EndSession(session, reply) => {
                 let _ = reply.send(self.peer.end_session(clock::now(), session));
             }
+            DriverInput::Transfer(target, timeout_ms, reply) => {
+                let _ = reply.send(self.peer.transfer_to(clock::now(), target, timeout_ms));
+            }
             DriverInput::StorageFailed(error) => {
                 log::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
                 self.metrics.record_failure();
@@ -419,6 +422,8 @@ impl RuntimeDriver {
             phase: self.peer.zab_phase(),
             serving_since: self.serving_since,
             leader_id: self.peer.leader(),
+            established_leader_id: self.peer.established_leader(),
+            transfer: self.peer.poll_transfer(),
             observer_master_id: self.peer.observer_master_id(),
             restore: self.peer.restore_state(),
             leader_stats: self.peer.zab_leader().map(|leader| LeaderStatus {

@@ -1,6 +1,7 @@
 //! The driver's input channel. Ports and threads depend on this module, not on the driver itself.
 
 use std::collections::BTreeSet;
+use std::task::Poll;
 
 use hashbrown::HashMap;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -10,7 +11,7 @@ use super::net::ReservedPort;
 use super::os::clock;
 use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
-use crate::peer::{Input, PacketBatch, RestoreState, UnsupportedByLeader};
+use crate::peer::{Input, PacketBatch, RestoreState, TransferError, UnsupportedByLeader};
 use crate::pipeline::DriverSubmission;
 use crate::quorum::{ReconfigError, View};
 use crate::record::proto::ReconfigRequest;
@@ -43,6 +44,8 @@ pub(super) enum DriverInput {
     Members(MemberRequest),
     /// An operator ends a session.
     EndSession(SessionId, oneshot::Sender<Result<(), UnsupportedByLeader>>),
+    /// An operator transfers the leadership to this server, with a timeout in ms.
+    Transfer(ServerId, u32, oneshot::Sender<Result<(), TransferError>>),
     /// The quorum port was bound to a new address.
     QuorumPort(ReservedPort),
     /// A disk operation failed.
@@ -81,6 +84,10 @@ pub(super) struct PeerStatus {
     pub(super) leader_stats: Option<LeaderStatus>,
     /// The current leader, if known.
     pub(super) leader_id: Option<ServerId>,
+    /// The leader whose epoch is known to be established.
+    pub(super) established_leader_id: Option<ServerId>,
+    /// The outcome of the last transfer to a chosen server.
+    pub(super) transfer: Poll<Result<(), TransferError>>,
     /// The follower that this observer is connected to.
     pub(super) observer_master_id: Option<ServerId>,
     /// The progress of the last restore on this server.
@@ -176,6 +183,19 @@ impl DriverSender {
     ) -> Option<Result<(), UnsupportedByLeader>> {
         let (reply, response) = oneshot::channel();
         self.0.send(DriverInput::EndSession(session, reply)).ok()?;
+        response.await.ok()
+    }
+
+    /// Starts a leader transfer to `target`. Returns `None` if the driver has stopped.
+    pub(super) async fn transfer_to(
+        &self,
+        target: ServerId,
+        timeout_ms: u32,
+    ) -> Option<Result<(), TransferError>> {
+        let (reply, response) = oneshot::channel();
+        self.0
+            .send(DriverInput::Transfer(target, timeout_ms, reply))
+            .ok()?;
         response.await.ok()
     }
 

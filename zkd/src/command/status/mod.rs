@@ -108,6 +108,11 @@ pub(super) fn query_mode(config: &Config, timeout: Duration) -> Result<String, S
     query(&target, tls.as_ref(), timeout).mode()
 }
 
+/// Returns the hosts and ports of the client port that `config` describes.
+pub(super) fn configured_addresses(config: &Config) -> Result<Vec<(String, u16)>, String> {
+    Ok(Target::from_config(config)?.hosts)
+}
+
 /// Returns the hosts and ports that `zkd status` would query for this argument.
 pub(super) fn client_addresses(arg: Option<&str>) -> Result<Vec<(String, u16)>, CommandError> {
     Ok(Target::find(arg).map_err(CommandError::invalid)?.hosts)

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use zkd_proto::log;
 
 use super::Leading;
+use super::transfer::Transfer;
 use crate::error::ErrorCode;
 use crate::ids::{SessionId, Xid, Zxid};
 use crate::path;
@@ -156,10 +157,16 @@ impl Leading {
         true
     }
 
-    /// Returns the zxid for the next transaction, or `None` during a reconfiguration or step-down.
-    /// Starts a step-down if the epoch has no zxid left.
-    fn next_zxid_or_step_down(&mut self, core: &PeerCore) -> Option<Zxid> {
-        if core.config.next_view.is_some() || self.zab.step_down_reason().is_some() {
+    /// Returns the zxid for the next transaction, or `None` during a reconfiguration, a step-down or
+    /// the last step of a transfer. Starts a step-down if the epoch has no zxid left.
+    pub(super) fn next_zxid_or_step_down(&mut self, core: &PeerCore) -> Option<Zxid> {
+        if core.config.next_view.is_some()
+            || self.zab.step_down_reason().is_some()
+            || self
+                .transfer
+                .as_ref()
+                .is_some_and(Transfer::is_blocking_writes)
+        {
             return None;
         }
         let zxid = self.zab.next_zxid();

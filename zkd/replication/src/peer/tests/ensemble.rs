@@ -6,6 +6,7 @@ mod health;
 mod replaced_leader;
 mod roles;
 mod sessions;
+mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -251,11 +252,15 @@ impl Ensemble {
         client
     }
 
-    fn send_frame(&mut self, TestClient(sid, cnxn): &TestClient, body: &[u8]) {
+    fn send_frame(&mut self, client: &TestClient, body: &[u8]) {
         let mut frame = BytesMut::from(&(body.len() as u32).to_be_bytes()[..]);
         frame.extend_from_slice(body);
+        self.send_bytes(client, frame);
+    }
+
+    fn send_bytes(&mut self, TestClient(sid, cnxn): &TestClient, mut bytes: BytesMut) {
         let mut submitted = Vec::new();
-        cnxn.on_bytes(self.server(*sid), &mut frame, self.now, &mut submitted);
+        cnxn.on_bytes(self.server(*sid), &mut bytes, self.now, &mut submitted);
         self.inputs
             .extend(submitted.into_iter().map(|it| (*sid, Input::from(it))));
         self.run(0);

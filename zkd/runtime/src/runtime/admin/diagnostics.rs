@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::end_session::{self, EndSessionError, Operator};
 use super::http::query_parameter;
+use super::step_down::StepDownCommands;
 use crate::config::{Config, ServerSpec, bracket_host};
 use crate::event::ServerState;
 use crate::ids::SessionId;
@@ -79,12 +80,14 @@ impl DiagnosticError {
 /// Executor of the commands.
 pub(super) struct Diagnostics {
     pub(super) status: Arc<StatusSource>,
+    pub(super) step_down: StepDownCommands,
     ending_permits: Arc<Semaphore>,
 }
 
 impl Diagnostics {
     pub(super) fn new(status: Arc<StatusSource>) -> Self {
         Self {
+            step_down: StepDownCommands::new(Arc::clone(&status)),
             status,
             ending_permits: Arc::new(Semaphore::new(ENDINGS_MAX)),
         }

@@ -1,4 +1,5 @@
-//! Unix sockets through which `zkd top` and `zkd end-session` reach a server without configuration.
+//! Unix sockets through which `zkd top`, `zkd end-session` and `zkd step-down` reach a server
+//! without configuration.
 //!
 //! Invariant: only root and the server's own user are served, and only if they can reach the
 //! server's files. The kernel reports the caller's user id.
@@ -104,7 +105,7 @@ async fn listen(
 fn log_failure(object: &str, error: &io::Error) {
     log::warn!(
         "failed to create {object}: {error}; `zkd top` and `zkd end-session` can reach this server \
-         only through the admin server"
+         only through the admin server, and `zkd step-down --to` cannot reach it"
     );
 }
 
@@ -156,10 +157,19 @@ async fn serve(
         .strip_suffix('\n')
         .ok_or(io::ErrorKind::UnexpectedEof)?;
     let (name, query) = request.split_once('?').unwrap_or((request, ""));
-    let response: Value = match DiagnosticCommand::find(name) {
-        Some(command) => diagnostics.run(command, query, operator).await.1,
-        None => bare_response(name, Some(&format!("Unknown command: {name}"))),
-    };
-    let response = response.to_string();
+    let response = run(&diagnostics, name, query, operator).await.to_string();
     tokio::time::timeout(IO_TIMEOUT, stream.write_all(response.as_bytes())).await?
+}
+
+async fn run(diagnostics: &Diagnostics, name: &str, query: &str, operator: Operator) -> Value {
+    if let Some(command) = DiagnosticCommand::find(name) {
+        return diagnostics.run(command, query, operator).await.1;
+    }
+
+    let result = match name {
+        "leader" => diagnostics.step_down.leader().await,
+        "transfer" => diagnostics.step_down.transfer(query).await,
+        _ => return bare_response(name, Some(&format!("Unknown command: {name}"))),
+    };
+    result.unwrap_or_else(|error| bare_response(name, Some(&error.to_string())))
 }

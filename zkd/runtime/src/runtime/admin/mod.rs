@@ -13,6 +13,7 @@ mod end_session;
 mod http;
 mod local_socket;
 mod socket_directory;
+mod step_down;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
