@@ -74,6 +74,7 @@ impl World {
             self.clients[client].compete_for_lock()
         } else if self.profile.spares > 0 && !self.is_fault_phase_over && self.prng.one_in(30) {
             let change = self.draw_reconfig();
+            self.race_transfer_with_reconfig();
             self.clients[client].reconfigure(&change)
         } else if self.prng.one_in(4) {
             self.clients[client].ping()

@@ -75,6 +75,10 @@ coverage! {
     damage_told,
     /// Reconfigurations acknowledged.
     reconfigured,
+    /// Leader transfers to a chosen server after which that server was seen to lead.
+    completed_transfers,
+    /// Leader transfers to a chosen server that were rejected at once.
+    rejected_transfers,
     /// Client connections that survived a failover.
     kept_connections,
     /// Local sessions, summed over samples taken once a second.

@@ -35,6 +35,7 @@ mod server;
 mod sessions;
 mod slow_reads;
 mod storage;
+mod transfers;
 mod transient;
 mod world;
 

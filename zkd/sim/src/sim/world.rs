@@ -22,6 +22,7 @@ use super::quorum_port::{LeaderDialState, Retransmission};
 use super::scripted;
 use super::server::{Process, SimServer};
 use super::sessions::ExpiryTimes;
+use super::transfers::Transfers;
 use crate::data_state::{DataState, are_different_ids};
 use crate::ids::{ConnId, LinkId, ServerId, Zxid};
 use crate::peer::Input;
@@ -172,6 +173,12 @@ pub(super) enum Event {
     ExecuteReady(ServerId),
     InjectFault,
     OperatorStep,
+    /// The leader is requested to transfer its leadership to a chosen server.
+    Transfer {
+        repeats: bool,
+    },
+    /// The server is partitioned from all others.
+    Isolate(ServerId),
     Start(ServerId),
     /// The server loses power, if it is running.
     PowerCut(ServerId),
@@ -202,6 +209,7 @@ pub struct World {
     pub(super) profile: RunProfile,
     pub(super) oracle: OracleGrant,
     pub(super) operator: Operator,
+    pub(super) transfers: Transfers,
     pub(super) session_expiry_times: ExpiryTimes,
     /// The server that is half broken, if any.
     pub(super) degraded: Option<(ServerId, Degradation)>,
@@ -274,6 +282,7 @@ impl World {
             election_ports: ElectionPorts::default(),
             liveness: Liveness::new(profile.view.verifier().clone()),
             operator: Operator::new(plan.seed, &profile),
+            transfers: Transfers::new(plan.seed),
             session_expiry_times: ExpiryTimes::new(),
             profile,
             oracle: OracleGrant::default(),
@@ -331,6 +340,7 @@ impl World {
             self.draw_initial_settings();
             self.schedule(2_000_000, Event::OperatorStep);
         }
+        self.schedule_transfer();
         self.schedule(0, Event::CheckLiveness);
         self.schedule(1_000_000, Event::CloseExpiredConnections);
 
@@ -521,6 +531,13 @@ impl World {
             Event::Resume(id, incarnation) => self.resume(id, incarnation),
             Event::InjectFault => self.inject_random_fault(),
             Event::OperatorStep => self.operate(),
+            Event::Transfer { repeats } => {
+                self.request_transfer();
+                if repeats {
+                    self.schedule_transfer();
+                }
+            }
+            Event::Isolate(id) => self.isolate(id),
             Event::ClientTurn(client) => self.client_turn(client),
             Event::CheckLiveness => self.check_liveness(),
             Event::CloseExpiredConnections => self.close_expired_connections(),
