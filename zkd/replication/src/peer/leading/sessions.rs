@@ -4,6 +4,10 @@
 //! leader. A leader that was replaced without knowing it could otherwise confirm a session that its
 //! successor has expired.
 //!
+//! A recent confirmation cannot replace that check, even with a lease that starts at it. Followers
+//! leave as soon as their connections close, so a successor can serve within milliseconds. It could
+//! then close the session, which would come back here, or grant it a timeout shorter than the lease.
+//!
 //! A learner gets the responses of one kind in the order of its requests, because it matches them by
 //! order. Renewals have their own queue, so that they never wait for a disk.
 

@@ -46,6 +46,59 @@ fn a_partitioned_server_disconnects_its_client_before_the_session_expires() {
     }
 }
 
+/// Returns an ensemble in which server 2 has replaced the leader, server 3. That server was confirmed
+/// by a quorum a moment ago, and has noticed nothing. Also returns a client of server 2.
+fn replace_leader_unnoticed() -> (Ensemble, TestClient) {
+    let mut zk = Ensemble::new();
+    let client = zk.connect(2, TIMEOUT_MS);
+    zk.run(1000);
+    zk.ping(&client);
+    zk.run(1000);
+
+    zk.host(3).is_partitioned = true;
+    for (learner, link, _) in zk.links.clone() {
+        zk.step(learner, Input::LeaderClosed(link, String::new()));
+    }
+    zk.run(300);
+    assert!(zk.server(2).is_serving() && zk.server(3).is_serving());
+    (zk, client)
+}
+
+fn has_resumed_a_session(zk: &mut Ensemble, sid: i64) -> bool {
+    let mut deliveries = zk.host(sid).delivered.iter();
+    deliveries.any(|delivery| matches!(delivery, Delivery::Revalidated { valid: true, .. }))
+}
+
+#[test]
+fn a_closed_session_does_not_come_back_on_a_recently_confirmed_leader() {
+    let (mut zk, client) = replace_leader_unnoticed();
+    let session = client.1.session();
+    zk.send_frame(
+        &client,
+        &[1, OpCode::CloseSession.code()]
+            .map(i32::to_be_bytes)
+            .concat(),
+    );
+    assert!(!zk.server(2).tree().read().sessions().contains_key(&session));
+
+    zk.connect_as(session, 3, TIMEOUT_MS);
+    assert!(!has_resumed_a_session(&mut zk, 3));
+}
+
+#[test]
+fn a_recently_confirmed_leader_grants_no_lease_that_outlasts_the_session() {
+    let (mut zk, client) = replace_leader_unnoticed();
+    let session = client.1.session();
+    zk.run(900);
+
+    let resumed = zk.connect_as(session, 3, TIMEOUT_MS);
+    while zk.server(2).tree().read().sessions().contains_key(&session) {
+        assert!(zk.now.instant < Instant(20_000));
+        zk.run(10);
+    }
+    assert!(!has_resumed_a_session(&mut zk, 3) || !resumed.is_open());
+}
+
 #[test]
 fn the_client_of_an_ended_session_is_disconnected_within_half_a_tick_of_its_ping() {
     let mut zk = Ensemble::new();
