@@ -12,7 +12,6 @@ mod pending_requests;
 mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use zkd_proto::log;
 
@@ -138,7 +137,7 @@ impl LearnerRole {
         zab.prefers_snap_to_reload = core.startup_load.costs_more_than_snap(
             zab.snap_bytes,
             core.limits.link_window as u64,
-            Duration::from_millis(config.tick_time_ms) * config.init_limit,
+            config.tick_time_ms * u64::from(config.init_limit),
         );
         let mut observers = ObserverMaster::default();
         observers.limits = core.limits;

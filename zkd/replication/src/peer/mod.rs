@@ -37,7 +37,6 @@ mod txn_encoder;
 mod txn_source;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 pub use end_session::UnsupportedByLeader;
 pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE};
@@ -481,10 +480,10 @@ impl QuorumPeer {
     /// Sets the bytes of transaction log that recovery has read, and the time that it took. A TRUNC
     /// that removes a transaction from the tree would repeat that work.
     #[must_use]
-    pub fn with_startup_load(mut self, log_bytes: u64, duration: Duration) -> Self {
+    pub fn with_startup_load(mut self, log_bytes: u64, duration_ms: u64) -> Self {
         self.core.startup_load = StartupLoad {
             log_bytes,
-            duration,
+            duration_ms,
         };
         self
     }

@@ -3,11 +3,9 @@
 //! The tree of such a server may contain uncommitted transactions. A TRUNC that removes one repeats
 //! the load of the database.
 
-use std::time::Duration;
-
 /// A load that takes less than this fraction of `initLimit` is repeated, because the speed of the
 /// network is unknown.
-const INIT_LIMIT_PER_FAST_LOAD: u32 = 4;
+const INIT_LIMIT_PER_FAST_LOAD: u64 = 4;
 /// A log of up to 1/3 of the tree's size is replayed again. That is also the default limit of a
 /// DIFF from the log.
 const TREE_BYTES_PER_REPLAYED_BYTE: u64 = 3;
@@ -17,7 +15,7 @@ const TREE_BYTES_PER_REPLAYED_BYTE: u64 = 3;
 pub(super) struct StartupLoad {
     /// Bytes of transaction log that were read.
     pub(super) log_bytes: u64,
-    pub(super) duration: Duration,
+    pub(super) duration_ms: u64,
 }
 
 impl StartupLoad {
@@ -27,9 +25,9 @@ impl StartupLoad {
         self,
         tree_bytes: u64,
         link_window: u64,
-        init_limit: Duration,
+        init_limit_ms: u64,
     ) -> bool {
-        let is_slow = self.duration >= init_limit / INIT_LIMIT_PER_FAST_LOAD;
+        let is_slow = self.duration_ms >= init_limit_ms / INIT_LIMIT_PER_FAST_LOAD;
         let log_bytes_max = link_window.max(tree_bytes / TREE_BYTES_PER_REPLAYED_BYTE);
         is_slow && self.log_bytes > log_bytes_max
     }
@@ -50,10 +48,9 @@ mod tests {
             let prefers_snap = |log_bytes, duration_ms| {
                 let load = StartupLoad {
                     log_bytes,
-                    duration: Duration::from_millis(duration_ms),
+                    duration_ms,
                 };
-                let init_limit = Duration::from_millis(4 * fast_ms);
-                load.costs_more_than_snap(3 * tree_third, window, init_limit)
+                load.costs_more_than_snap(3 * tree_third, window, 4 * fast_ms)
             };
 
             let short_bytes = tree_third.max(window);

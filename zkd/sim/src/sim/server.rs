@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -306,7 +305,7 @@ impl SimServer {
         // A simulated load takes no time. It counts as slow, so that the sizes decide on a SNAP.
         let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state)
             .with_data_state(recovery.report.reason, database.protected)
-            .with_startup_load(database.storage.replayed_log_bytes(), Duration::MAX);
+            .with_startup_load(database.storage.replayed_log_bytes(), u64::MAX);
         if seed.is_multiple_of(2) && profile.has_eager_clients {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
         }

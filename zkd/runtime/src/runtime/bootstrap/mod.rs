@@ -252,7 +252,8 @@ async fn start_services(
 
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
     let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
-    let peer = peer.with_startup_load(replayed_log_bytes, load_duration);
+    let load_ms = u64::try_from(load_duration.as_millis()).unwrap_or(u64::MAX);
+    let peer = peer.with_startup_load(replayed_log_bytes, load_ms);
     let peer = peer.with_data_state(database.report.reason, database.protected);
     let status = Arc::new(StatusSource::new(
         &server, config, &metrics, &sender, &dirs.disk,
