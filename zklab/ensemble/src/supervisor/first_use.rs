@@ -20,6 +20,7 @@ use crate::event::FaultKind;
 use crate::fault::action::select_nodes;
 use crate::fault::client::{self, ClientRequest};
 use crate::fault::disk::{self, DiskRequest};
+use crate::fault::process::SERVE_TIMEOUT;
 use crate::relay::TRACE_FILE;
 
 /// Longest time to wait for the clients to reconnect through the new relay.
@@ -127,7 +128,7 @@ pub(super) async fn start_interception(lab: &Lab) -> Result<bool, LabError> {
     let restart = restart_targets(&lab.faults, target::from_nodes(&running), false);
     ActionScope::enter(None, restart).await?;
 
-    let startup = await_startup(ensemble, &running);
+    let startup = await_startup(ensemble, &running, SERVE_TIMEOUT);
     if faults.iter().any(|fault| fault.what.is_of_network()) {
         // A node that is cut off never serves.
         let _ = timeout(PARTITIONED_STARTUP_TIMEOUT, startup).await;

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
-use crate::ensemble::Ensemble;
 use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::status::Status;
 use crate::ensemble::target::{self, Target};
+use crate::ensemble::{Ensemble, ServerStart};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::fault::FaultContext;
 use crate::fault::action::{
@@ -129,7 +129,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
         .copied()
         .filter(|id| !already_running.contains(id))
         .collect();
-    await_startup(lab, &fresh).await;
+    await_startup(lab, &fresh, SERVE_TIMEOUT).await;
 
     let actions = nodes
         .iter()
@@ -160,14 +160,14 @@ fn startup_status(lab: &Ensemble, nodes: &[NodeId]) -> Exit {
     }
 }
 
-/// Waits until each of these nodes serves or has exited. Without a running quorum, waits only
-/// briefly.
-pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) {
+/// Waits for up to `limit` until each of these nodes serves or has exited. Without a running quorum,
+/// waits only briefly.
+pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId], limit: Duration) {
     let have_settled = |lab: &Ensemble| {
         let mut views = nodes.iter().map(|id| lab.reported_state(*id));
         views.all(|view| view.serving || view.process.is_none())
     };
-    lab.wait_until(Instant::now() + SERVE_TIMEOUT, |lab| {
+    lab.wait_until(Instant::now() + limit, |lab| {
         have_settled(lab) || running_voters(lab) < lab.quorum_size()
     })
     .await;
@@ -219,7 +219,7 @@ pub async fn restart(
 
         let begin = now_us();
         restart_targets(&owner.faults, target::from_nodes(&nodes), options.hard).await?;
-        await_startup(lab, &nodes).await;
+        await_startup(lab, &nodes, SERVE_TIMEOUT).await;
 
         let result = |id: &NodeId| start_result_and_is_serving(lab, *id, begin).0;
         let mut report = build_action_report(lab, "restart", nodes.iter().map(result).collect());
@@ -288,19 +288,19 @@ pub(super) async fn restart_each(
     for id in nodes {
         let begin = now_us();
         restart_targets(&owner.faults, vec![Target::Node(*id)], hard).await?;
-        await_startup(lab, &[*id]).await;
+
+        let limit = rejoin_limit(lab.server_starts());
+        let deadline = Instant::now() + limit;
+        await_startup(lab, &[*id], limit).await;
         let (mut action, is_serving) = start_result_and_is_serving(lab, *id, begin);
         if !is_serving {
-            return Err(LabError::new(
-                Exit::Missed,
-                format!("{id} did not resume serving, so the remaining nodes were not restarted"),
-            )
-            .hint(format!("see `zklab logs {id}`")));
+            let exceeded = (Instant::now() >= deadline).then_some(limit);
+            return Err(not_serving_error(*id, exceeded));
         }
         action.leader = leader == Some(*id);
 
         // Stop the next node only when there is a leader again and this node is serving.
-        lab.wait_until(Instant::now() + SERVE_TIMEOUT, |lab| {
+        lab.wait_until(Instant::now() + limit, |lab| {
             lab.serving_leader().is_some() && lab.reported_state(*id).serving
         })
         .await;
@@ -308,6 +308,27 @@ pub(super) async fn restart_each(
         actions.push(action);
     }
     Ok(actions)
+}
+
+/// Returns the time that a restarted server may take to serve. It must start, the others must notice
+/// its absence, and the new epoch and the synchronization may each take `initLimit`.
+fn rejoin_limit(starts: Vec<ServerStart>) -> Duration {
+    let configs = starts.into_iter().filter_map(|start| start.config);
+    let timeouts_us = configs.map(|config| config.sync_limit_us + 2 * config.init_limit_us);
+    SERVE_TIMEOUT + Duration::from_micros(timeouts_us.max().unwrap_or(0))
+}
+
+/// Returns the error of a rolling restart whose node does not serve, with the limit that it has
+/// exceeded, if any.
+fn not_serving_error(id: NodeId, exceeded: Option<Duration>) -> LabError {
+    let within = exceeded.map_or(String::new(), |limit| {
+        let start_s = SERVE_TIMEOUT.as_secs();
+        let limit_s = limit.as_secs_f64();
+        format!(" within {limit_s} s ({start_s} s to start, syncLimit, and twice initLimit)")
+    });
+    let cause =
+        format!("{id} did not resume serving{within}, so the remaining nodes were not restarted");
+    LabError::new(Exit::Missed, cause).hint(format!("see `zklab logs {id}`"))
 }
 
 /// Terminates the targets that are running or paused, and starts all of them. Completes even if the
@@ -338,4 +359,33 @@ pub(super) async fn restart_targets(
         outage.first_error.map_or(started, Err)
     }));
     task.await.doing(|| "the restart was aborted".to_owned())?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::{EffectiveConfig, VotingRole};
+
+    #[test]
+    fn the_limit_of_a_rolling_restart_follows_the_slowest_settings_and_is_named() {
+        let start = |tick_ms: Option<u64>| ServerStart {
+            t_us: 0,
+            node: NodeId(1),
+            membership: VotingRole::Voter,
+            is_apache: false,
+            config: tick_ms.map(EffectiveConfig::of_default_lab),
+        };
+        for (ticks_ms, limit_s) in [
+            ([None, None], 30),
+            ([Some(200), None], 35),
+            ([Some(2_000), Some(200)], 80),
+        ] {
+            let limit = rejoin_limit(ticks_ms.map(start).into());
+            let error = not_serving_error(NodeId(1), Some(limit)).to_string();
+            assert!(error.contains(&format!("within {limit_s} s (")), "{error}");
+        }
+
+        let exited = not_serving_error(NodeId(1), None).to_string();
+        assert!(!exited.contains("within"), "{exited}");
+    }
 }

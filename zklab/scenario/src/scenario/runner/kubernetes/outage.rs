@@ -143,13 +143,12 @@ impl ClusterLab {
             let id = group[0];
             let serves =
                 |state: &ClusterState| state.node(id).is_serving() && state.status().quorum;
-            if mode.is_rolling
-                && !self
-                    .wait_until(self.scale_timeout(SERVE_TIMEOUT), serves)
-                    .await
-            {
+            let limit = self.scale_timeout(SERVE_TIMEOUT);
+            if mode.is_rolling && !self.wait_until(limit, serves).await {
                 let cause = format!(
-                    "{id} did not resume serving, so the remaining nodes were not restarted"
+                    "{id} did not resume serving within {} s, so the remaining nodes were not \
+                     restarted",
+                    limit.as_secs()
                 );
                 return Err(LabError::new(Exit::Missed, cause));
             }
