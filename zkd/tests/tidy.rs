@@ -28,7 +28,10 @@ const CRATES: [(&str, &str); 15] = [
     ("zkd/runtime", "status config_files runtime"),
     ("zkd/sim", "sim"),
     ("zkd", "client command cli main"),
-    ("zklab/base", "clock rlimit process_stat id event error"),
+    (
+        "zklab/base",
+        "clock rlimit process_stat tcp_table id event error",
+    ),
     ("zklab/net", "net probe relay traffic"),
     ("zklab/check", "history check"),
     ("zklab/bench", "bench"),

@@ -8,5 +8,6 @@ pub mod event;
 pub mod id;
 pub mod process_stat;
 pub mod rlimit;
+pub mod tcp_table;
 
 mod compat;

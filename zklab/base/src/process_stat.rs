@@ -1,4 +1,4 @@
-//! Reads the `stat` file of a process or thread in `/proc`.
+//! Lists the processes in `/proc`, and reads the `stat` file of a process or thread.
 
 use std::fmt::Display;
 use std::fs;
@@ -86,6 +86,12 @@ impl ProcessStat {
             .parse()
             .ok()
     }
+}
+
+/// Returns the id and the directory of each process. Returns none if `/proc` cannot be read.
+pub fn processes() -> impl Iterator<Item = (u32, fs::DirEntry)> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry)))
 }
 
 /// Reads one field of a process. Returns `None` if the process no longer exists.

@@ -9,4 +9,4 @@ pub mod traffic;
 
 mod compat;
 
-use zklab_base::{clock, error, event, id, process_stat};
+use zklab_base::{clock, error, event, id, process_stat, tcp_table};

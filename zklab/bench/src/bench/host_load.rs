@@ -9,7 +9,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 use super::usage::{TICKS_PER_SECOND, cpu_ticks};
-use crate::process_stat::{ProcessStat, StatField};
+use crate::process_stat::{self, ProcessStat, StatField};
 
 /// Fraction of all CPUs above which other load is considered to disturb a measurement.
 const OTHER_CPU_SHARE_MAX: f64 = 0.05;
@@ -98,9 +98,8 @@ struct ProcessCpuStat {
 }
 
 fn processes() -> BTreeMap<u32, ProcessCpuStat> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter_map(|pid: u32| Some((pid, cpu_stat(&ProcessStat::of(pid)?)?)))
+    process_stat::processes()
+        .filter_map(|(pid, _)| Some((pid, cpu_stat(&ProcessStat::of(pid)?)?)))
         .collect()
 }
 

@@ -5,7 +5,7 @@
 //! Descendants inherit the marker, so they can be found after they leave the group or the
 //! supervisor exits.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::process_stat::{ProcessStat, StatField};
+use crate::process_stat::{ProcessStat, StatField, processes};
 
 /// Name of the environment variable that marks the processes of a lab.
 const MARKER_VAR: &str = "ZKLAB_SERVER_OF";
@@ -31,17 +31,12 @@ pub fn marker_env_var(supervisor: u32, data_dir: &Path) -> (&'static str, String
 fn find_marked(supervisor: u32, data_dir: &Path) -> Vec<Pid> {
     let (name, value) = marker_env_var(supervisor, data_dir);
     let mark = format!("{name}={value}");
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    entries
-        .flatten()
-        .filter_map(|entry| {
-            let number: i32 = entry.file_name().to_str()?.parse().ok()?;
+    processes()
+        .filter_map(|(pid, entry)| {
             let has_mark = read_environ(&entry.path())?
                 .split(|byte| *byte == 0)
                 .any(|variable| variable == mark.as_bytes());
-            has_mark.then(|| Pid::from_raw(number))
+            has_mark.then(|| Pid::from_raw(pid.cast_signed()))
         })
         .collect()
 }
@@ -97,13 +92,9 @@ pub fn is_group_alive(group: Pid) -> bool {
     if nix::sys::signal::killpg(group, None).is_err() {
         return false;
     }
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return false;
-    };
     let group = Some(u64::from(group.as_raw().unsigned_abs()));
-    entries
-        .flatten()
-        .filter_map(|entry| ProcessStat::in_dir(&entry.path()))
+    processes()
+        .filter_map(|(pid, _)| ProcessStat::of(pid))
         .any(|stat| stat.field(StatField::Group) == group && !stat.is_zombie())
 }
 

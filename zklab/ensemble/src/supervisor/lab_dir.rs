@@ -25,6 +25,7 @@ use crate::disk::free_space::writable_bytes;
 use crate::error::{ErrorContext, LabError, closest_match};
 use crate::id::NodeId;
 use crate::node::descendants;
+use crate::process_stat;
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lab_dir::*;
@@ -610,10 +611,7 @@ fn other_users_with_labs() -> Vec<String> {
 
 /// Returns true if a process of this user has one of these directories as its working directory.
 fn is_any_cwd_in(dirs: &[PathBuf]) -> bool {
-    let Ok(processes) = fs::read_dir("/proc") else {
-        return false;
-    };
-    let cwds = processes.flatten().map(|entry| entry.path().join("cwd"));
+    let cwds = process_stat::processes().map(|(_, entry)| entry.path().join("cwd"));
     cwds.filter_map(|place| fs::read_link(place).ok())
         .any(|place| dirs.contains(&place))
 }

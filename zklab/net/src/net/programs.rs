@@ -12,14 +12,15 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::DirEntryExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::TcpStream;
 
 use super::sock_diag;
-use crate::process_stat::{StatField, stat_field};
+use crate::process_stat::{StatField, processes, stat_field};
+use crate::tcp_table::socket_inodes;
 
 /// Environment variable whose value is the supervisor's process id and the endpoint.
 const MARKER_VAR: &str = "ZKLAB_ENDPOINT_OF";
@@ -102,7 +103,7 @@ impl ProgramTable {
     pub fn endpoint_of_socket(&self, ends: [SocketAddr; 2]) -> Option<usize> {
         // Some sandboxes and kernels lack sock_diag.
         let inode = sock_diag::inode_of(ends).map(|inode| inode.to_string());
-        let inode = inode.or_else(|| socket_inodes().remove(&ends))?;
+        let inode = inode.or_else(|| socket_inodes("self").remove(&ends))?;
         let has_socket =
             |one: &ProgramProcess| read_inodes(one.pid).contains(&inode) && one.is_running();
         let mut known = self.running_roots().clone();
@@ -133,7 +134,7 @@ impl ProgramTable {
             let inodes = read_inodes(process.pid).into_iter();
             owners.extend(inodes.map(|inode| (inode, process.endpoint)));
         }
-        let sockets = socket_inodes().into_iter();
+        let sockets = socket_inodes("self").into_iter();
         sockets
             .filter_map(|(ends, inode)| Some((ends, *owners.get(&inode)?)))
             .collect()
@@ -146,11 +147,7 @@ impl ProgramTable {
         let mut unrelated = HashSet::new();
         let mut children: HashMap<u64, Vec<(u32, u64)>> = HashMap::new();
 
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let entries = entries.filter_map(|entry| {
-            let pid = entry.file_name().to_str()?.parse().ok()?;
-            Some((pid, entry.ino()))
-        });
+        let entries = processes().map(|(pid, entry)| (pid, entry.ino()));
         for entry @ (pid, _) in entries {
             if members.iter().any(|member| member.pid == pid) {
                 continue;
@@ -216,44 +213,12 @@ pub(crate) fn read_inodes(pid: u32) -> Vec<String> {
     descriptors.flatten().flatten().filter_map(inode).collect()
 }
 
-/// Returns the inode number of each TCP socket, by local and remote address.
-fn socket_inodes() -> HashMap<[SocketAddr; 2], String> {
-    // Java connects to IPv4 addresses through IPv6 sockets.
-    let tables = ["tcp", "tcp6"]
-        .map(|name| fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default());
-    let rows = tables.iter().flat_map(|table| table.lines());
-    rows.filter_map(|row| {
-        let fields = Vec::from_iter(row.split_whitespace());
-        let inode = (*fields.get(9)?).to_owned();
-        Some((
-            [parse_address(fields[1])?, parse_address(fields[2])?],
-            inode,
-        ))
-    })
-    .collect()
-}
-
 /// Returns the endpoint of this lab that the marker variable in an environment names.
 fn marked_endpoint(environment: &[u8]) -> Option<usize> {
     let prefix = format!("{MARKER_VAR}={}:", std::process::id());
     let environment = String::from_utf8_lossy(environment);
     let mut variables = environment.split('\0');
     variables.find_map(|variable| variable.strip_prefix(&prefix)?.parse().ok())
-}
-
-/// Parses an address of `/proc/net/tcp` or `/proc/net/tcp6`, such as `0100007F:0885`.
-fn parse_address(text: &str) -> Option<SocketAddr> {
-    let (ip, port) = text.split_once(':')?;
-    let mut bytes = Vec::new();
-    for at in (0..ip.len()).step_by(8) {
-        let word = u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?;
-        bytes.extend(word.to_ne_bytes());
-    }
-    let ip = match <[u8; 16]>::try_from(&bytes[..]) {
-        Ok(long) => IpAddr::from(long).to_canonical(),
-        Err(_) => IpAddr::from(*bytes.first_chunk::<4>()?),
-    };
-    Some((ip, u16::from_str_radix(port, 16).ok()?).into())
 }
 
 #[cfg(test)]
@@ -288,12 +253,11 @@ mod tests {
 
         // To a table that has seen the daemon as unrelated, its marker makes no difference.
         let other = ProgramTable::default();
-        let mut entries = fs::read_dir("/proc").unwrap().flatten();
-        let entry = entries.find(|one| one.file_name() == *daemon.id().to_string());
+        let (_, entry) = processes().find(|(pid, _)| *pid == daemon.id()).unwrap();
         other
             .last_search()
             .unrelated
-            .insert((daemon.id(), entry.unwrap().ino()));
+            .insert((daemon.id(), entry.ino()));
         assert_eq!(other.endpoint_of_socket(ends), None);
         assert!(
             other

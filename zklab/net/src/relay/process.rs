@@ -2,7 +2,6 @@
 //!
 //! Invariant: pauses stack. A process is resumed only when no `pause-client` or `pause` holds it.
 
-use std::fs;
 use std::sync::Arc;
 
 use nix::sys::signal::{Signal, kill};
@@ -12,7 +11,8 @@ use tokio::sync::Notify;
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
 use crate::probe::open_sockets;
-use crate::process_stat::{StatField, stat_field};
+use crate::process_stat::{StatField, processes, stat_field};
+use crate::tcp_table::socket_inodes;
 
 /// One pause of a client's processes.
 #[derive(Debug)]
@@ -142,10 +142,8 @@ fn is_in_group(pid: u32, group: u32) -> bool {
 
 /// Returns the roots with their descendants and the members of their process groups.
 fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let all: Vec<(u32, [Option<u64>; 2])> = entries
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .map(|pid| {
+    let all: Vec<(u32, [Option<u64>; 2])> = processes()
+        .map(|(pid, _)| {
             (
                 pid,
                 [StatField::Parent, StatField::Group].map(|n| stat_field(pid, n)),
@@ -165,23 +163,9 @@ fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
 }
 
 /// Returns true if the process has a TCP socket with these local and remote ports.
-fn has_socket(pid: u32, (local, remote): (u16, u16)) -> bool {
-    let (local, remote) = (format!(":{local:04X}"), format!(":{remote:04X}"));
-    // Java connects to IPv4 addresses through IPv6 sockets.
-    let tables = ["tcp", "tcp6"]
-        .map(|name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default());
-    let sockets: Vec<String> = (tables.iter().flat_map(|table| table.lines()))
-        .filter_map(
-            |line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-                [_, from, to, _, _, _, _, _, _, inode, ..]
-                    if from.ends_with(&local) && to.ends_with(&remote) =>
-                {
-                    Some(inode.to_owned())
-                }
-                _ => None,
-            },
-        )
-        .collect();
+fn has_socket(pid: u32, ports: (u16, u16)) -> bool {
     let open = open_sockets::inodes(pid);
-    sockets.iter().any(|socket| open.contains(socket))
+    socket_inodes(pid).iter().any(|([local, remote], inode)| {
+        (local.port(), remote.port()) == ports && open.contains(inode)
+    })
 }
