@@ -50,9 +50,11 @@ TOOL_TESTS = {
     "zkd-proto": ("git", ["planted::tests::every_bug_that_a_test_detects_has_a_patch_that_applies"]),
     "zklab-ensemble": ("curl", ["node::maven::curl::", "node::maven::tests::only_a_verified_jar"]),
 }
-ALL_GROUPS = {*GROUPS.values(), "tools"}
+# The group `repeats`: tests that their executable also runs on another kind of network.
+REPEATED_TESTS = {"zklab::netns": ["tun::common::"]}
+ALL_GROUPS = {*GROUPS.values(), "tools", "repeats"}
 # The groups whose tests use real processes and the real clock. Only these are repeated.
-REAL_TIME = {"process", "broken", "scenario", "lab"}
+REAL_TIME = {"process", "broken", "scenario", "lab", "repeats"}
 
 
 @dataclass(frozen=True)
@@ -63,21 +65,28 @@ class Executable:
     crate: Path
     path: str
 
+    def separate_tests(self) -> tuple[str, list[str]]:
+        """Returns the group and the names of the tests that are not in the executable's group."""
+        if self.name in TOOL_TESTS:
+            return "tools", TOOL_TESTS[self.name][1]
+        return "repeats", REPEATED_TESTS.get(self.name, [])
+
     def filter_for(self, group: str) -> list[str] | None:
         """Returns the arguments that select the tests of `group`, or None if there are none."""
-        _, tool_tests = TOOL_TESTS.get(self.name, ("", []))
-        if group == "tools":
-            return tool_tests or None
+        other_group, other_tests = self.separate_tests()
+        if group == other_group:
+            return other_tests or None
         if group != next(GROUPS[one] for one in GROUPS if re.fullmatch(one, self.name)):
             return None
-        return [word for test in tool_tests for word in ("--skip", test)]
+        return [word for test in other_tests for word in ("--skip", test)]
 
     def filterset_for(self, group: str) -> str:
         """Returns the same selection for nextest."""
-        if self.name not in TOOL_TESTS:
+        other_group, other_tests = self.separate_tests()
+        if not other_tests:
             return f"binary_id(={self.name})"
-        tests = " | ".join(f"test(~{test})" for test in TOOL_TESTS[self.name][1])
-        return f"(binary_id(={self.name}) {'&' if group == 'tools' else '-'} ({tests}))"
+        tests = " | ".join(f"test(~{test})" for test in other_tests)
+        return f"(binary_id(={self.name}) {'&' if group == other_group else '-'} ({tests}))"
 
     def list_tests(self, group: str, options: list[str]) -> list[str]:
         command = [self.path, "--list", *(self.filter_for(group) or []), *options]
@@ -140,7 +149,7 @@ def read_executables(messages: Path) -> list[Executable]:
 
 def threads_for(group: str) -> int:
     # These tests mostly wait for their processes.
-    return 2 * CPUS if group in ("lab", "process") else CPUS
+    return 2 * CPUS if group in ("lab", "process", "repeats") else CPUS
 
 
 def skip_lines(output: str) -> list[str]:

@@ -80,7 +80,6 @@ fn command(lab: &LabFixture, args: &str, defect: &str, case: &Value) -> Command 
     let mut command = lab.command(args);
     command
         .args(["--server", SERVER])
-        .current_dir(lab.dir.path())
         .envs([("DEFECT", defect), ("MEMBER", MEMBER)])
         .env(
             "HAS_PROXY",
@@ -120,7 +119,7 @@ fn assert_same_verdict_after_move(lab: &LabFixture, record: &Value) {
     std::fs::rename(saved, lab.dir.path().join("moved")).unwrap();
 
     let mut command = lab.command("--json check moved --verdict");
-    let output = command.current_dir(lab.dir.path()).output().unwrap();
+    let output = command.output().unwrap();
     let again: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(record["exit"], output.status.code().unwrap(), "{again}");
     for key in ["verdict", "rule", "message", "recovery"] {

@@ -5,11 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::fixture::LabFixture;
-use serde_json::Value;
-
-fn json(lab: &LabFixture, args: &str) -> Value {
-    serde_json::from_str(&lab.expect(0, &format!("--json {args}"))).unwrap()
-}
 
 #[test]
 fn settings_reach_servers_or_are_rejected_with_a_hint() {
@@ -18,8 +13,8 @@ fn settings_reach_servers_or_are_rejected_with_a_hint() {
         0,
         "up --nodes 1 --set snapCount=1234 --set maxClientCnxns=7 --env GREETING=hello",
     );
-    let status = json(&lab, "status");
-    let config = json(&lab, "env")["nodes"][0]["config"].clone();
+    let status = lab.json("status");
+    let config = lab.json("env")["nodes"][0]["config"].clone();
     let config = fs::read_to_string(config.as_str().unwrap()).unwrap();
     assert!(config.contains("snapCount=1234\n"), "{config}");
     // A key that the lab also sets appears only once, with the user's value.
@@ -75,7 +70,7 @@ fn lab_starts_from_a_copy_of_existing_data() {
     lab.expect(0, "down");
     let data = kept.join("n1/data");
     let before = files(&data);
-    let copied = json(&lab, &format!("up --nodes 3 --from {}", data.display()));
+    let copied = lab.json(&format!("up --nodes 3 --from {}", data.display()));
     assert_eq!(copied["from"]["has_logs"], true, "{copied}");
     for node in ["n1", "n2", "n3"] {
         assert_eq!(lab.expect(0, &format!("cli {node} get /ours")).trim(), "1");
@@ -142,9 +137,9 @@ fn application_starts_and_stops_with_the_lab() {
         .unwrap();
     let text = crate::fixture::expect_exit(0, args, &up);
     assert!(text.contains("--net auto"), "{text}");
-    let app = || json(&lab, "status")["apps"][0].clone();
+    let app = || lab.json("status")["apps"][0].clone();
     assert_eq!(app()["state"], "running");
-    let info = json(&lab, "env");
+    let info = lab.json("env");
     let hosts = &info["ZK_HOSTS"];
     let deadline = Instant::now() + Duration::from_secs(20);
     let expected = format!("to {}\n", hosts.as_str().unwrap());

@@ -8,62 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::fixture::LabFixture;
-
-/// A [`LabFixture`] with helpers for JSON output and status polling.
-struct LifecycleFixture {
-    fixture: LabFixture,
-}
-
-impl LifecycleFixture {
-    fn new() -> Self {
-        Self {
-            fixture: LabFixture::new(),
-        }
-    }
-
-    #[track_caller]
-    fn expect(&self, code: i32, args: &str) -> String {
-        self.fixture.expect(code, args)
-    }
-
-    /// Runs a command with `--json`, asserts that it succeeds, and returns its output.
-    #[track_caller]
-    fn json(&self, args: &str) -> Value {
-        let text = self.expect(0, &format!("--json {args}"));
-        let value: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
-        assert_eq!(value["v"], 1, "{text}");
-        value
-    }
-
-    /// Polls the status until `wanted` returns true, because replication to the last follower takes
-    /// a moment.
-    #[track_caller]
-    fn status_until(&self, condition: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + Duration::from_secs(20);
-        loop {
-            let status = self.json("status");
-            if wanted(&status) {
-                return status;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "timed out waiting for the state \"{condition}\": {status}"
-            );
-        }
-    }
-
-    #[track_caller]
-    fn assert_nothing_left(&self) {
-        // Stopping the last lab also removes the directory that contains all labs.
-        let left: Vec<_> = std::fs::read_dir(self.fixture.dir.path().join("run"))
-            .into_iter()
-            .flatten()
-            .map(|entry| entry.unwrap().file_name())
-            .collect();
-        assert!(left.is_empty(), "{left:?}");
-    }
-}
+use crate::fixture::{LabFixture, wait_until};
 
 fn nodes(status: &Value) -> &Vec<Value> {
     status["nodes"].as_array().unwrap()
@@ -93,7 +38,7 @@ fn is_alive(pid: u64) -> bool {
 
 #[test]
 fn five_servers_elect_one_leader_and_survive_failover() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let up = lab.json("up --nodes 5");
     assert_eq!(nodes(&up).len(), 5);
     let status = lab.status_until("equal digests on all five", digests_are_equal_on(5));
@@ -129,7 +74,7 @@ fn five_servers_elect_one_leader_and_survive_failover() {
 
 #[test]
 fn minority_rejects_writes_and_recovers_all_data() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 5");
     lab.expect(0, "cli create /a one");
     lab.json("kill n1 n2");
@@ -154,7 +99,7 @@ fn minority_rejects_writes_and_recovers_all_data() {
 
 #[test]
 fn repeated_leader_kills_lose_no_acknowledged_write() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 3");
     let report = lab.json("kill-leader --times 4");
     assert_eq!(report["kills"].as_array().unwrap().len(), 4);
@@ -170,7 +115,7 @@ fn repeated_leader_kills_lose_no_acknowledged_write() {
 
 #[test]
 fn sequential_start_elects_third_of_five_servers() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let up = lab.json("up --nodes 5 --one-by-one");
     let steps = up["steps"].as_array().unwrap();
     let leaders: Vec<&Value> = steps.iter().map(|step| &step["leader"]).collect();
@@ -193,7 +138,7 @@ fn sequential_start_elects_third_of_five_servers() {
 
 #[test]
 fn the_newer_history_wins_over_the_higher_id() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 3");
     lab.json("kill n3");
     lab.status_until("with a leader", |status| status["quorum"] == true);
@@ -208,7 +153,7 @@ fn the_newer_history_wins_over_the_higher_id() {
 
 #[test]
 fn observer_serves_but_does_not_count_toward_quorum() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 3 --observers 1");
     let status = lab.json("status");
     assert_eq!(with_role(&status, "observer"), ["n4"]);
@@ -221,13 +166,13 @@ fn observer_serves_but_does_not_count_toward_quorum() {
 
 #[test]
 fn single_node_lab_is_standalone() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let up = lab.json("up alone --nodes 1");
     assert_eq!(up["nodes"][0]["role"], "standalone");
     lab.expect(0, "-L alone cli create /a x");
     lab.expect(3, "-L alone kill-leader");
     lab.json("-L alone restart n1");
-    let slow = lab.fixture.dir.path().join("slow-zkd");
+    let slow = lab.dir.path().join("slow-zkd");
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let script = format!("#!/bin/sh\nsleep 1\nexec '{}' \"$@\"\n", zkd.display());
     std::fs::write(&slow, script).unwrap();
@@ -248,7 +193,7 @@ fn single_node_lab_is_standalone() {
 
 #[test]
 fn a_rolling_restart_never_stops_the_service_for_long() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 3");
     let report = lab.json("restart all --rolling");
     let last = nodes(&report).last().unwrap();
@@ -266,7 +211,7 @@ fn a_rolling_restart_never_stops_the_service_for_long() {
 
 #[test]
 fn paused_node_is_shown_as_paused_and_resumes() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 3");
     lab.json("pause n1");
     let status = lab.json("status");
@@ -283,7 +228,7 @@ fn send_signal(pid: u64, signal: Signal) {
 }
 
 /// Kills the supervisor of the running lab with SIGKILL, and returns its process id.
-fn kill_supervisor(lab: &LifecycleFixture) -> u64 {
+fn kill_supervisor(lab: &LabFixture) -> u64 {
     let supervisor = lab.json("env")["supervisor_pid"].as_u64().unwrap();
     send_signal(supervisor, Signal::SIGKILL);
     supervisor
@@ -291,7 +236,7 @@ fn kill_supervisor(lab: &LifecycleFixture) -> u64 {
 
 /// Returns the process id of the running lab's reaper (`__guard`), which is the supervisor's
 /// parent.
-fn reaper_pid(lab: &LifecycleFixture) -> u64 {
+fn reaper_pid(lab: &LabFixture) -> u64 {
     let supervisor = &lab.json("env")["supervisor_pid"];
     let stat = std::fs::read_to_string(format!("/proc/{supervisor}/stat")).unwrap();
     let parent = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(1);
@@ -301,21 +246,9 @@ fn reaper_pid(lab: &LifecycleFixture) -> u64 {
     reaper
 }
 
-#[track_caller]
-fn wait_until(condition: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !holds() {
-        assert!(
-            Instant::now() < deadline,
-            "timed out waiting until {condition}"
-        );
-        std::thread::yield_now();
-    }
-}
-
 #[test]
 fn killed_supervisor_leaves_no_processes_or_files() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let up = lab.json("up --nodes 3");
     let pids: Vec<u64> = nodes(&up)
         .iter()
@@ -323,7 +256,7 @@ fn killed_supervisor_leaves_no_processes_or_files() {
         .collect();
     let data = Path::new(up["data_dir"].as_str().unwrap());
     assert!(pids.iter().all(|pid| is_alive(*pid)));
-    let lab_dir = lab.fixture.dir.path().join("run/default");
+    let lab_dir = lab.dir.path().join("run/default");
     assert!(lab_dir.join("socket").exists() && data.exists());
     let reaper = reaper_pid(&lab);
     let supervisor = kill_supervisor(&lab);
@@ -344,7 +277,7 @@ fn killed_supervisor_leaves_no_processes_or_files() {
 
 #[test]
 fn reaper_holds_no_files_and_ignores_signals() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 1");
     let reaper = reaper_pid(&lab);
     let open = || -> Vec<String> {
@@ -376,7 +309,7 @@ fn reaper_holds_no_files_and_ignores_signals() {
 
 #[test]
 fn lab_can_be_recreated_right_after_supervisor_kill() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     lab.json("up --nodes 3");
     lab.expect(0, "cli create /old x");
     let reaper = reaper_pid(&lab);
@@ -393,7 +326,7 @@ fn lab_can_be_recreated_right_after_supervisor_kill() {
 
 #[test]
 fn unknown_names_are_reported_with_suggestions() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let text = lab.expect(2, "status");
     assert!(text.contains("no lab is running"), "{text}");
     lab.json("up life --nodes 1");
@@ -415,7 +348,7 @@ fn unknown_names_are_reported_with_suggestions() {
 
 #[test]
 fn server_exit_during_startup_tears_down_the_lab() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let text = lab.expect(6, "up --server /bin/false");
     assert!(text.contains("exited while the lab was starting"), "{text}");
     lab.assert_nothing_left();
@@ -423,7 +356,7 @@ fn server_exit_during_startup_tears_down_the_lab() {
 
 #[test]
 fn user_data_directory_outlives_the_lab() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let data = tempfile::tempdir().unwrap();
     let up = format!("up --nodes 3 --data {}", data.path().display());
     lab.json(&up);
@@ -436,7 +369,7 @@ fn user_data_directory_outlives_the_lab() {
 
 #[test]
 fn without_a_terminal_there_are_no_escape_codes() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let mut text = lab.expect(0, "up --nodes 3");
     for args in [
         "status",
@@ -454,7 +387,7 @@ fn without_a_terminal_there_are_no_escape_codes() {
 
 #[test]
 fn the_demo_shows_an_election_and_leaves_nothing() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let output = lab.expect(0, "demo");
     let steps = output.matches("\n$ zklab -L demo-").count();
     assert_eq!(steps, 7, "{output}");
@@ -471,9 +404,9 @@ fn the_demo_shows_an_election_and_leaves_nothing() {
 
 /// Writes a typical start script, which runs the server as a child and waits for it. Returns the
 /// paths of the script and of the server's pid file.
-fn write_start_script(lab: &LifecycleFixture) -> (std::path::PathBuf, std::path::PathBuf) {
+fn write_start_script(lab: &LabFixture) -> (std::path::PathBuf, std::path::PathBuf) {
     use std::os::unix::fs::PermissionsExt;
-    let dir = lab.fixture.dir.path();
+    let dir = lab.dir.path();
     let (script, pid_file) = (dir.join("start"), dir.join("number"));
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let text = format!(
@@ -488,7 +421,7 @@ fn write_start_script(lab: &LifecycleFixture) -> (std::path::PathBuf, std::path:
 
 #[test]
 fn children_of_start_script_stop_with_their_node() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let (script, pid_file) = write_start_script(&lab);
     let is_running = || {
         let pid = std::fs::read_to_string(&pid_file).unwrap();
@@ -516,15 +449,14 @@ fn children_of_start_script_stop_with_their_node() {
 
 #[test]
 fn attached_lab_stops_when_its_command_is_killed() {
-    let lab = LifecycleFixture::new();
+    let lab = LabFixture::new();
     let mut up = lab
-        .fixture
         .command("up --nodes 1 --net loopback --attach")
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();
     let is_up = || {
-        let status = lab.fixture.command("status").output().unwrap();
+        let status = lab.command("status").output().unwrap();
         status.status.success()
     };
     let deadline = Instant::now() + Duration::from_secs(30);

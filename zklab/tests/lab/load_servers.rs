@@ -20,7 +20,7 @@ fn start(lab: &LabFixture, options: &str) -> String {
 /// Runs zklab in the fixture's directory and asserts its exit code.
 #[track_caller]
 fn expect(lab: &LabFixture, code: i32, args: &str) -> String {
-    let output = lab.command(args).current_dir(lab.dir.path()).output();
+    let output = lab.command(args).output();
     expect_exit(code, args, &output.unwrap())
 }
 

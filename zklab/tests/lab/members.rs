@@ -1,37 +1,11 @@
 //! Tests adding and removing nodes in a running lab, with real processes and under load.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::background_load::BackgroundLoad;
 use crate::fixture::LabFixture;
-
-#[track_caller]
-fn json(lab: &LabFixture, args: &str) -> Value {
-    let text = lab.expect(0, &format!("--json {args}"));
-    serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"))
-}
-
-/// Polls the status until the lab has `count` nodes, all with the same digest.
-#[track_caller]
-fn await_equal_digests(lab: &LabFixture, count: usize) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        let status = json(lab, "status");
-        let digest = &status["digest"];
-        let compared = digest["nodes"].as_array().map_or(0, Vec::len);
-        let nodes = status["nodes"].as_array().unwrap().len();
-        if nodes == count && compared == count && digest["equal"] == true {
-            return status;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "timed out waiting for equal digests on {count} nodes: {status}"
-        );
-    }
-}
 
 fn ids(report: &Value, list: &str) -> Vec<String> {
     let nodes = report[list].as_array().unwrap().iter();
@@ -66,7 +40,7 @@ fn tear_down(lab: &LabFixture, data: &Path) {
 
 /// Starts a lab with reconfiguration disabled, so that a membership change needs server restarts.
 fn up_static(lab: &LabFixture, args: &str) -> (Value, PathBuf) {
-    let up = json(lab, &format!("up --set reconfigEnabled=false {args}"));
+    let up = lab.json(&format!("up --set reconfigEnabled=false {args}"));
     let data = PathBuf::from(up["data_dir"].as_str().unwrap());
     (up, data)
 }
@@ -76,7 +50,7 @@ fn adding_and_removing_observer_restarts_no_server() {
     let lab = LabFixture::new();
     let (before, data) = up_static(&lab, "--nodes 3");
     lab.expect(0, "cli create /before one");
-    let added = json(&lab, "add --observer");
+    let added = lab.json("add --observer");
     assert_eq!(
         (&added["id"], &added["role"]),
         (&"n4".into(), &"observer".into())
@@ -85,25 +59,25 @@ fn adding_and_removing_observer_restarts_no_server() {
     assert_configured(&data, &[1, 2, 3, 4]);
     assert_eq!(lab.expect(0, "cli n4 get /before").trim(), "one");
     lab.expect(0, "cli n4 create /through-it two");
-    let status = await_equal_digests(&lab, 4);
+    let status = lab.await_equal_digests(4);
     assert_eq!((&status["voters"], &status["need"]), (&3.into(), &2.into()));
     for old in before["nodes"].as_array().unwrap() {
         let now = status["nodes"].as_array().unwrap().iter();
         let now = now.clone().find(|node| node["id"] == old["id"]).unwrap();
         assert_eq!(now["pid"], old["pid"], "no server may be restarted");
     }
-    let second = json(&lab, "add --observer");
+    let second = lab.json("add --observer");
     assert_eq!(second["id"], "n5");
     let error = lab.expect(2, "rm observers");
     assert!(error.contains("more than one"), "{error}");
-    let removed = json(&lab, "rm n4");
+    let removed = lab.json("rm n4");
     assert_eq!(removed["role"], "observer");
     assert!(!data.join("n4").exists());
     assert_configured(&data, &[1, 2, 3, 5]);
     let error = lab.expect(2, "kill n4");
     assert!(error.contains("no node"), "{error}");
-    assert_eq!(json(&lab, "rm observers")["id"], "n5");
-    await_equal_digests(&lab, 3);
+    assert_eq!(lab.json("rm observers")["id"], "n5");
+    lab.await_equal_digests(3);
     let events = lab.expect(0, "--json events --kind node.added,node.removed");
     assert_eq!(events.lines().count(), 4, "{events}");
     tear_down(&lab, &data);
@@ -117,7 +91,7 @@ fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
     let command = lab.command("load --clients 4 --rate 200 --seed 5 --session-timeout 4s");
     let load = BackgroundLoad::start(command, &history);
     for (id, voters) in [("n4", 4), ("n5", 5)] {
-        let added = json(&lab, "add");
+        let added = lab.json("add");
         assert_eq!(
             (&added["id"], &added["voters"]),
             (&id.into(), &voters.into())
@@ -132,9 +106,9 @@ fn voters_join_under_load_and_no_acknowledged_write_is_lost() {
         );
     }
     load.finish();
-    let verdict = json(&lab, &format!("check {}", history.display()));
+    let verdict = lab.json(&format!("check {}", history.display()));
     assert_eq!(verdict["verdict"], "pass", "{verdict}");
-    let status = await_equal_digests(&lab, 5);
+    let status = lab.await_equal_digests(5);
     assert_eq!((&status["voters"], &status["need"]), (&5.into(), &3.into()));
     assert_configured(&data, &[1, 2, 3, 4, 5]);
     // The ensemble survives the loss of two original nodes only if the new voters count.
@@ -150,7 +124,7 @@ fn ensemble_shrinks_to_standalone_and_grows_again() {
     let lab = LabFixture::new();
     let (before, data) = up_static(&lab, "--nodes 4");
     lab.expect(0, "cli create /a 0");
-    let removed = json(&lab, "rm leader");
+    let removed = lab.json("rm leader");
     assert_eq!(
         (&removed["id"], &removed["role"]),
         (&before["leader"], &"leader".into())
@@ -158,20 +132,20 @@ fn ensemble_shrinks_to_standalone_and_grows_again() {
     assert_eq!(ids(&removed, "restarted").len(), 3, "{removed}");
     assert!(removed["writes_paused_ms"].as_f64().unwrap() > 0.0);
     lab.expect(0, "cli set /a 1");
-    await_equal_digests(&lab, 3);
-    json(&lab, "rm followers[0]");
-    let status = await_equal_digests(&lab, 2);
+    lab.await_equal_digests(3);
+    lab.json("rm followers[0]");
+    let status = lab.await_equal_digests(2);
     assert_eq!(status["need"], 2);
     lab.expect(0, "cli set /a 2");
-    let last = json(&lab, "rm any-follower");
+    let last = lab.json("rm any-follower");
     let ids = ids(&last, "restarted");
     assert_eq!(ids.len(), 1, "{last}");
-    let status = json(&lab, "status");
+    let status = lab.json("status");
     assert_eq!(status["nodes"][0]["role"], "standalone", "{status}");
     assert_eq!(lab.expect(0, "cli get /a").trim(), "2");
     // The standalone server can grow into an ensemble again.
-    json(&lab, "add");
-    let status = await_equal_digests(&lab, 2);
+    lab.json("add");
+    let status = lab.await_equal_digests(2);
     assert_eq!(status["voters"], 2);
     assert_eq!(lab.expect(0, "cli get /a").trim(), "2");
     tear_down(&lab, &data);
@@ -184,20 +158,20 @@ fn changes_that_would_lose_quorum_are_rejected() {
     let error = lab.expect(2, "rm n1");
     assert!(error.contains("only voter"), "{error}");
     lab.expect(2, "rm n7");
-    let added = json(&lab, "add --observer");
+    let added = lab.json("add --observer");
     assert_eq!(added["role"], "observer", "{added}");
     let error = lab.expect(2, "rm n1");
     assert!(error.contains("only voter"), "{error}");
-    json(&lab, "add");
-    json(&lab, "add");
-    await_equal_digests(&lab, 4);
+    lab.json("add");
+    lab.json("add");
+    lab.await_equal_digests(4);
     lab.expect(0, "kill n3");
     // If the leader was killed, new sessions are rejected until the election ends.
     lab.expect(0, "wait");
     let error = lab.expect(2, "rm n4");
     assert!(error.contains("would lose quorum"), "{error}");
     lab.expect(0, "cli create /still-serving x");
-    let left = json(&lab, "rm n3");
+    let left = lab.json("rm n3");
     assert_eq!((&left["voters"], &left["need"]), (&2.into(), &2.into()));
     assert_configured(&data, &[1, 2, 4]);
     lab.expect(0, "kill n1");
@@ -217,9 +191,9 @@ fn added_server_that_fails_to_start_is_removed() {
     assert!(failed.contains("n4 exited"), "{failed}");
     assert!(!data.join("n4").exists());
     assert_configured(&data, &[1, 2, 3]);
-    await_equal_digests(&lab, 3);
+    lab.await_equal_digests(3);
     // The failed node's name is not reused.
-    assert_eq!(json(&lab, "add --observer")["id"], "n5");
+    assert_eq!(lab.json("add --observer")["id"], "n5");
     tear_down(&lab, &data);
 }
 
@@ -227,7 +201,7 @@ fn added_server_that_fails_to_start_is_removed() {
 fn membership_changes_use_reconfig_by_default() {
     let lab = LabFixture::new();
     let history = lab.dir.path().join("history.ndjson");
-    let data = PathBuf::from(json(&lab, "up --nodes 3")["data_dir"].as_str().unwrap());
+    let data = PathBuf::from(lab.json("up --nodes 3")["data_dir"].as_str().unwrap());
     assert_configured(&data, &[1, 2, 3]);
     let command = lab.command("load --clients 4 --rate 200");
     let load = BackgroundLoad::start(command, &history);
@@ -237,7 +211,7 @@ fn membership_changes_use_reconfig_by_default() {
         ("rm leader", "leader", 4),
         ("rm n5", "observer", 3),
     ] {
-        let changed = json(&lab, change);
+        let changed = lab.json(change);
         assert!(ids(&changed, "restarted").is_empty(), "{changed}");
         assert_eq!(changed["role"], role, "{changed}");
         let list = lab.expect(0, "cli leader get /zookeeper/config");
@@ -250,13 +224,13 @@ fn membership_changes_use_reconfig_by_default() {
     load.finish();
     lab.expect(0, &format!("check {}", history.display()));
     lab.expect(0, "restart all");
-    await_equal_digests(&lab, 3);
-    let impact = &json(&lab, "kill-leader --restart-after 1ms")["felt"];
+    lab.await_equal_digests(3);
+    let impact = &lab.json("kill-leader --restart-after 1ms")["felt"];
     assert_eq!(impact["its_own"], 1, "{impact}");
     // Shrinks to a single server, then grows again.
     for change in ["rm leader", "rm leader", "add", "add"] {
-        json(&lab, change);
+        lab.json(change);
     }
-    await_equal_digests(&lab, 3);
+    lab.await_equal_digests(3);
     lab.expect(0, "down");
 }

@@ -42,7 +42,7 @@ fn up(options: &str, script: &str) -> LabFixture {
 fn test(lab: &LabFixture, scenario: &str, options: &str, script: &str) -> Output {
     fs::write(lab.dir.path().join("owner.toml"), scenario).unwrap();
     let mut command = lab.command(&format!("test --scenario owner.toml {options}"));
-    command.current_dir(lab.dir.path()).args(SETTINGS);
+    command.args(SETTINGS);
     command
         .args(contenders(QUEUE))
         .args(["--", "sh", "-c", script]);

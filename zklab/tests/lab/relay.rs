@@ -2,25 +2,21 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use zklab::probe::session::{Session, SessionError};
 use zookeeper_client::{Acls, Client, CreateMode};
 
-use crate::fixture::{LabFixture, expect_exit};
+use crate::fixture::{LabFixture, expect_exit, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-
-fn json(lab: &LabFixture, args: &str) -> Value {
-    serde_json::from_str(&lab.expect(0, &format!("--json {args}"))).unwrap()
-}
 
 /// Starts a lab and returns it with the addresses that `env` prints.
 fn up(options: &str) -> (LabFixture, Vec<SocketAddr>) {
     let lab = LabFixture::new();
     lab.expect(0, &format!("up {options}"));
-    let env = json(&lab, "env");
+    let env = lab.json("env");
     let hosts = env["ZK_HOSTS"].as_str().unwrap().split(',');
     (lab, hosts.map(|host| host.parse().unwrap()).collect())
 }
@@ -33,14 +29,6 @@ async fn open(address: SocketAddr) -> Session {
 
 async fn resume(address: SocketAddr, old: &Session) -> Result<Session, SessionError> {
     Session::open(address, TIMEOUT, Some(&old.session_state()), TIMEOUT).await
-}
-
-#[track_caller]
-fn wait_until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out");
-    }
 }
 
 fn is_lost<T>(result: &Result<T, SessionError>) -> bool {
@@ -61,7 +49,7 @@ async fn dropped_request_is_not_applied_and_dropped_response_is() {
     let mut session = resume(hosts[0], &session).await.unwrap();
     session.create_ephemeral("/b3", b"").await.unwrap();
 
-    let listed = &json(&lab, "sessions")["sessions"][0];
+    let listed = &lab.json("sessions")["sessions"][0];
     assert_eq!(
         listed["ephemerals"].to_string(),
         r#"["/a","/b1","/b2","/b3"]"#
@@ -71,12 +59,12 @@ async fn dropped_request_is_not_applied_and_dropped_response_is() {
         "{listed}"
     );
     assert_eq!(listed["timeout_ms"], 20_000);
-    let rule = &json(&lab, "rules")["rules"][0];
+    let rule = &lab.json("rules")["rules"][0];
     assert!(
         rule["matched"] == 2 && rule["fired"] == 1 && rule["active"] == false,
         "{rule}"
     );
-    assert_eq!(json(&lab, "status")["faults"].to_string(), "[]");
+    assert_eq!(lab.json("status")["faults"].to_string(), "[]");
     let trace = lab.expect(0, "trace create /b2 --no-follow");
     assert!(
         trace.lines().count() == 2 && trace.contains("[q1 drop-response]"),
@@ -111,7 +99,7 @@ async fn expires_lock_holder_with_and_without_relay() {
         );
         lab.expect(3, "expire --owner /nothing");
         if !options.contains("--relay") {
-            assert_eq!(json(&lab, "env")["nodes"][0]["addr"], hosts[0].to_string());
+            assert_eq!(lab.json("env")["nodes"][0]["addr"], hosts[0].to_string());
             assert!(lab.expect(2, "drop-request").contains("--relay"));
         }
     }
@@ -144,7 +132,7 @@ async fn routes_and_rewinds_connections() {
     let (lab, hosts) = up("--nodes 3 --relay");
     lab.expect(0, "route n3");
     let mut session = open(hosts[0]).await;
-    assert_eq!(json(&lab, "sessions")["sessions"][0]["server"], "n3");
+    assert_eq!(lab.json("sessions")["sessions"][0]["server"], "n3");
     // Clients that follow the configuration must stay on the relay.
     let config = session.get("/zookeeper/config").await.unwrap();
     let config = String::from_utf8(config.data.unwrap().to_vec()).unwrap();
@@ -176,7 +164,7 @@ async fn delayed_event_arrives_after_heal_and_multi_is_decoded() {
     let (_, watch) = client.check_and_watch_stat("/w").await.unwrap();
     lab.expect(0, "delay event 1h /w");
     lab.expect(0, "cli create /w 1");
-    while json(&lab, "rules")["rules"][0]["fired"] == 0 {}
+    while lab.json("rules")["rules"][0]["fired"] == 0 {}
     assert!(!lab.expect(0, "trace --no-follow").contains("NodeCreated"));
     lab.expect(0, "heal q1");
     assert_eq!(watch.changed().await.path, "/w");
@@ -209,7 +197,7 @@ fn scenario_steps_hit_the_workload_and_traffic_is_saved() {
         [[step]]\ndo = \"drop-response write\"\n[[step]]\ndo = \"disconnect\"\nat = \"250ms\"\n";
     std::fs::write(lab.dir.path().join("relay.toml"), scenario).unwrap();
     let mut command = lab.command("--json run relay.toml --count 1 --keep all");
-    let output = command.current_dir(lab.dir.path()).output().unwrap();
+    let output = command.output().unwrap();
     let text = expect_exit(0, "run", &output);
     let record: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
     let folder = lab.dir.path().join(record["folder"].as_str().unwrap());
@@ -234,7 +222,7 @@ fn pauses_stack_and_failed_expiry_resumes_the_client() {
     let app = r#"web=echo $$ >pid; mkfifo in$$; exec <>in$$; echo ls / >in$$
         exec "$ZKD" cli --server "$ZK_HOSTS""#;
     let mut up = lab.command("up --nodes 1 --net loopback --relay --app");
-    up.arg(app).env("ZKD", zkd).current_dir(lab.dir.path());
+    up.arg(app).env("ZKD", zkd);
     expect_exit(0, "up", &up.output().unwrap());
     let is_stopped = || {
         let pid = std::fs::read_to_string(lab.dir.path().join("pid")).unwrap();
@@ -243,24 +231,26 @@ fn pauses_stack_and_failed_expiry_resumes_the_client() {
     };
     let session_count = || lab.expect(0, "sessions").matches("web").count();
     let (pause, pause_client) = ("pause web", "pause-client --app web --for 1h");
-    wait_until(|| session_count() == 1);
+    wait_until("there is a session", || session_count() == 1);
     for (long, short) in [
         (pause, "pause-client --app web"),
         (pause_client, "pause-client --app web"),
         (pause_client, pause),
     ] {
         lab.expect(0, long);
-        wait_until(is_stopped);
+        wait_until("the client is stopped", is_stopped);
         lab.expect(0, &format!("{short} --for 1ms"));
-        wait_until(|| json(&lab, "status")["faults"].as_array().unwrap().len() == 1);
+        wait_until("one fault is active", || {
+            lab.json("status")["faults"].as_array().unwrap().len() == 1
+        });
         assert!(is_stopped(), "{long}, {short}");
         lab.expect(0, "resume web");
         assert!(!is_stopped(), "{long}, {short}");
     }
     lab.expect(0, pause_client);
     lab.expect(0, "restart web");
-    assert_eq!(json(&lab, "status")["faults"].to_string(), "[]");
-    wait_until(|| session_count() == 2);
+    assert_eq!(lab.json("status")["faults"].to_string(), "[]");
+    wait_until("there is a second session", || session_count() == 2);
     lab.expect(0, "kill n1");
     let error = lab.expect(3, "pause-client --app web --expire --for 1h");
     assert!(error.contains("needs a quorum") && !is_stopped(), "{error}");
@@ -269,7 +259,7 @@ fn pauses_stack_and_failed_expiry_resumes_the_client() {
 #[tokio::test]
 async fn plain_lab_starts_the_relay_at_first_use() {
     let (lab, hosts) = up("--nodes 1");
-    if json(&lab, "status")["net"] == "loopback" {
+    if lab.json("status")["net"] == "loopback" {
         // This host does not allow network namespaces.
         return assert!(lab.expect(2, "drop-response").contains("--relay"));
     }
@@ -277,7 +267,7 @@ async fn plain_lab_starts_the_relay_at_first_use() {
     session.create_ephemeral("/a", b"").await.unwrap();
     let text = lab.expect(0, "drop-response create /b");
     assert!(text.contains("started the client relay"), "{text}");
-    assert_eq!(json(&lab, "env")["ZK_HOSTS"], hosts[0].to_string());
+    assert_eq!(lab.json("env")["ZK_HOSTS"], hosts[0].to_string());
     let mut session = resume(hosts[0], &session).await.unwrap();
     session.get("/a").await.unwrap();
     assert!(is_lost(&session.create_ephemeral("/b", b"").await));
@@ -296,11 +286,11 @@ async fn plain_lab_starts_the_relay_at_first_use() {
 #[test]
 fn own_clients_of_a_plain_lab_leave_request_faults_to_the_application() {
     let (lab, _) = up("--nodes 3");
-    if json(&lab, "status")["net"] == "loopback" {
+    if lab.json("status")["net"] == "loopback" {
         // This host does not allow network namespaces.
         return assert!(lab.expect(2, "drop-response").contains("--relay"));
     }
     lab.expect(0, "drop-response write");
     lab.expect(0, "kill-leader");
-    assert_eq!(json(&lab, "rules")["rules"][0]["matched"], 0);
+    assert_eq!(lab.json("rules")["rules"][0]["matched"], 0);
 }

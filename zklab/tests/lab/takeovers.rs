@@ -27,11 +27,7 @@ fn fixture() -> LabFixture {
 fn zklab(lab: &LabFixture, code: i32, args: &str) -> String {
     let bin = Path::new(env!("CARGO_BIN_EXE_zklab")).parent().unwrap();
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-    let output = lab
-        .command(args)
-        .current_dir(lab.dir.path())
-        .env("PATH", path)
-        .output();
+    let output = lab.command(args).env("PATH", path).output();
     expect_exit(code, args, &output.unwrap())
 }
 
@@ -201,8 +197,8 @@ fn program_without_a_c_library_starts_on_the_proxy() {
     let options = "-nostdlib -fPIE -pie -o trap trap.c".split(' ');
     assert!(
         Command::new("cc")
+            .current_dir(lab.dir())
             .args(options)
-            .current_dir(lab.dir.path())
             .status()
             .unwrap()
             .success()

@@ -6,13 +6,10 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::fixture::LabFixture;
-
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::fixture::{LabFixture, wait_until};
 
 /// Every request that names a target, with `T` in place of the target.
 const REQUESTS: [&str; 24] = [
@@ -100,15 +97,6 @@ fn faults_and_pids(lab: &LabFixture) -> (Vec<Value>, Vec<Value>) {
     let now = status(lab);
     let pids = [column(&now["nodes"], "pid"), column(&now["apps"], "pid")];
     (column(&now["faults"], "id"), pids.concat())
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// Runs every request on every target, while `setup` has put n3 and `web` into some state.
@@ -351,11 +339,7 @@ fn workloads_fail_when_their_lab_stops() {
         "load --for 1h --rate 10",
         "-L default test --calm -- sleep 999",
     ];
-    let mut children = commands.map(|args| {
-        let mut command = lab.command(args);
-        command.current_dir(lab.dir.path());
-        spawn(command)
-    });
+    let mut children = commands.map(|args| spawn(lab.command(args)));
     wait_until("both workloads run", || {
         lab.expect(0, "cli ls /").matches("load-").count() == commands.len()
     });

@@ -14,7 +14,6 @@ fn zklab_test(lab: &LabFixture, options: &str, line: &str) -> Output {
     lab.command("test")
         .args(options.split_whitespace())
         .args(["--", "sh", "-c", line])
-        .current_dir(lab.dir.path())
         .output()
         .unwrap()
 }
@@ -41,7 +40,6 @@ fn leaders_are_killed_while_the_command_runs() {
         .command("test --faults leader-kill --every 100ms -- sh -c")
         .arg(line)
         .env("ZKLAB", env!("CARGO_BIN_EXE_zklab"))
-        .current_dir(lab.dir.path())
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&result.stderr);
@@ -73,11 +71,7 @@ fn exit_code_identifies_the_cause_of_failure() {
     assert_eq!(late.status.code(), Some(7));
     std::fs::remove_dir_all(lab.dir.path().join("late")).unwrap();
 
-    let missing = lab
-        .command("test -- no-such-program")
-        .current_dir(lab.dir.path())
-        .output()
-        .unwrap();
+    let missing = lab.command("test -- no-such-program").output().unwrap();
     assert_eq!(missing.status.code(), Some(2));
     assert_eq!(
         zklab_test(&lab, "--server /no/such/zkd", "true")
@@ -106,7 +100,7 @@ fn signal_stops_the_command_and_the_lab() {
             )
             .env_remove("ZKLAB_LAB")
             .arg("echo $$; sleep 1000 & wait")
-            .current_dir(lab.dir.path())
+            .current_dir(lab.dir())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -136,11 +130,7 @@ fn exit_code_of_exec_step_affects_the_verdict() {
             "name = \"app\"\nlab = {{ nodes = 1, net = \"loopback\" }}\nload = {{ clients = 1, rate = 50 }}\nstep = [{steps}]\n"
         );
         std::fs::write(&file, text).unwrap();
-        let output = lab
-            .command("run app.toml --runs out")
-            .current_dir(lab.dir.path())
-            .output()
-            .unwrap();
+        let output = lab.command("run app.toml --runs out").output().unwrap();
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text).into_owned();
         (output.status.code().unwrap(), text)

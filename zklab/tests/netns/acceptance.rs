@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::background_load::BackgroundLoad;
-use super::lab::{Lab, json_lines, netns_of, open_netns, processes_in};
+use super::lab::{json_lines, netns_of, open_netns, processes_in};
 use super::*;
 
 /// Number of pings per measurement.
@@ -82,15 +82,15 @@ pub(super) fn ping(to: &str, count: u32) -> ExitCode {
 }
 
 pub(super) fn link_faults_and_partitions_are_accurate() {
-    check_links_and_partitions(&Lab::new());
+    check_links_and_partitions(&LabFixture::new());
     // If only root may open `/dev/net/tun`, `--net auto` falls back to packet sockets.
-    check_links_and_partitions(&Lab::unprivileged());
+    check_links_and_partitions(&LabFixture::unprivileged());
 }
 
-fn check_links_and_partitions(lab: &Lab) {
+fn check_links_and_partitions(lab: &LabFixture) {
     let open_to_all = std::fs::metadata("/dev/net/tun")
         .is_ok_and(|tun| std::os::unix::fs::PermissionsExt::mode(&tun.permissions()) & 0o006 == 6);
-    let up = if lab.drops_privileges() && kind() == NetKind::Tun {
+    let up = if lab.user.is_some() && kind() == NetKind::Tun {
         let up = lab.json("up --nodes 5 --tick 800ms --net auto");
         assert_eq!(up["net"], if open_to_all { "tun" } else { "packet" });
         assert_eq!(up["rootless"], true);
@@ -101,10 +101,10 @@ fn check_links_and_partitions(lab: &Lab) {
     check_delay_and_loss(lab);
     check_leader_isolation(lab, &up);
     lab.json("down");
-    lab.assert_empty();
+    lab.assert_nothing_left();
 }
 
-fn check_delay_and_loss(lab: &Lab) {
+fn check_delay_and_loss(lab: &LabFixture) {
     lab.json("link set n1:n2 --delay 20ms --loss 1%");
     let mut echo = lab
         .self_exec_in("n2", &["--echo"])
@@ -139,7 +139,7 @@ fn check_delay_and_loss(lab: &Lab) {
     echo.wait().unwrap();
 }
 
-fn check_leader_isolation(lab: &Lab, up: &Value) {
+fn check_leader_isolation(lab: &LabFixture, up: &Value) {
     let old = up["leader"].as_str().unwrap();
     let command = lab.command("load --rate 300 --clients 5");
     let history = command.get_current_dir().unwrap().join("history.ndjson");
@@ -178,7 +178,7 @@ fn check_leader_isolation(lab: &Lab, up: &Value) {
 }
 
 /// Returns the ids of all processes that belong to the lab, identified by their environment.
-fn lab_pids(lab: &Lab) -> Vec<String> {
+fn lab_pids(lab: &LabFixture) -> Vec<String> {
     let variable = format!("ZKLAB_RUNTIME_DIR={}", lab.root().display());
     let is_ours = |pid: &str| {
         std::fs::read(format!("/proc/{pid}/environ"))
@@ -206,12 +206,6 @@ fn is_supervisor(pid: &str) -> bool {
     supervises(pid) && parent_of(pid).is_some_and(|parent| !supervises(&parent))
 }
 
-fn parent_of(pid: &str) -> Option<String> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-    Some(line.trim().to_owned())
-}
-
 /// Returns the names of zklab's Unix sockets, both abstract and in the file system.
 fn sockets() -> BTreeSet<String> {
     let text = std::fs::read_to_string("/proc/net/unix").unwrap();
@@ -232,11 +226,11 @@ fn mount_count() -> usize {
 }
 
 pub(super) fn kill_9_at_random_moments_leaves_nothing() {
-    kill_at_random_moments(&Lab::new(), kind(), 20);
-    kill_at_random_moments(&Lab::unprivileged(), NetKind::Auto, 5);
+    kill_at_random_moments(&LabFixture::new(), kind(), 20);
+    kill_at_random_moments(&LabFixture::unprivileged(), NetKind::Auto, 5);
 }
 
-fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
+fn kill_at_random_moments(lab: &LabFixture, net: NetKind, rounds: u32) {
     let args = format!("up --nodes 3 --net {net}");
     // Every round uses this data directory.
     let data = PathBuf::from(lab.json(&args)["data_dir"].as_str().unwrap());
@@ -284,7 +278,7 @@ fn kill_at_random_moments(lab: &Lab, net: NetKind, rounds: u32) {
             );
             std::thread::sleep(Duration::from_millis(1));
         }
-        lab.assert_empty();
+        lab.assert_nothing_left();
         assert!(!data.exists(), "round {round}");
         let root = lab.root().display().to_string();
         let left: Vec<String> = sockets()

@@ -2,7 +2,7 @@
 //! clients as a group.
 
 use super::acceptance::ECHO_PORT;
-use super::lab::{Lab, json_lines};
+use super::lab::json_lines;
 use super::*;
 
 /// Sends UDP packets to the `--echo` program at `to`, and asserts that none returns.
@@ -17,17 +17,17 @@ pub(super) fn expect_silence(to: &str) -> ExitCode {
 }
 
 #[track_caller]
-fn assert_unreachable(lab: &Lab, node: &str, addr: &str) {
+fn assert_unreachable(lab: &LabFixture, node: &str, addr: &str) {
     let mut command = lab.self_exec_in(node, &["--expect-silence", addr]);
     let output = command.output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 
 pub(super) fn application_has_its_own_links() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let mut command = lab.command(&format!("--json up --nodes 3 --net {} --app", kind()));
     let up = command
-        .arg(format!("web=exec {} --echo", lab.test_binary().display()))
+        .arg(format!("web=exec {} --echo", lab.test_binary.display()))
         .output()
         .unwrap();
     assert!(
@@ -87,11 +87,11 @@ pub(super) fn application_has_its_own_links() {
     lab.json("add --observer");
     assert_eq!(ping("n4")["lost"], 0);
     lab.json("down");
-    lab.assert_empty();
+    lab.assert_nothing_left();
 }
 
 pub(super) fn outside_clients_can_be_delayed_and_partitioned() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 3");
     let time_ruok = |node: usize| {
         let addr = up["nodes"][node]["addr"].as_str().unwrap();

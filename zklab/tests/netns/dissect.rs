@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use super::lab::{Lab, json_lines};
+use super::lab::json_lines;
 use super::*;
 
 /// Number of bytes to read from a transaction log. The few transactions fit into them; the rest is
@@ -52,7 +52,7 @@ fn has_txn(data: &Path, node: &str, zxid: u64) -> bool {
 }
 
 /// Waits until a fault is active.
-fn await_active_fault(lab: &Lab) {
+fn await_active_fault(lab: &LabFixture) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while lab.json("status")["faults"].as_array().unwrap().is_empty() {
         assert!(Instant::now() < deadline, "never armed");
@@ -60,7 +60,7 @@ fn await_active_fault(lab: &Lab) {
 }
 
 pub(super) fn election_phases_come_from_packets_and_add_up() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 5");
     let kill = lab.json("kill-leader --restart");
     assert_eq!(kill["verdict"], "pass", "{kill}");
@@ -131,7 +131,7 @@ pub(super) fn election_phases_come_from_packets_and_add_up() {
 
 pub(super) fn held_proposal_is_not_committed() {
     const RUNS: usize = 8;
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 5");
     let leader = up["leader"].as_str().unwrap();
     let followers: Vec<&str> = up["nodes"]
@@ -194,7 +194,7 @@ pub(super) fn held_proposal_is_not_committed() {
 }
 
 pub(super) fn messages_can_be_held_and_dropped() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up(&format!("--nodes 3 {FREQUENT_PINGS}"));
     let leader = up["leader"].as_str().unwrap();
     let follower = if leader == "n1" { "n2" } else { "n1" };

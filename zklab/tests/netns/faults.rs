@@ -1,7 +1,7 @@
 //! Tests faults beyond delay and loss: connection resets, host failures, and partitions that
 //! include clients.
 
-use super::lab::{Lab, json_lines};
+use super::lab::json_lines;
 use super::*;
 
 pub(super) fn reset_aborts_connections_at_both_ends() {
@@ -87,7 +87,7 @@ fn faults_of(status: &Value, node: &str) -> String {
 }
 
 pub(super) fn failed_host_sends_no_packets() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 3 --tick 200ms");
     let leader = up["leader"].as_str().unwrap().to_owned();
     let mut client = connect_client(&up, &leader);
@@ -118,7 +118,7 @@ pub(super) fn failed_host_sends_no_packets() {
     let kill = lab.json("kill-leader --as host --restart");
     assert_eq!(kill["as"], "host", "{kill}");
     lab.json("down");
-    lab.json("up --nodes 3");
+    lab.json("up --nodes 3 --net loopback");
     for args in ["kill n1 --as host", "kill-leader --as host"] {
         lab.assert_rejected(
             args,
@@ -129,7 +129,7 @@ pub(super) fn failed_host_sends_no_packets() {
 }
 
 pub(super) fn every_fault_can_be_healed_by_id() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 5 --tick 200ms");
     lab.json("pause n1");
     let before_kill = Instant::now();
@@ -179,7 +179,7 @@ pub(super) fn every_fault_can_be_healed_by_id() {
 }
 
 pub(super) fn firewall_blocks_only_new_inbound_connections() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 3");
     let dropped = |links: &str| -> u64 {
         let shown = json_lines(&lab.run(&format!("--json link show {links}")));
@@ -202,7 +202,7 @@ pub(super) fn firewall_blocks_only_new_inbound_connections() {
 }
 
 pub(super) fn partition_can_include_clients() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 3");
     let mut client = connect_client(&up, "n1");
     let ping = [0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11];
@@ -240,7 +240,7 @@ pub(super) fn partition_can_include_clients() {
 }
 
 pub(super) fn flap_toggles_the_partition() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 3 --seed 8f21c0");
     let flap = lab.json("partition flap n1:n2 --period 20ms");
     assert_eq!(flap["links"], serde_json::json!(["n1>n2", "n2>n1"]));
@@ -258,7 +258,7 @@ pub(super) fn flap_toggles_the_partition() {
 }
 
 pub(super) fn profiles_and_traces_are_followed() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 3 --profile lan");
     let delay_us = |link: &str| {
         let shown = json_lines(&lab.run(&format!("--json link show {link}")));
@@ -295,6 +295,9 @@ pub(super) fn profiles_and_traces_are_followed() {
     let args = format!("link set all --profile {}", trace.display());
     lab.assert_rejected(&args, "trace:2: unknown field `betwen`");
     lab.assert_rejected("link set all --profile wan4", "did you mean wan3?");
-    lab.assert_rejected("up other --profile lan", "link profiles are unavailable");
+    lab.assert_rejected(
+        "up other --profile lan --net loopback",
+        "link profiles are unavailable",
+    );
     assert_eq!(lab.json("status")["faults"], serde_json::json!([]));
 }

@@ -1,6 +1,5 @@
 //! Tests that an application is an ordinary host, on every kind of network that has links.
 
-use super::lab::Lab;
 use super::*;
 
 /// Listens on a free port of `ip`, prints the port, and sends a line to every connection.
@@ -38,14 +37,11 @@ fn greet(listener: &TcpListener) -> ExitCode {
 }
 
 /// Returns the option for the application `db`, which listens on `ip`.
-fn db_option(lab: &Lab, ip: &str) -> String {
-    format!(
-        "--app=db=exec {} --listen {ip}",
-        lab.test_binary().display()
-    )
+fn db_option(lab: &LabFixture, ip: &str) -> String {
+    format!("--app=db=exec {} --listen {ip}", lab.test_binary.display())
 }
 
-fn up(lab: &Lab, options: &str, apps: &[&str]) {
+fn up(lab: &LabFixture, options: &str, apps: &[&str]) {
     let mut up = lab.command(&format!("up --nodes 1 --net {} {options}", kind()));
     let output = up.args(apps).output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -55,7 +51,7 @@ fn stdout(command: &mut Command) -> String {
     String::from_utf8(command.output().unwrap().stdout).unwrap()
 }
 
-fn first_log_line(lab: &Lab, app: &str) -> String {
+fn first_log_line(lab: &LabFixture, app: &str) -> String {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let log = stdout(&mut lab.command(&format!("logs {app}")));
@@ -82,8 +78,8 @@ pub(super) fn all_programs_get_their_own_proc_and_the_same_variables() {
     for options in ["", "--relay"] {
         // On many hosts, only root can open /dev/net/tun.
         let lab = match kind() {
-            NetKind::Tun => Lab::new(),
-            _ => Lab::unprivileged(),
+            NetKind::Tun => LabFixture::new(),
+            _ => LabFixture::unprivileged(),
         };
         let apps = ["my-web", "db"].map(|app| format!("--app={app}={PROBE}; sleep 1000"));
         up(&lab, options, &[&apps[0], &apps[1]]);
@@ -101,7 +97,7 @@ pub(super) fn all_programs_get_their_own_proc_and_the_same_variables() {
 }
 
 pub(super) fn application_is_cut_off_from_servers_peers_or_everything() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let apps = [&db_option(&lab, "$ZKLAB_ADDR"), "--app=web=sleep 1000"];
     up(&lab, "--relay", &apps);
     let port = first_log_line(&lab, "db");
@@ -133,12 +129,12 @@ pub(super) fn application_is_cut_off_from_servers_peers_or_everything() {
 }
 
 pub(super) fn consumer_reaches_a_provider_at_its_registered_address() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let cli = format!("{} cli --server $ZK_HOSTS", zkd.display());
     let provider = format!(
         "--app=provider={} --provide | {{ read -r own; {cli} create /service $own >/dev/null 2>&1; echo $own; }}",
-        lab.test_binary().display()
+        lab.test_binary.display()
     );
     up(&lab, "", &[&provider, "--app=consumer=sleep 1000"]);
     let registered = first_log_line(&lab, "provider");
@@ -173,7 +169,7 @@ pub(super) fn consumer_reaches_a_provider_at_its_registered_address() {
 }
 
 pub(super) fn relay_has_one_port_at_all_servers() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     up(&lab, "--observers 1 --relay", &[]);
     lab.json("add --observer");
 
@@ -190,7 +186,7 @@ pub(super) fn relay_has_one_port_at_all_servers() {
 pub(super) fn statically_linked_program_belongs_to_its_application() {
     let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     for options in ["", "--relay"] {
-        let lab = Lab::new();
+        let lab = LabFixture::new();
         // The client has neither the library nor the lab's variables.
         let client = format!("env -i {} cli --server $ZK_HOSTS ls /", zkd.display());
         let app = format!("--app=web={client} 2>&1 | grep -F '[zookeeper]'; sleep 1000");
@@ -205,7 +201,7 @@ pub(super) fn statically_linked_program_belongs_to_its_application() {
 }
 
 pub(super) fn checks_and_workload_reach_a_service() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let check = "bash -c 'read -r </dev/tcp/$ZKLAB_ADDR_db/$(cat $ZKLAB_CASE_DIR/port)'";
     let mut test = lab.command(&format!("test --calm --nodes 1 --net {}", kind()));
     test.arg(db_option(&lab, "$ZKLAB_ADDR >$ZKLAB_CASE_DIR/port"))
@@ -215,7 +211,7 @@ pub(super) fn checks_and_workload_reach_a_service() {
 }
 
 pub(super) fn fault_that_the_proxy_cannot_inject_is_rejected() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     up(
         &lab,
         "",
@@ -252,7 +248,7 @@ pub(super) fn cut_of_unused_links_is_inconclusive() {
     let attempt = "zklab exec a -- timeout 1 bash -c ': </dev/tcp/$ZKLAB_ADDR_b/1'; true";
     let attempt = attempt.replace("zklab", env!("CARGO_BIN_EXE_zklab"));
     for (command, is_used) in [("true", false), (&attempt, true)] {
-        let lab = Lab::new();
+        let lab = LabFixture::new();
         let scenario = format!(
             "name = 'x'\nlab = {{ nodes = 1, apps = {{ a = 'sleep 1000', b = 'sleep 1000' }} }}\n\
              load = {{ rate = 50 }}\nstep = [{{ do = 'cut a:b' }}, {{ exec = {command:?} }}]"
@@ -264,7 +260,7 @@ pub(super) fn cut_of_unused_links_is_inconclusive() {
 }
 
 pub(super) fn datagrams_reach_an_application() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     up(&lab, "", &["--app=web=sleep 1000"]);
     let addr = lab.json("env")["ZKLAB_ADDR_web"].take();
     let socket = UdpSocket::bind((addr.as_str().unwrap(), 0)).unwrap();
@@ -279,7 +275,7 @@ pub(super) fn datagrams_reach_an_application() {
 }
 
 pub(super) fn programs_get_long_sessions() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let ask = "bash -c 'exec 3<>/dev/tcp/${ZK_HOSTS/://}; printf conf >&3; cat <&3'";
     let ask = format!("{ask} | grep maxSessionTimeout");
     let app = format!("--app=web={ask}; sleep 1000");

@@ -1,96 +1,11 @@
 //! Tests entire labs in network namespaces through the command line.
 
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-
-use nix::unistd::getuid;
+use std::path::Path;
 
 use super::*;
 
-/// User and group id of the unprivileged account that exists on every Linux host.
-const UNPRIVILEGED_UID: u32 = 65534;
-
-pub(super) struct Lab {
-    pub(super) dir: tempfile::TempDir,
-    /// Path of the zklab binary. zkd is in the same directory.
-    program: PathBuf,
-    /// Path of this test binary.
-    test_binary: PathBuf,
-    user: Option<u32>,
-}
-
-impl Lab {
-    pub(super) fn new() -> Self {
-        let program = PathBuf::from(env!("CARGO_BIN_EXE_zklab"));
-        let zkd = program.with_file_name("zkd");
-        assert!(zkd.is_file(), "build zkd first: cargo test --workspace");
-        Self {
-            dir: tempfile::tempdir().unwrap(),
-            program,
-            test_binary: std::env::current_exe().unwrap(),
-            user: None,
-        }
-    }
-
-    /// Creates a lab that runs as an unprivileged user, even if the test runs as root. In that case
-    /// the binaries are copied to a directory that this user can read.
-    pub(super) fn unprivileged() -> Self {
-        let mut lab = Self::new();
-        if !getuid().is_root() {
-            return lab;
-        }
-        let bin = lab.dir.path().join("bin");
-        std::fs::create_dir(&bin).unwrap();
-        let zkd = lab.program.with_file_name("zkd");
-        for (from, name) in [
-            (&lab.program, "zklab"),
-            (&zkd, "zkd"),
-            (&lab.test_binary, "me"),
-        ] {
-            std::fs::copy(from, bin.join(name)).unwrap();
-        }
-        std::fs::create_dir(lab.root()).unwrap();
-        for dir in [lab.dir.path(), &bin, &lab.root()] {
-            std::os::unix::fs::chown(dir, Some(UNPRIVILEGED_UID), Some(UNPRIVILEGED_UID)).unwrap();
-        }
-        lab.program = bin.join("zklab");
-        lab.test_binary = bin.join("me");
-        lab.user = Some(UNPRIVILEGED_UID);
-        lab
-    }
-
-    pub(super) fn drops_privileges(&self) -> bool {
-        self.user.is_some()
-    }
-
-    /// Returns the runtime directory that contains the labs.
-    pub(super) fn root(&self) -> PathBuf {
-        self.dir.path().join("labs")
-    }
-
-    /// Returns a zklab command. An `up` that names no network uses loopback, on any host.
-    pub(super) fn command(&self, args: &str) -> Command {
-        let mut command = Command::new(&self.program);
-        command
-            .args(args.split_whitespace())
-            .current_dir(self.dir.path())
-            .env("ZKLAB_RUNTIME_DIR", self.root())
-            .env_remove("ZKLAB_LAB");
-        if args.split_whitespace().any(|word| word == "up") && !args.contains("--net") {
-            command.args(["--net", "loopback"]);
-        }
-        if let Some(user) = self.user {
-            command.uid(user).gid(user);
-        }
-        command
-    }
-
-    /// Returns the path of this test binary, in a location where the lab's user can run it.
-    pub(super) fn test_binary(&self) -> &Path {
-        &self.test_binary
-    }
-
+impl LabFixture {
     /// Returns a command that runs this test binary inside the namespace of `node`.
     pub(super) fn self_exec_in(&self, node: &str, args: &[&str]) -> Command {
         let mut command = self.command(&format!("exec {node} --"));
@@ -100,15 +15,6 @@ impl Lab {
 
     pub(super) fn run(&self, args: &str) -> Output {
         self.command(args).output().unwrap()
-    }
-
-    #[track_caller]
-    pub(super) fn json(&self, args: &str) -> Value {
-        let output = self.run(&format!("--json {args}"));
-        let text = String::from_utf8_lossy(&output.stdout);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "zklab {args}\n{text}\n{errors}");
-        serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"))
     }
 
     /// Runs `zklab up` with the network kind under test.
@@ -126,45 +32,22 @@ impl Lab {
         assert!(errors.contains(reason), "zklab {args}: {errors}");
     }
 
-    /// Asserts that the runtime directory is empty.
-    #[track_caller]
-    pub(super) fn assert_empty(&self) {
-        assert_eq!(std::fs::read_dir(self.root()).unwrap().count(), 0);
-    }
-
     /// Waits until another node than `old` is the only leader, and returns its status.
     pub(super) fn wait_for_leader_other_than(&self, old: &str) -> Value {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            let status = self.json("status");
-            let leaders: Vec<&Value> = status["nodes"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .filter(|node| node["role"] == "leader")
-                .collect();
-            if let [leader] = leaders[..]
-                && leader["id"] != old
-            {
-                return leader.clone();
-            }
-            assert!(
-                Instant::now() < deadline,
-                "the leader was never replaced: {status}"
-            );
-        }
-    }
-}
-
-impl Drop for Lab {
-    fn drop(&mut self) {
-        // A failed test may have left a lab running.
-        let _ = self.run("down --all");
+        let leaders = |status: &Value| {
+            let nodes = status["nodes"].as_array().unwrap().iter();
+            Vec::from_iter(nodes.filter(|node| node["role"] == "leader").cloned())
+        };
+        let status = self.status_until(
+            "another leader",
+            |status| matches!(&leaders(status)[..], [leader] if leader["id"] != old),
+        );
+        leaders(&status).remove(0)
     }
 }
 
 pub(super) fn ensemble_runs_in_namespaces() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 5");
     assert_eq!(up["net"], kind().to_string());
     let phases = up["phases"].to_string();
@@ -177,7 +60,7 @@ pub(super) fn ensemble_runs_in_namespaces() {
     let read = lab.run("cli leader get /a");
     assert_eq!(String::from_utf8_lossy(&read.stdout).trim(), "hello");
     lab.json("down");
-    lab.assert_empty();
+    lab.assert_nothing_left();
 }
 
 pub(super) fn json_lines(output: &Output) -> Vec<Value> {
@@ -188,7 +71,7 @@ pub(super) fn json_lines(output: &Output) -> Vec<Value> {
 }
 
 pub(super) fn links_are_set_shown_and_reset() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 3 --seed 8f21c0");
     let set = lab.json("link set n1:n2 --delay 20ms --loss 1%");
     assert_eq!(set["links"], serde_json::json!(["n1>n2", "n2>n1"]));
@@ -226,7 +109,7 @@ pub(super) fn links_are_set_shown_and_reset() {
 }
 
 pub(super) fn isolated_leader_is_replaced_and_rejoins() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     // With a shorter tick, a stalled server would cause further elections.
     let up = lab.up("--nodes 5 --tick 800ms");
     let old = up["leader"].as_str().unwrap().to_owned();
@@ -254,7 +137,7 @@ pub(super) fn isolated_leader_is_replaced_and_rejoins() {
 }
 
 pub(super) fn invalid_faults_are_rejected() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 3");
     for args in [
         "partition",
@@ -284,14 +167,14 @@ pub(super) fn invalid_faults_are_rejected() {
             .all(|link| link["cut"] == false && link["loss"] == 0.0)
     );
     lab.json("down");
-    lab.json("up --nodes 1");
+    lab.json("up --nodes 1 --net loopback");
     let output = lab.run("partition ring");
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("loopback"));
 }
 
 pub(super) fn exec_runs_in_the_node_namespace() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 1");
     let interfaces = lab.run("exec n1 -- cat /proc/net/dev");
     let text = String::from_utf8_lossy(&interfaces.stdout);
@@ -312,7 +195,7 @@ pub(super) fn exec_runs_in_the_node_namespace() {
         Some(5)
     );
     lab.json("down");
-    lab.json("up --nodes 1");
+    lab.json("up --nodes 1 --net loopback");
     assert_eq!(lab.run("exec n1 -- true").status.code(), Some(2));
 }
 
@@ -354,7 +237,7 @@ fn listener_inode(node: &Value) -> Option<String> {
 }
 
 pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 3");
     let pids: Vec<String> = up["nodes"]
         .as_array()
@@ -385,12 +268,8 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
         processes_in(&namespaces[0].0).len() >= 3,
         "expected the server and the processes started by exec"
     );
-    let supervisor = parent_of(&pids[0]);
-    kill(
-        Pid::from_raw(supervisor.try_into().unwrap()),
-        Signal::SIGKILL,
-    )
-    .unwrap();
+    let supervisor = parent_of(&pids[0]).unwrap();
+    kill(Pid::from_raw(supervisor.parse().unwrap()), Signal::SIGKILL).unwrap();
     stray.wait().unwrap();
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while namespaces
@@ -410,10 +289,4 @@ pub(super) fn kill_9_of_the_supervisor_leaves_nothing() {
     for (node, listener) in nodes.iter().zip(listeners) {
         assert_ne!(listener_inode(node), listener, "{node} still listens");
     }
-}
-
-pub(super) fn parent_of(pid: &str) -> i64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("PPid:"));
-    line.unwrap().trim().parse().unwrap()
 }

@@ -19,6 +19,8 @@ mod apps;
 mod background_load;
 mod dissect;
 mod faults;
+#[path = "../fixture/mod.rs"]
+mod fixture;
 mod hosts;
 mod lab;
 mod members;
@@ -41,6 +43,8 @@ use zklab::id::NodeId;
 use zklab::net::link::LinkFaults;
 use zklab::net::matrix::LinkMatrix;
 use zklab::net::{NamespacedNetwork, NetKind, Network, enter_user_namespace};
+
+use self::fixture::{LabFixture, parent_of};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -113,7 +117,7 @@ const COMMON_TESTS: &[Test] = tests![
 ];
 
 /// Returns the tests that run on a kind of network.
-fn tests_of(kind: NetKind) -> Vec<Test> {
+fn tests_of(kind: NetKind) -> Vec<(String, fn())> {
     let own: &[Test] = match kind {
         // On many hosts, only root can open /dev/net/tun.
         NetKind::Packet => tests![members::unprivileged_user_can_add_and_remove_nodes,],
@@ -132,7 +136,15 @@ fn tests_of(kind: NetKind) -> Vec<Test> {
     } else {
         &[]
     };
-    [raw, COMMON_TESTS, own].concat()
+
+    // scripts/test selects the tests with the prefix `tun::common::` for its second tier.
+    let groups = [("", raw), ("common::", COMMON_TESTS), ("", own)];
+    let named = groups.into_iter().flat_map(|(prefix, tests)| {
+        tests
+            .iter()
+            .map(move |(name, test)| (format!("{prefix}{name}"), *test))
+    });
+    named.collect()
 }
 
 /// Returns what this host lacks for a kind of network.

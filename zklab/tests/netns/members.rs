@@ -3,36 +3,22 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::lab::{Lab, json_lines};
+use super::lab::json_lines;
 use super::*;
 
 fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// Polls the status until `count` nodes have the same digest.
-fn await_equal_digests(lab: &Lab, count: usize) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let status = lab.json("status");
-        let digest = &status["digest"];
-        let compared = digest["nodes"].as_array().map_or(0, Vec::len);
-        if compared == count && digest["equal"] == true {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{status}");
-    }
-}
-
 pub(super) fn added_node_gets_links_and_can_be_removed() {
-    add_and_remove_nodes(&Lab::new());
+    add_and_remove_nodes(&LabFixture::new());
 }
 
 pub(super) fn unprivileged_user_can_add_and_remove_nodes() {
-    add_and_remove_nodes(&Lab::unprivileged());
+    add_and_remove_nodes(&LabFixture::unprivileged());
 }
 
-fn add_and_remove_nodes(lab: &Lab) {
+fn add_and_remove_nodes(lab: &LabFixture) {
     let up = lab.up("--nodes 3 --profile wan3");
     assert!(lab.run("cli create /a hello").status.success());
     let added = lab.json("add --observer");
@@ -71,7 +57,7 @@ fn add_and_remove_nodes(lab: &Lab) {
         (&"n5".into(), &4.into()),
         "{voter}"
     );
-    await_equal_digests(lab, 5);
+    lab.await_equal_digests(5);
     lab.json("partition isolate n4");
     let removed = lab.json("rm n4");
     assert_eq!(removed["id"], "n4");
@@ -98,7 +84,7 @@ fn add_and_remove_nodes(lab: &Lab) {
     assert_ne!(readded["id"], "n4", "node names must not be reused");
     let data = up["data_dir"].as_str().unwrap().to_owned();
     lab.json("down");
-    lab.assert_empty();
+    lab.assert_nothing_left();
     assert!(!Path::new(&data).exists());
 }
 
@@ -163,7 +149,7 @@ fn parse_pcapng(mut bytes: &[u8]) -> Capture {
 }
 
 /// Captures a fixed number of packets into a file and checks them.
-fn check_capture_to_file(lab: &Lab) {
+fn check_capture_to_file(lab: &LabFixture) {
     let report = lab.json("pcap n1 -o some.pcapng --count 20");
     assert_eq!(
         (&report["packets"], &report["left_out"]),
@@ -188,7 +174,7 @@ fn check_capture_to_file(lab: &Lab) {
 }
 
 pub(super) fn pcap_records_packets_and_drops() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up(&format!("--nodes 3 {FREQUENT_PINGS}"));
     check_capture_to_file(&lab);
     // Captures to stdout until SIGINT, while a node is added and a fault is injected.
@@ -256,11 +242,11 @@ pub(super) fn pcap_records_packets_and_drops() {
     );
     lab.json("down other");
     lab.json("down");
-    lab.assert_empty();
+    lab.assert_nothing_left();
 }
 
 pub(super) fn active_faults_apply_to_added_nodes() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     lab.up("--nodes 5");
     lab.assert_rejected("partition n1,n2 n2,n3", "n2 is in two groups");
     assert_eq!(

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use super::lab::Lab;
 use super::*;
 
 /// Returns the purpose and the address of each port of n1 that `up` has reported.
@@ -19,7 +18,7 @@ fn ports_of_n1(up: &Value) -> Vec<(&str, SocketAddr)> {
 }
 
 pub(super) fn every_port_follows_the_state_of_its_node() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 3 --relay --set admin.enableServer=true");
     let ports = ports_of_n1(&up);
     let purposes = Vec::from_iter(ports.iter().map(|(purpose, _)| *purpose));
@@ -50,7 +49,7 @@ pub(super) fn every_port_follows_the_state_of_its_node() {
 }
 
 pub(super) fn zkd_top_reaches_a_node_at_both_client_addresses() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let up = lab.up("--nodes 1");
     for (_, address) in ports_of_n1(&up) {
         let top = Command::new(zkd())
@@ -62,7 +61,7 @@ pub(super) fn zkd_top_reaches_a_node_at_both_client_addresses() {
 }
 
 pub(super) fn applications_and_exec_use_their_own_links() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     let mut up = lab.command(&format!("up --nodes 1 --net {} --app", kind()));
     assert!(up.arg("web=sleep 1000").output().unwrap().status.success());
     let can_connect = |seconds: &str| {
@@ -79,7 +78,7 @@ pub(super) fn applications_and_exec_use_their_own_links() {
 }
 
 pub(super) fn settings_keep_all_faults_but_corruption() {
-    let lab = Lab::new();
+    let lab = LabFixture::new();
     // As if zkd were linked statically, the preloaded library has no effect.
     let server = lab.dir.path().join("server");
     let script = format!("#!/bin/sh\nLD_PRELOAD= exec '{}' \"$@\"\n", zkd().display());

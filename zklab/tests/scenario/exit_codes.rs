@@ -2,27 +2,16 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::ScenarioFixture;
-use crate::fixture::{LabFixture, expect_exit};
-
-#[track_caller]
-fn wait_until(what: &str, is_done: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !is_done() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
+use crate::fixture::{LabFixture, expect_exit, wait_until};
 
 fn nodes(lab: &LabFixture, command: &str) -> Vec<Value> {
-    let output: Value = serde_json::from_str(&lab.expect(0, &format!("--json {command}"))).unwrap();
-    output["nodes"].as_array().unwrap().clone()
+    lab.json(command)["nodes"].as_array().unwrap().clone()
 }
 
 #[test]

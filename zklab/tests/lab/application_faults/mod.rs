@@ -21,7 +21,6 @@ fn test_script(lab: &LabFixture, code: i32, options: &[&str], script: &str) -> S
         .args(options)
         .args(["--", "sh", "-c", &format!("{client}; {script}")])
         .env("ZKD", zkd)
-        .current_dir(lab.dir.path())
         .output();
     expect_exit(code, &options.join(" "), &output.unwrap())
 }
@@ -288,7 +287,7 @@ fn command_and_its_children_die_with_zklab() {
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mut command = lab.command(&format!("test {mode} --nodes 1 -- sh -c"));
         command.arg("exec >alive; sleep 60 & wait; echo survived");
-        let mut zklab = command.current_dir(lab.dir.path()).spawn().unwrap();
+        let mut zklab = command.spawn().unwrap();
         let alive = std::fs::File::open(fifo).unwrap();
         zklab.kill().unwrap();
         zklab.wait().unwrap();
@@ -303,6 +302,6 @@ fn run_that_draws_no_fault_is_inconclusive() {
         fault = [{ kind = \"process\", do = [\"kill\"] }]\n";
     std::fs::write(lab.dir.path().join("none.toml"), scenario).unwrap();
     let mut command = lab.command("run none.toml --count 1");
-    let output = command.current_dir(lab.dir.path()).output().unwrap();
+    let output = command.output().unwrap();
     assert!(expect_exit(4, "run", &output).contains("no random fault was drawn"));
 }
