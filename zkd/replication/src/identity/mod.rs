@@ -167,6 +167,16 @@ impl SharedIdentity {
         Some([&length.to_be_bytes()[..], &payload].concat())
     }
 
+    /// Returns true if the payload of an election frame has this server's ensemble id.
+    pub fn has_own_ensemble_id(&self, payload: &[u8]) -> bool {
+        let own = self.get();
+        Identity::split_from(payload).is_some_and(|(_, theirs)| {
+            own.ensemble.is_some()
+                && own.ensemble == theirs.ensemble
+                && !own.conflicts_with(&theirs)
+        })
+    }
+
     /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
     /// Otherwise records whether the sender has an id.
     pub fn rejects_frame(&self, payload: &[u8], sid: ServerId, peer: impl fmt::Display) -> bool {

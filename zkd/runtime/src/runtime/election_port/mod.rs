@@ -6,6 +6,7 @@
 //!   dials only to request a dial-back.
 //! - A peer is dialed when there is something to send and no connection. At most one dial per peer
 //!   is in progress. The peers' names are resolved in advance, and again by each dial.
+//! - A peer at an address that its name has withdrawn must show this server's ensemble id.
 //! - A newer notification replaces an unsent one. The last one sent is resent on a new connection.
 //! - A peer whose connection times out may have missed the last notification, and is redialed at
 //!   once. While this server is LOOKING, every other failure causes a redial with a back-off.
@@ -663,10 +664,20 @@ async fn connect_peer(
     addresses: &[HostPort],
 ) -> io::Result<()> {
     let limit = shared.options.connect_timeout;
-    let dialed = net::connect_any(addresses, &Resolver::default(), limit).await?;
+    let resolver = Resolver::default();
+    let dialed = net::connect_any(addresses, &resolver, limit).await?;
     let host = dialed.host();
+
+    // A dial-back could not be told from a member's own connection, so none is requested.
+    let is_withdrawn = resolver.is_withdrawn(&host, dialed.address.ip());
+    if is_withdrawn && sid > shared.my_id {
+        return Err(io::Error::other(format!(
+            "the name {host} no longer exists"
+        )));
+    }
+
     let stream = shared.handshake.connect_tls_if_enabled(dialed).await?;
-    let dial_back = send_initial_message(shared, sid, stream, &host).await?;
+    let dial_back = send_initial_message(shared, sid, stream, &host, is_withdrawn).await?;
     shared.emit(ElectionEvent::Reachable(sid)).await;
     match dial_back {
         Some(stream) => wait_for_close(shared, stream).await,
@@ -681,6 +692,7 @@ async fn send_initial_message(
     sid: ServerId,
     mut stream: Stream,
     host: &str,
+    is_withdrawn: bool,
 ) -> io::Result<Option<Stream>> {
     shared.set_socket_options(&stream)?;
     let message = shared.initial_message.lock().clone();
@@ -702,7 +714,11 @@ async fn send_initial_message(
         return Ok(Some(stream));
     }
 
-    screen::screen_replacement(shared, sid, &mut stream).await?;
+    if is_withdrawn {
+        screen::require_own_ensemble(shared, sid, &mut stream, host).await?;
+    } else {
+        screen::screen_replacement(shared, sid, &mut stream).await?;
+    }
     if !PortState::register_connection(shared, sid, stream, true) {
         return Err(io::Error::other(
             "too many connections with servers that are not in the configuration",

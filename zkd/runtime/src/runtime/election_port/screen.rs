@@ -1,4 +1,4 @@
-//! Keeps a server of another ensemble from displacing the connection of the member with its id.
+//! Keeps a server of another ensemble from taking the place of the member with its id.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{ElectionEvent, PortState, Stream};
 use crate::election::Notification;
 use crate::ids::ServerId;
 
-/// Time after which a new connection is accepted although the peer has sent nothing.
+/// Time for which a new connection is screened if the peer sends nothing.
 const FIRST_FRAME_WAIT: Duration = Duration::from_millis(500);
 
 /// Exchanges one notification on a new connection, if it would replace an existing one and this
@@ -49,12 +49,38 @@ pub(super) async fn screen_replacement(
     if identity.rejects_frame(&payload, sid, stream.socket().peer_addr()?) {
         return Err(io::Error::other("the peer belongs to another ensemble"));
     }
-    if let Ok(notification) = Notification::decode(&payload) {
-        let event = ElectionEvent::Notification {
-            from: sid,
-            notification,
-        };
+    emit_notification(shared, sid, &payload).await;
+    Ok(())
+}
+
+/// Reads the notification that a peer resends on a new connection, and sends nothing. The peer is at
+/// an address that `host` has withdrawn, so a stranger there says nothing about this server's data.
+///
+/// # Errors
+/// Unless the peer shows this server's ensemble id.
+pub(super) async fn require_own_ensemble(
+    shared: &PortState,
+    sid: ServerId,
+    stream: &mut Stream,
+    host: &str,
+) -> io::Result<()> {
+    let mut payload = Vec::new();
+    let read = timeout(FIRST_FRAME_WAIT, read_frame(stream, &mut payload)).await;
+    let identity = &shared.handshake.identity;
+    if !matches!(read, Ok(Ok(()))) || !identity.has_own_ensemble_id(&payload) {
+        return Err(io::Error::other(format!(
+            "the name {host} no longer exists, and the server at its last address has not shown \
+             this ensemble's id"
+        )));
+    }
+
+    emit_notification(shared, sid, &payload).await;
+    Ok(())
+}
+
+async fn emit_notification(shared: &PortState, from: ServerId, payload: &[u8]) {
+    if let Ok(notification) = Notification::decode(payload) {
+        let event = ElectionEvent::Notification { from, notification };
         shared.emit(event).await;
     }
-    Ok(())
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::election::{Election, ElectionConfig, Input, Vote};
 use crate::event::ServerState;
+use crate::identity::SharedIdentity;
 use crate::ids::{Epoch, Zxid};
 use crate::quorum::QuorumVerifier;
 use crate::time::Instant;
@@ -642,5 +643,49 @@ async fn unresponsive_peer_is_redialed_until_it_accepts() {
             assert_eq!(got, wanted);
             return;
         }
+    }
+}
+
+fn identity(ensemble_id: Option<&str>) -> SharedIdentity {
+    let identity = SharedIdentity::default();
+    identity.status.facts().ensemble_id = ensemble_id.map(str::to_owned);
+    identity
+}
+
+#[tokio::test]
+async fn a_peer_at_a_withdrawn_address_must_show_the_ensemble_id() {
+    let ids = [None, Some("a1"), Some("b2")];
+    for (own, theirs) in ids
+        .into_iter()
+        .flat_map(|own| ids.map(|theirs| (own, theirs)))
+    {
+        let mut handshake = PeerHandshake::default();
+        handshake.identity = identity(own);
+        let here = [("127.0.0.1".to_owned(), 0)];
+        let options = ElectionPortOptions::default();
+        let started = ElectionPort::start_with_handshake(
+            handshake,
+            ServerId(2),
+            &here,
+            Vec::new(),
+            &here,
+            options,
+        );
+        let (port, mut events) = started.await.unwrap();
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let dialed = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        let (mut peer, _) = listener.accept().await.unwrap();
+        let plain = frame(&notification(1));
+        let signed = identity(theirs).sign_frame(&plain);
+        peer.write_all(&signed.unwrap_or(plain)).await.unwrap();
+
+        let stream = Stream::Plain(dialed);
+        let result = send_initial_message(&port.shared, ServerId(1), stream, "zk1", true).await;
+        let is_accepted = own.is_some() && own == theirs;
+        assert_eq!(result.is_ok(), is_accepted, "{own:?} {theirs:?}");
+        assert_eq!(events.try_recv().is_ok(), is_accepted, "{own:?} {theirs:?}");
     }
 }

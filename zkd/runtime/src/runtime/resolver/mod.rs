@@ -5,6 +5,8 @@
 //! - A lookup is independent of the connection attempt that started it, and a late result is kept.
 //! - A name keeps its last addresses while its lookups fail or hang. A new result replaces them at
 //!   once, and a caller briefly waits for one.
+//! - A name also keeps them if it is reported as absent, because some hosts report that while their
+//!   name servers are down. Such an address is *withdrawn*, and may belong to another host.
 //!
 //! A replaced pod keeps its name but gets a new address, and DNS caches return the old one, or
 //! none, for some time. The address from the Kubernetes API is therefore dialed too.
@@ -84,6 +86,12 @@ impl Resolver {
         let mut state = self.addresses.state(&host.to_owned());
         state.value = literal(host).or(state.value);
         state
+    }
+
+    /// Returns true if `host` is reported as absent, and no pod of that name is at `address`.
+    pub(super) fn is_withdrawn(&self, host: &str, address: IpAddr) -> bool {
+        let is_absent = self.state(host).error.is_some_and(|error| error.is_absent);
+        is_absent && self.pod_address(host) != Some(address)
     }
 
     /// Returns a channel that is notified whenever something new may be known about a host.

@@ -161,3 +161,18 @@ async fn a_full_table_forgets_the_key_that_has_been_idle_for_longest() {
     assert_eq!(table.state(&0).value, None);
     assert!((1..=KEYS_MAX).all(|key| table.state(&key).value == Some(key)));
 }
+
+#[tokio::test]
+async fn only_an_absent_name_withdraws_its_address() {
+    use NameServerMode::{NoSuchName, Refusing, Responding};
+    let server = TestNameServer::new(Refusing);
+    let resolver = &server.resolver;
+    for mode in [Responding(address(1)), NoSuchName, Refusing, NoSuchName] {
+        server.switch_to(mode).await;
+        assert_eq!(resolver.is_withdrawn(HOST, address(1)), mode == NoSuchName);
+    }
+
+    resolver.record_pod_address(HOST, address(2));
+    assert!(resolver.is_withdrawn(HOST, address(1)));
+    assert!(!resolver.is_withdrawn(HOST, address(2)));
+}
