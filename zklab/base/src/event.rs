@@ -263,7 +263,8 @@ pub struct WireMessageDetails {
 }
 
 /// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`],
-/// [`owner::OWNER_KIND`] and [`ACCOUNT_KINDS`]. The length is part of a released type.
+/// [`owner::OWNER_KIND`], [`DISK_ERROR_KIND`] and [`ACCOUNT_KINDS`]. The length is part of a
+/// released type.
 pub const KINDS: [&str; 33] = [
     "node.added",
     "node.removed",
@@ -299,6 +300,9 @@ pub const KINDS: [&str; 33] = [
     "app.started",
     "app.ended",
 ];
+
+/// Serialized name of [`LabEventKind::DiskError`].
+pub const DISK_ERROR_KIND: &str = "disk.error";
 
 /// Serialized names of the events that are recorded for the account of a lab.
 pub const ACCOUNT_KINDS: [&str; 5] = [
@@ -394,7 +398,7 @@ pub enum LabEventKind {
         code: Option<i32>,
         /// The signal that terminated the process.
         signal: Option<i32>,
-        /// Whether the lab caused the exit.
+        /// Whether the lab had signalled the process to exit.
         expected: bool,
     },
     /// An application in the lab was started.
@@ -570,6 +574,13 @@ pub enum LabEventKind {
         id: String,
         /// Whether the fault is now active.
         on: bool,
+    },
+    /// A disk fault made a system call fail, for the first time since the server's process started
+    /// or its disk faults changed.
+    #[serde(rename = "disk.error")]
+    DiskError {
+        /// The error that the call returned, such as `EIO`.
+        error: String,
     },
     /// The host did not run the lab's processes for a while.
     #[serde(rename = "host.stall")]

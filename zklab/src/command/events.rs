@@ -9,8 +9,8 @@ use crate::error::{Exit, LabError, closest_match};
 use crate::event::election::{CatchUp, RESULT_KIND};
 use crate::event::owner::OWNER_KIND;
 use crate::event::{
-    ACCOUNT_KINDS, DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent, LabEventKind,
-    WireMessageDetails,
+    ACCOUNT_KINDS, DISK_ERROR_KIND, DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent,
+    LabEventKind, WireMessageDetails,
 };
 use crate::id::NodeId;
 use crate::node::process::ExitReason;
@@ -185,10 +185,12 @@ fn matches_kind(kind: &str, filter: &str) -> bool {
 
 fn check_kind(filter: &str) -> Result<(), LabError> {
     let known = || {
-        KINDS
-            .into_iter()
-            .chain(ACCOUNT_KINDS)
-            .chain([RESULT_KIND, OWNER_KIND, "all"])
+        KINDS.into_iter().chain(ACCOUNT_KINDS).chain([
+            RESULT_KIND,
+            OWNER_KIND,
+            DISK_ERROR_KIND,
+            "all",
+        ])
     };
     if known().any(|kind| matches_kind(kind, filter)) {
         return Ok(());
@@ -251,7 +253,7 @@ fn describe_process(kind: &LabEventKind) -> String {
         } => (String::new(), *code, *signal, *expected),
         _ => return String::new(),
     };
-    let own = if expected { "" } else { ", unexpectedly" };
+    let own = if expected { "" } else { ", by itself" };
     format!("{app}{}{own}", ExitReason { code, signal })
 }
 
@@ -350,6 +352,7 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         }
         K::FaultFlipped { id, on } => describe_fault_toggle(id, *on),
         K::FaultOn(fault) | K::FaultOff(fault) => format!("{} {}", fault.id, fault.fault),
+        K::DiskError { error } => format!("a disk fault returned {error}"),
         K::HostStall { ms } => format!("the host stalled for {ms} ms"),
         K::LabStarted { settings, .. } => settings.join(" "),
         K::LinksCut { links } if links.is_empty() => "no link is cut".to_owned(),

@@ -11,7 +11,6 @@ use zkd_proto::prng::Prng;
 use super::external::ExternalEnsemble;
 use super::{Context, call_supervisor, events, hangup, interrupt};
 use crate::cli::LoadArgs;
-use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::LabEventKind;
 use crate::load::{
@@ -21,6 +20,7 @@ use crate::report::Printer;
 use crate::report::terminal::history as report;
 use crate::report::terminal::progress::Progress;
 use crate::scenario::unexpected_exit;
+use crate::supervisor::lab_facts::LabFacts;
 use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval at which the workload checks for Ctrl-C.
@@ -180,9 +180,14 @@ fn find_target(
         context.lab.clone_from(name);
     }
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
-    let status: Status = context.request_supervisor(&Request::Status)?;
+
+    // A supervisor of release 0.6 or earlier has no facts.
+    let origin_us = context.started_us;
+    let facts = context
+        .request_supervisor::<LabFacts>(&Request::Facts { origin_us })
+        .ok();
     let access = ConnectionSettings {
-        is_zkd: Some(!status.server.contains("Apache")),
+        is_zkd: facts.map(|facts| !facts.runs_apache()),
         ..ConnectionSettings::default()
     };
     Ok(LoadTarget {

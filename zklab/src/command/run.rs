@@ -563,6 +563,7 @@ pub(super) fn run_queue(
         summary.cases.push(RunRecord {
             checks: Vec::new(),
             account: None,
+            files: BTreeMap::new(),
             ..record
         });
         progress.advance(&report::totals(&summary));

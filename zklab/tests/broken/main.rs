@@ -12,6 +12,7 @@ use libtest_mimic::{Arguments, Trial};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use zkd_proto::prng::Prng;
 
 use fixture::{LabFixture, expect_exit};
 
@@ -29,6 +30,10 @@ fn main() -> ExitCode {
         trial("every_check_has_a_defect", every_check_has_a_defect),
         trial("interrupt_keeps_a_failure", interrupt_keeps_a_failure),
         trial("time_limit_keeps_a_failure", time_limit_keeps_a_failure),
+        trial(
+            "locks_are_checked_with_other_clients",
+            locks_are_checked_with_other_clients,
+        ),
         trial(
             "unreadable_tree_gives_its_error",
             unreadable_tree_gives_its_error,
@@ -105,6 +110,7 @@ fn run(defect: &str, case: &Value) -> (Value, String) {
         let record: Value = saved.expect(&text).parse().unwrap();
         assert_eq!(record["exit"], output.status.code().unwrap(), "{text}");
         assert_same_verdict_after_move(&lab, &record);
+        assert_damage_is_named(&lab, &record, defect);
 
         let message = record["message"].as_str().unwrap();
         if !message.contains("host stall") && !message.contains("waited for a CPU") {
@@ -125,6 +131,31 @@ fn assert_same_verdict_after_move(lab: &LabFixture, record: &Value) {
     for key in ["verdict", "rule", "message", "recovery"] {
         assert_eq!(again[key], record[key], "{key}");
     }
+}
+
+/// Removes, empties or cuts one file of the moved directory. The defect's name is the seed.
+fn assert_damage_is_named(lab: &LabFixture, record: &Value, defect: &str) {
+    let mut prng = Prng::new(defect.bytes().map(u64::from).sum());
+    let mut files = Vec::from_iter(record["files"].as_object().unwrap());
+    files.retain(|(_, checksum)| checksum["length"] != 0);
+    let (name, _) = *prng.pick(&files);
+
+    let path = lab.dir.path().join("moved").join(name);
+    let bytes = std::fs::read(&path).unwrap();
+    match prng.below(3) {
+        0 => std::fs::remove_file(path).unwrap(),
+        1 => std::fs::write(path, "").unwrap(),
+        _ => std::fs::write(path, &bytes[..prng.below(bytes.len() as u64) as usize]).unwrap(),
+    }
+
+    let args = "check moved --verdict";
+    let output = lab.command(args).output().unwrap();
+    let exit = record["exit"]
+        .as_i64()
+        .filter(|exit| *exit != 0)
+        .unwrap_or(4);
+    let text = expect_exit(exit as i32, args, &output);
+    assert!(text.contains(name.as_str()), "{text}");
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -236,6 +267,17 @@ fn time_limit_keeps_a_failure() {
         text.contains("then cut short") && folder.join("n1/data").is_dir(),
         "{text}"
     );
+}
+
+fn locks_are_checked_with_other_clients() {
+    let case = json!({"lab": {"apps": {"a": "sleep 1000"}},
+        "step": [{"do": "drop-response setData app workload"}, {"do": "wait 500ms"}]});
+    let (record, text) = run("never-expires", &case);
+    assert!(
+        record["exit"] == 3 && text.contains("had not deleted the ephemeral"),
+        "{text}"
+    );
+    passes_without_defect(&case);
 }
 
 fn unreadable_tree_gives_its_error() {

@@ -1,13 +1,16 @@
 //! Tests that failed commands do not exit with 0, and that interrupted ones leave no lab.
 
+use std::fs::Permissions;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::ScenarioFixture;
+use super::{ScenarioFixture, assert_not_failed};
 use crate::fixture::{LabFixture, expect_exit, wait_until};
 
 fn nodes(lab: &LabFixture, command: &str) -> Vec<Value> {
@@ -23,7 +26,7 @@ fn commands_fail_if_their_servers_do_not_start() {
     lab.expect(0, "start n1");
     lab.expect(0, "kill n1");
     for node in nodes(&lab, "env") {
-        let config = std::path::Path::new(node["config"].as_str().unwrap());
+        let config = Path::new(node["config"].as_str().unwrap());
         let data = config.with_file_name("data").join("version-2");
         std::fs::remove_dir_all(&data).unwrap();
         std::fs::write(data, "not a directory").unwrap();
@@ -47,6 +50,35 @@ fn load_fails_if_a_server_exits_during_it() {
     let text = expect_exit(6, &args, &load.unwrap().wait_with_output().unwrap());
     assert!(text.contains("n1 exited unexpectedly"), "{text}");
     lab.expect(0, &format!("{args} 1500ms"));
+}
+
+#[test]
+fn only_an_orderly_exit_after_a_disk_error_passes() {
+    let lab = ScenarioFixture::new();
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let scenario = r#"name = "x"
+        lab = { nodes = 1, net = "loopback" }
+        step = [{ do = "disk n1 fail-fsync eio" }, { when = { event = "node.exited" }, do = "wait" }]"#;
+    lab.file("disk.toml", scenario);
+
+    for (end, is_crash) in [("exit 3", false), ("kill -SEGV $$", true)] {
+        let script = format!(
+            "#!/bin/sh\nulimit -c 0\n'{}' \"$@\" && exit\n{end}\n",
+            zkd.display()
+        );
+        lab.file("server", &script);
+        std::fs::set_permissions(lab.dir().join("server"), Permissions::from_mode(0o755)).unwrap();
+
+        let result = lab.run(&["run", "disk.toml", "--server", "./server"]);
+        if is_crash {
+            assert!(
+                result.0 == 6 && result.1.contains("(signal 11)"),
+                "{result:?}"
+            );
+        } else {
+            assert_not_failed(&result);
+        }
+    }
 }
 
 #[test]

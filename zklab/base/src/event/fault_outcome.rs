@@ -12,6 +12,8 @@ pub enum FaultOutcome {
     Disk(DiskEffect),
     /// Whether a `drop` or `hold` fault has intercepted a message.
     Matched(bool),
+    /// A power cut, and whether it has changed any file.
+    PowerCut(bool),
 }
 
 /// Effect of a disk fault that an event records.
@@ -31,11 +33,23 @@ pub enum DiskEffect {
     },
 }
 
+impl FaultDetails {
+    /// Returns true if this power cut has changed a file. An event of release 0.7 or earlier has
+    /// that only in its description.
+    pub fn has_lost_data(&self) -> bool {
+        match self.outcome {
+            Some(FaultOutcome::PowerCut(has_lost_data)) => has_lost_data,
+            _ => !self.fault.ends_with("no un-synced data to drop"),
+        }
+    }
+}
+
 impl DiskEffect {
     /// Returns the effect of a fault, or `None` if it is not a disk fault.
     pub fn of(fault: &FaultDetails) -> Option<Self> {
         match fault.outcome {
             Some(FaultOutcome::Disk(effect)) => Some(effect),
+            Some(FaultOutcome::PowerCut(_)) => Some(Self::PowerCut),
             None if fault.what == FaultKind::Disk => Some(Self::from_description(&fault.fault)),
             _ => None,
         }

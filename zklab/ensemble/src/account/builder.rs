@@ -2,7 +2,7 @@
 //!
 //! Invariant: the work for an event does not grow with the number of earlier events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::catch_ups::CatchUpTracker;
@@ -39,6 +39,8 @@ pub struct AccountBuilder {
     outages: Vec<(usize, usize)>,
     /// The step of the last outage, or of the last start or heal during it, until its election.
     recovery_step: Option<usize>,
+    /// The servers whose current process has received an injected disk error.
+    disk_errors: BTreeSet<NodeId>,
     /// The leader of each epoch.
     leaders: BTreeMap<i64, NodeId>,
     healed_us: Option<u64>,
@@ -126,7 +128,11 @@ impl AccountBuilder {
                 self.add_step(t_us, format!("remove {node}"));
             }
             (_, Some(node)) if self.state.is_removed(node) => {}
-            (LabEventKind::NodeSpawned { .. }, Some(node)) => self.on_start(t_us, node),
+            (LabEventKind::DiskError { .. }, Some(node)) => _ = self.disk_errors.insert(node),
+            (LabEventKind::NodeSpawned { .. }, Some(node)) => {
+                self.disk_errors.remove(&node);
+                self.on_start(t_us, node);
+            }
             (
                 &LabEventKind::NodeExited {
                     code,
@@ -136,9 +142,10 @@ impl AccountBuilder {
                 Some(node),
             ) if !expected || was_running && self.step_ending(node).is_none() => {
                 let how = ExitReason { code, signal };
-                let manner = if expected { "" } else { " unexpectedly" };
+                let is_crash = !(expected || how.is_orderly() && self.disk_errors.contains(&node));
+                let manner = if is_crash { " unexpectedly" } else { "" };
                 let step = self.add_step(t_us, format!("{node} exited{manner} ({how})"));
-                self.steps[step].is_crash = !expected;
+                self.steps[step].is_crash = is_crash;
             }
             (_, Some(node)) if was_serving && !self.state.claims_to_serve(node) => {
                 self.on_role_left(node, event);

@@ -10,6 +10,7 @@ use std::sync::mpsc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nix::errno::Errno;
 use nix::libc;
 use nix::poll::PollFlags;
 use nix::unistd::{Whence, lseek, syncfs};
@@ -106,8 +107,8 @@ impl NodeDisk {
             }
         }
         let result = if rejected {
-            self.inner().has_injected_io_failure = true;
-            seccomp::complete_without_executing(listener, pending, Err(libc::ENOSPC))
+            let error = self.inject_error(Errno::ENOSPC);
+            seccomp::complete_without_executing(listener, pending, Err(error))
         } else {
             seccomp::let_kernel_execute(listener, pending)
         };
@@ -122,9 +123,9 @@ impl NodeDisk {
             return;
         };
         if fails {
-            self.inner().has_injected_io_failure = true;
+            let error = self.inject_error(Errno::EIO);
             // Ignore errors: a caller that was killed needs no response.
-            let _ = seccomp::complete_without_executing(listener, pending, Err(libc::EIO));
+            let _ = seccomp::complete_without_executing(listener, pending, Err(error));
             return;
         }
         match self.write_target(pending, write) {
@@ -201,7 +202,7 @@ impl NodeDisk {
         }
 
         let result = if self.delay_fsync_and_decide_failure(listener)? {
-            Err(io::Error::from_raw_os_error(libc::EIO))
+            Err(io::Error::from_raw_os_error(self.inject_error(Errno::EIO)))
         } else {
             match pending.call {
                 Syscall::SyncAll(_) => syncfs(&target.file).map_err(Into::into),
@@ -218,12 +219,8 @@ impl NodeDisk {
             return Ok(Ok(()));
         };
 
-        {
-            let mut inner = self.inner();
-            inner.has_injected_io_failure = true;
-            for capture in target.captures {
-                inner.durable.record_failed_fsync(capture);
-            }
+        for capture in target.captures {
+            self.inner().durable.record_failed_fsync(capture);
         }
         // Ensure that any later write gets a different mtime than the lost data.
         sleep(MTIME_GRANULARITY);

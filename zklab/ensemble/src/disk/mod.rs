@@ -17,10 +17,11 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
+use nix::errno::Errno;
 use nix::libc;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
@@ -88,6 +89,7 @@ pub struct NodeDisk {
     mode: InterceptMode,
     inner: Mutex<DiskState>,
     interceptor: Mutex<Option<JoinHandle<()>>>,
+    error_observer: OnceLock<Box<dyn Fn(Errno) + Send + Sync>>,
 }
 
 struct DiskState {
@@ -95,8 +97,10 @@ struct DiskState {
     faults: DiskFaultConfig,
     /// Number of fsyncs since the faults were last set.
     fsync_count: u64,
-    /// An fsync or write of the current process has failed, so the process may exit.
+    /// A fault has made an fsync or write of the current process fail.
     has_injected_io_failure: bool,
+    /// The observer has received an error of the current process and the current faults.
+    has_reported_error: bool,
     /// Set if a call could not be tracked, which makes the durable state unknown.
     tracking_error: Option<String>,
 }
@@ -122,9 +126,11 @@ impl NodeDisk {
                 faults: DiskFaultConfig::default(),
                 fsync_count: 0,
                 has_injected_io_failure: false,
+                has_reported_error: false,
                 tracking_error: None,
             }),
             interceptor: Mutex::new(None),
+            error_observer: OnceLock::new(),
         }))
     }
 
@@ -143,6 +149,7 @@ impl NodeDisk {
         let writes = {
             let mut inner = self.inner();
             inner.has_injected_io_failure = false;
+            inner.has_reported_error = false;
             inner.durable.apply_dsync_writes()?;
             // Intercept writes to notice when the server rewrites data that a failed fsync lost.
             self.mode == InterceptMode::Writes || inner.durable.has_lost_data()
@@ -176,10 +183,29 @@ impl NodeDisk {
     pub fn set_faults(&self, faults: DiskFaultConfig) {
         let mut inner = self.inner();
         (inner.faults, inner.fsync_count) = (faults, 0);
+        inner.has_reported_error = false;
     }
 
-    /// Returns true if an fsync or write of the current process has failed, in which case the
-    /// server is allowed to exit.
+    /// Passes the first injected error of each process and each change of the faults to `observer`,
+    /// before the server receives that error. The first observer stays in place.
+    pub(crate) fn observe_errors(&self, observer: impl Fn(Errno) + Send + Sync + 'static) {
+        self.error_observer.get_or_init(|| Box::new(observer));
+    }
+
+    /// Records that a fault makes a call fail, and returns the error's number.
+    fn inject_error(&self, error: Errno) -> i32 {
+        let mut inner = self.inner();
+        inner.has_injected_io_failure = true;
+        let is_first = !std::mem::replace(&mut inner.has_reported_error, true);
+        drop(inner);
+
+        if is_first && let Some(observer) = self.error_observer.get() {
+            observer(error);
+        }
+        error as i32
+    }
+
+    /// Returns true if a fault has made an fsync or write of the last process fail.
     #[must_use]
     pub fn has_injected_io_failure(&self) -> bool {
         self.inner().has_injected_io_failure

@@ -129,7 +129,7 @@ pub struct ReportedState {
 pub struct ProcessExit {
     /// The exit code or signal.
     pub how: ExitReason,
-    /// Whether the lab caused the exit.
+    /// Whether the lab had signalled the process to exit.
     pub expected: bool,
     /// Time of the exit, in microseconds on the system clock.
     pub at_us: u64,
@@ -336,6 +336,9 @@ impl Ensemble {
             node.server = server.clone();
         }
         let disk = self.disk(id)?;
+        if let Some(disk) = &disk {
+            self.record_disk_errors(id, disk);
+        }
         let waits = self.timed_waits(id);
         let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
@@ -371,6 +374,30 @@ impl Ensemble {
         }
         tokio::spawn(Arc::clone(self).monitor_server(id, handle, spawned.child, feed));
         Ok(())
+    }
+
+    fn record_disk_errors(self: &Arc<Self>, id: NodeId, disk: &NodeDisk) {
+        let lab = Arc::downgrade(self);
+        disk.observe_errors(move |errno| {
+            if let Some(lab) = lab.upgrade() {
+                let error = format!("{errno:?}");
+                let kind = LabEventKind::DiskError { error };
+                lab.journal
+                    .push(now_us(), Some(id), EventSource::Fault, kind);
+            }
+        });
+    }
+
+    /// Returns true if the node's last process received an injected disk error.
+    pub(crate) fn has_disk_error(&self, id: NodeId) -> bool {
+        let disks = self.disks.lock().expect("the disks mutex is not poisoned");
+        (disks.get(&id)).is_some_and(|disk| disk.has_injected_io_failure())
+    }
+
+    /// Returns true if the node's last process exited in order after an injected disk error.
+    pub(crate) fn is_stopped_by_disk(&self, id: NodeId) -> bool {
+        let end = self.reported_state(id).end;
+        end.is_some_and(|end| end.how.is_orderly()) && self.has_disk_error(id)
     }
 
     fn record_server_start(&self, node: &NodeSpec, t_us: u64) {
@@ -610,9 +637,7 @@ impl Ensemble {
             },
             ExitReason::from,
         );
-        let disk = self.disk(id).ok().flatten();
-        let disk_failed = disk.is_some_and(|disk| disk.has_injected_io_failure());
-        let expected = disk_failed || self.with_reported_state(id, |view| view.ending);
+        let expected = self.with_reported_state(id, |view| view.ending);
         self.with_reported_state(id, |view| {
             view.end = Some(ProcessExit {
                 how,

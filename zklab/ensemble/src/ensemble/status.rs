@@ -345,13 +345,13 @@ fn node_status(
         // its own version from the event feed.
         version: view.version.clone().or(answer.version),
         fsync_p99_ms: answer.fsync_p99_ms,
-        note: exit_note(view, &faults),
+        note: exit_note(view, &faults, lab.has_disk_error(id)),
         faults: faults.iter().map(Fault::table_label).collect(),
     }
 }
 
 /// Describes how and when a down node exited, unless an active fault already explains it.
-fn exit_note(view: &ReportedState, faults: &[Fault]) -> Option<String> {
+fn exit_note(view: &ReportedState, faults: &[Fault], has_disk_error: bool) -> Option<String> {
     if view.process.is_some() || faults.iter().any(|fault| fault.what.ends_processes()) {
         return None;
     }
@@ -363,6 +363,7 @@ fn exit_note(view: &ReportedState, faults: &[Fault]) -> Option<String> {
         (true, Some(0)) => "stopped".to_owned(),
         (true, Some(code)) => format!("stopped (exit code {code})"),
         (true, None) => format!("killed ({})", end.how),
+        (false, _) if has_disk_error => format!("exited after a disk error ({})", end.how),
         (false, _) => format!("exited unexpectedly ({})", end.how),
     };
     Some(format!("{how} {seconds} s ago"))

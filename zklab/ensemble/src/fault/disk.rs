@@ -19,13 +19,14 @@ use super::registry::{
 };
 use super::{HealTimer, Request, description};
 use crate::clock::now_us;
-use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk};
+use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk, PowerLossReport};
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::FaultEffect;
 use crate::ensemble::target::Target;
 use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
 pub use crate::event::fault_outcome::DiskEffect;
+use crate::event::fault_outcome::FaultOutcome;
 use crate::id::NodeId;
 
 #[doc(hidden)]
@@ -108,8 +109,9 @@ impl PowerCutOptions {
             let loss = cut
                 .await
                 .doing(|| "the power cut was aborted".to_owned())??;
-            let fault = lab.new_fault(FaultKind::Disk, describe_power_cut(id, &loss));
-            lab.record_instant_fault(now_us(), &fault.on_disk(id, DiskEffect::PowerCut));
+            let mut fault = lab.new_fault(FaultKind::Disk, describe_power_cut(id, &loss));
+            fault.outcome = Some(FaultOutcome::PowerCut(loss != PowerLossReport::default()));
+            lab.record_instant_fault(now_us(), &fault.on_nodes([id]));
             if let Some(act) = report.nodes.iter_mut().find(|act| act.id == id) {
                 act.text = format!("{}, {loss}", act.text);
             }

@@ -337,7 +337,10 @@ async fn wait_until_caught_up(
 fn check_no_crash(lab: &Ensemble, scope: &HealScope, begin_us: u64) -> Result<(), LabError> {
     let expects_all_nodes = matches!(scope, HealScope::All | HealScope::Proc);
     for (id, view) in lab.reported_states() {
-        let Some(end) = view.end.filter(|end| !end.expected) else {
+        let Some(end) = view
+            .end
+            .filter(|end| !end.expected && !lab.is_stopped_by_disk(id))
+        else {
             continue;
         };
         if expects_all_nodes && view.process.is_none() || end.at_us >= begin_us {

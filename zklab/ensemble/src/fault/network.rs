@@ -137,6 +137,9 @@ pub struct FaultReport {
     pub done: String,
     /// The affected links, such as `n1>n2`.
     pub links: Vec<String>,
+    /// The servers and applications that a role selected, if the fault only cuts them off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub isolated: Vec<String>,
     /// Total number of links, affected or not.
     pub of: usize,
     /// Time until the change took effect on all affected links, in microseconds.
@@ -495,6 +498,7 @@ pub(super) fn fault_report(
         what,
         done: "set".to_owned(),
         links,
+        isolated: Vec::new(),
         of: count * (count - 1),
         effective_us: 0,
         notes: Vec::new(),

@@ -172,6 +172,7 @@ pub async fn partition(
     };
     let mut report = inject(lab, "partition", fault, layer, duration).await?;
     report.done = request.style.past_tense().to_owned();
+    report.isolated = plan.isolated_by_role(ensemble, &request.words);
     let remaining = describe_remaining_links(ensemble, &plan.isolated_slots, &plan.links);
     report.notes.extend(remaining.into_iter().chain(plan.note));
     Ok(report)
@@ -272,6 +273,18 @@ impl PartitionPlan {
             [] => describe(&request, nodes),
             _ => describe(&request, &isolated),
         }
+    }
+
+    /// Returns the names on the isolated side, if the plan only isolates them and `words` do not
+    /// list them.
+    fn isolated_by_role(&self, lab: &Ensemble, words: &[String]) -> Vec<String> {
+        let mut names = Vec::from_iter(self.isolated_slots.iter().map(|slot| lab.slot_name(*slot)));
+        let kind = words.first().map_or("", String::as_str);
+        let is_isolation = ["isolate", "leader", "majority", "minority", "halves"].contains(&kind);
+        if !is_isolation || names.iter().all(|name| words.contains(name)) {
+            names.clear();
+        }
+        names
     }
 
     /// Returns the servers on the isolated side.

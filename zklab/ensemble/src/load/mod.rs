@@ -42,7 +42,7 @@ pub use self::handle::LoadHandle;
 pub use self::mix::{OpMix, WorkloadOp};
 use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
-pub use self::subtree::{SubtreeClient, probe_server};
+pub use self::subtree::{LeftoverEphemeral, SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, LabError};
@@ -111,6 +111,9 @@ pub struct LoadSummary {
         deserialize_with = "deserialize_zxid"
     )]
     pub end: Option<Zxid>,
+    /// An ephemeral that outlasted the wait before the final state was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leftover: Option<LeftoverEphemeral>,
 }
 
 fn serialize_zxid<S: Serializer>(zxid: &Option<Zxid>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -209,12 +212,14 @@ pub async fn run_with(
     let timeout = setup_client.negotiated_timeout();
     let end = final_reader.read_final_state(&root, timeout, |line| recorder.write(line));
     let end = end.await;
+    let leftover = final_reader.leftover.take();
     final_reader.close().await;
     recorder.flush().doing(write_error)?;
 
     let mut summary = summarize(counts, root, end);
     summary.clients = plan.clients;
     summary.foreign = third_party;
+    summary.leftover = leftover;
     Ok(summary)
 }
 
@@ -265,6 +270,7 @@ fn summarize(mut counts: OpStats, root: String, end: Option<Zxid>) -> LoadSummar
         longest_gap_ms: ms(counts.longest_write_pause_us),
         root,
         end,
+        leftover: None,
     }
 }
 

@@ -2,9 +2,11 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
@@ -55,11 +57,22 @@ pub async fn probe_server(address: SocketAddr, access: &ConnectionSettings) -> R
     Ok(())
 }
 
+/// Ephemeral that a server still listed when the wait for the ends of all sessions timed out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftoverEphemeral {
+    /// The znode's path.
+    pub path: String,
+    /// The time from the start of the wait to its last listing, on the monotonic clock.
+    pub during_us: Range<u64>,
+}
+
 /// Client for the operations on a workload's whole subtree.
 #[derive(Debug)]
 pub struct SubtreeClient {
     client: BuiltinClient,
     access: Arc<ConnectionSettings>,
+    /// Set if the final state was read although an ephemeral was left.
+    pub(super) leftover: Option<LeftoverEphemeral>,
 }
 
 impl SubtreeClient {
@@ -75,7 +88,11 @@ impl SubtreeClient {
             OpGenerator::new(prng, String::new()),
         );
         let access = Arc::clone(access);
-        Self { client, access }
+        Self {
+            client,
+            access,
+            leftover: None,
+        }
     }
 
     /// Closes the session.
@@ -274,10 +291,17 @@ impl SubtreeClient {
     async fn wait_for_ephemerals(&mut self, root: &str, session_timeout: Duration) -> Option<()> {
         let deadline = Instant::now() + session_timeout * 3 + Duration::from_secs(5);
         let parent = format!("{root}/e");
-        while Instant::now() < deadline && !self.list_children(&parent).await?.1.is_empty() {
+        let since_us = now_us();
+
+        loop {
+            let during_us = since_us..now_us();
+            let listed = self.list_children(&parent).await?.1.pop();
+            if listed.is_none() || Instant::now() >= deadline {
+                self.leftover = listed.map(|path| LeftoverEphemeral { path, during_us });
+                return Some(());
+            }
             sleep(Duration::from_millis(100)).await;
         }
-        Some(())
     }
 
     pub(super) async fn sync(&mut self, path: &str) -> Option<Zxid> {

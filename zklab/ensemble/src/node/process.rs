@@ -107,6 +107,16 @@ pub struct ExitReason {
     pub signal: Option<i32>,
 }
 
+impl ExitReason {
+    /// Returns true if the process chose to exit: it neither died of a signal, which a start script
+    /// reports as a code above 128, nor of a Rust panic.
+    #[must_use]
+    pub fn is_orderly(self) -> bool {
+        const PANIC_EXIT_CODE: i32 = 101;
+        (self.code).is_some_and(|code| code <= 128 && code != PANIC_EXIT_CODE)
+    }
+}
+
 impl From<ExitStatus> for ExitReason {
     fn from(status: ExitStatus) -> Self {
         Self {
@@ -156,6 +166,7 @@ pub fn spawn(
         settings,
     );
     let mut command = Command::new(&program);
+    use_english_messages(&mut command);
     command
         .args(arguments)
         .envs(settings.env.iter().map(|(name, value)| (name, value)))
@@ -185,6 +196,15 @@ pub fn spawn(
         child,
         feed,
     })
+}
+
+/// Makes a JVM log the operating system's errors untranslated, so that the lab can recognize the
+/// host's. `LC_ALL` would override that, so it only sets the encoding of file names.
+fn use_english_messages(command: &mut Command) {
+    if let Some(locale) = std::env::var_os("LC_ALL").filter(|locale| !locale.is_empty()) {
+        command.env_remove("LC_ALL").env("LC_CTYPE", locale);
+    }
+    command.env("LC_MESSAGES", "C");
 }
 
 /// A shell command to run as an application.

@@ -130,6 +130,7 @@ fn unexpected_exits(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
             )
         })
         .filter_map(|event| event.node)
+        .filter(|node| !ensemble.is_stopped_by_disk(*node))
         .collect()
 }
 

@@ -1,6 +1,8 @@
 //! The facts about a lab's setup: its members and settings, what each server process ran, and the
 //! effective settings of the links. A run saves them for its verdict.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::Lab;
@@ -21,6 +23,17 @@ pub struct LabFacts {
 }
 
 impl LabFacts {
+    /// Returns true if any node's last process was Apache ZooKeeper.
+    pub fn runs_apache(&self) -> bool {
+        let last_starts = self
+            .starts
+            .iter()
+            .map(|start| (start.node, start.is_apache));
+        BTreeMap::from_iter(last_starts)
+            .into_values()
+            .any(|is_apache| is_apache)
+    }
+
     /// Collects the facts since `origin_us` on the monotonic clock.
     pub(super) fn since(lab: &Lab, origin_us: u64) -> Self {
         let mut starts: Vec<ServerStart> = Vec::new();

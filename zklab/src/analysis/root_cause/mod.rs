@@ -423,9 +423,7 @@ impl<'a> Evidence<'a> {
     /// Adds the server's release to a finding, and the time at which its server log has the event.
     fn identify(&self, mut finding: Finding) -> Finding {
         let (run, mut events) = (&self.run_dir.run, self.run_dir.events.iter());
-        if !events.any(|event| event.node == finding.node && event.src == "zkd")
-            && run.server.contains("Apache")
-        {
+        if !events.any(|event| event.node == finding.node && event.src == "zkd") && run.has_apache {
             finding.server.product = ServerProduct::Apache;
         }
         finding.server.version = run.servers.get(&finding.node).cloned().unwrap_or_default();

@@ -182,7 +182,7 @@ pub(super) fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Opti
         LabEventKind::FaultOff(details) => return fault_step(event.t_us, &details, true),
         LabEventKind::NodeExited {
             expected: false, ..
-        } => ("exits UNEXPECTEDLY".to_owned(), 1),
+        } => ("exits BY ITSELF".to_owned(), 1),
         LabEventKind::NodeExited {
             signal: Some(9), ..
         } => (describe_kill(evidence, event), 1),

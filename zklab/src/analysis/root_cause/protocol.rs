@@ -156,8 +156,7 @@ impl ElectionState {
                 match DiskEffect::of(fault)? {
                     DiskEffect::BitFlip => Some(Action::LosesData),
                     DiskEffect::PowerCut => {
-                        let has_effect =
-                            is_on && !fault.fault.ends_with("no un-synced data to drop");
+                        let has_effect = is_on && fault.has_lost_data();
                         has_effect.then(|| Action::LosesPower(fault.fault.clone()))
                     }
                     DiskEffect::FaultyIo { fails_fsync, .. } => {

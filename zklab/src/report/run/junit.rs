@@ -12,6 +12,7 @@ use crate::analysis::witness;
 use crate::report::account::FailureAccount;
 use crate::report::markup::Markup;
 use crate::scenario::artifacts::load_series::LoadSeries;
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 use crate::scenario::spec::matrix;
 
@@ -203,6 +204,8 @@ impl CaseEntry {
                 missed.what, missed.wanted, missed.got
             ));
         }
+
+        lines.extend(Omission::describe_beyond(&run.omissions, ""));
 
         if run.outcome != RunOutcome::Pass {
             for (word, text) in [("reproduce", &run.repro), ("minimize", &run.shrink)] {

@@ -9,6 +9,7 @@ use crate::net::NetKind;
 use crate::report::account::FailureAccount;
 use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
 use crate::report::{Printer, format_ms, takeover};
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
 use crate::scenario::spec::expect::NO_OWNER_MAX;
 use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
@@ -51,6 +52,7 @@ pub(crate) fn analyzed_case(
         "exit": record.exit,
         "rule": record.rule,
         "message": record.message,
+        "omissions": record.omissions,
         "cause": analysis.cause_text(),
         "signatures": analysis.signatures(),
         "accepted": accepted,
@@ -121,6 +123,13 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
     }
     if record.verdict == Verdict::Pass && !record.message.is_empty() {
         out.sentence(&format!("       {}", record.message), 9);
+    }
+    print_omissions(out, record);
+}
+
+fn print_omissions(out: &Printer, record: &RunRecord) {
+    if let Some(text) = Omission::describe_beyond(&record.omissions, &record.message) {
+        out.sentence(&format!("       {text}"), 9);
     }
 }
 
@@ -213,6 +222,7 @@ fn failed(
         out.sentence(&format!("       faults: {}", faults.join(" · ")), 9);
     }
     print_recovery(out, record);
+    print_omissions(out, record);
 
     // `replay` runs in a lab, so it does not reproduce a run on a cluster.
     let reproduce = match record.net.as_str() {

@@ -12,6 +12,7 @@ use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::report::account::FailureAccount;
 use crate::report::run::{ElectionOutcome, RunData, RunJson, RunTimeline};
 use crate::report::{Printer, format_ms, takeover};
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::runner::application_faults::count_lost_responses;
 use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
 use crate::scenario::runner::test_options::TestOptions;
@@ -329,10 +330,15 @@ fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
             format!("{mark} {subject}: {}", record.message)
         }
         Verdict::Pass if !record.message.is_empty() => format!("note: {}", record.message),
-        Verdict::Pass | Verdict::Failed | Verdict::Inconclusive => return,
+        Verdict::Pass | Verdict::Failed | Verdict::Inconclusive => String::new(),
         _ => format!("{} {subject}: {}", mark(out, false), record.message),
     };
-    out.stderr_line(&line);
+    if !line.is_empty() {
+        out.stderr_line(&line);
+    }
+    if let Some(text) = Omission::describe_beyond(&record.omissions, &line) {
+        out.stderr_line(&format!("note: {text}"));
+    }
 }
 
 /// Returns the elections that produced a leader after the first fault.

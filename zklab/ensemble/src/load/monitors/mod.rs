@@ -1,8 +1,8 @@
 //! Monitors: the clients with which a scenario measures, whatever the workload's rate and mix.
 //!
 //! One `writer` stays on each server, and times the write pauses. Each `holder` keeps a lock through
-//! the faults. They use the workload's addresses, so the same faults hit them. They only record
-//! what they observe, in a `SessionLog`.
+//! the faults. They bypass the client relay, whose faults are meant for other clients. They only
+//! record what they observe, in a `SessionLog`.
 
 mod client;
 mod holder;
@@ -31,7 +31,7 @@ pub const LOCKS_PATH: &str = "/zklab-locks";
 /// Selection of the monitors to run.
 #[derive(Clone, Debug)]
 pub struct MonitorConfig {
-    /// The servers, with the addresses at which the workload reaches them.
+    /// The servers, with their client addresses.
     pub servers: Vec<(NodeId, SocketAddr)>,
     /// The session timeout of the writers. Without writers, the holders leave the ensemble idle
     /// too: they move only if they must, and only one session is abandoned, at the start.

@@ -4,8 +4,6 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::record::{CheckResult, CheckStatus};
-
 /// Name of the file in the run directory.
 pub(crate) const FILE: &str = "availability.json";
 
@@ -55,28 +53,5 @@ impl Availability {
             _ => one.lost_writes.map(|count| count.to_string()),
         });
         text.unwrap_or_else(|| "–".to_owned())
-    }
-
-    /// Returns the result of checking that no acknowledged write of a canary was lost.
-    pub(crate) fn lost_writes_check(&self) -> CheckResult {
-        let (verdict, message) = match self.lost_writes {
-            Some(0) => (CheckStatus::Pass, String::new()),
-            Some(count) => (
-                CheckStatus::Fail,
-                format!("{count} znodes that the canaries created are missing"),
-            ),
-            None => (
-                CheckStatus::Skipped,
-                "the canaries' znodes could not be listed".to_owned(),
-            ),
-        };
-        CheckResult {
-            rule: "canary-writes".to_owned(),
-            verdict: verdict.name().to_owned(),
-            count: self.acked_writes - self.acked_burst_writes,
-            ms: 0.0,
-            message,
-            witness: Vec::new(),
-        }
     }
 }

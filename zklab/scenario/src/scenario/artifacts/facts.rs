@@ -1,6 +1,6 @@
 //! `facts.json`: what a run observed, apart from its history, events, schedule and samples.
 //!
-//! Nothing here depends on a limit, so the verdict can be computed again with other limits. An
+//! No observation depends on a limit, so the verdict can be computed again with other limits. An
 //! absent value means that the lab did not observe it. Times are in microseconds on the event
 //! timeline.
 
@@ -31,6 +31,9 @@ pub(crate) const APPLICATION_PREFIX: &str = "application ";
 pub(crate) struct RunFacts {
     /// Version of this format, 1.
     pub(crate) v: u32,
+    /// The text of `scenario.toml` as the run saved it. Empty in release 0.7.
+    #[serde(default)]
+    pub(crate) scenario: String,
     pub(crate) setup: RunSetup,
     /// The servers' programs and settings, and the links' settings. Empty on Kubernetes.
     pub(crate) lab: LabFacts,
@@ -45,6 +48,12 @@ pub(crate) struct RunFacts {
     /// The sessions of the monitors and the canaries.
     pub(crate) sessions: SessionLog,
     pub(crate) convergence: Convergence,
+    /// Whether a wait for the release of an abandoned lock timed out.
+    #[serde(default)]
+    pub(crate) has_release_timed_out: bool,
+    /// The last probe that was sent to the servers.
+    #[serde(default)]
+    pub(crate) last_probe: Option<ProbeKind>,
     /// The last attempt of each probe that did not succeed.
     pub(crate) failed_probes: Vec<ProbeFailure>,
     pub(crate) data: DataFacts,
@@ -75,15 +84,35 @@ pub(crate) struct RunSetup {
     pub(crate) has_burst: bool,
     pub(crate) has_writers: bool,
     pub(crate) has_holders: bool,
+    /// What kept the writers from running.
+    #[serde(default)]
+    pub(crate) writer_obstacle: Option<WriterObstacle>,
+    /// The setting that left no room for the lock holders.
+    #[serde(default)]
+    pub(crate) holder_obstacle: Option<String>,
     /// Whether the run left out the probes and the waits of the `availability` check.
     pub(crate) skips_availability: bool,
-    /// Whether the scenario uses the client relay, which can end any session.
+    /// Whether the scenario uses the client relay, which can end the workload's sessions.
     pub(crate) has_relay: bool,
     pub(crate) has_applications: bool,
     /// Whether a step ran a command of the user.
     pub(crate) has_step_commands: bool,
     /// Whether the run was one of `zklab test`.
     pub(crate) has_test_command: bool,
+}
+
+/// Reason why a run has no writers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum WriterObstacle {
+    /// The workload does not write, so the ensemble is meant to stay idle.
+    ReadOnlyMix,
+    /// The scenario limits only the latency, which the writers could raise.
+    LatencyLimit,
+    /// A running lab's addresses lead to its relay, where they would use up the workload's faults.
+    SharedRelay,
+    /// With this setting, a server could reject them.
+    Setting(String),
 }
 
 /// The kind of lab on which a case ran.
@@ -192,6 +221,16 @@ pub(crate) enum TreeComparison {
     Different(HexZxid, Vec<String>, Vec<Value>),
 }
 
+/// The requests that a probe sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ProbeKind {
+    /// One request of each kind, none of which changes data.
+    EachRequest,
+    /// A series whose responses are compared with a model. It leaves znodes behind.
+    Semantics,
+}
+
 /// Request of a probe that did not get its correct response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ProbeFailure {
@@ -277,15 +316,15 @@ impl RunSetup {
         self.has_test_command || self.has_step_commands
     }
 
-    /// Returns true if nothing but the steps and the lab's own clients acted on the servers.
-    pub(crate) fn has_only_workload(&self) -> bool {
-        self.place == LabPlace::Own && !self.runs_commands() && !self.has_applications
+    /// Returns true if nothing but the steps acted on the servers, so that the lab may create and
+    /// judge sessions and znodes of its own.
+    pub(crate) fn has_exclusive_lab(&self) -> bool {
+        self.place == LabPlace::Own && !self.runs_commands()
     }
 
-    /// Returns true if the lab may create znodes and sessions of its own. In other cases, they would
-    /// appear in the user's lab, to the user's programs, or in the relay's record of the clients.
-    pub(crate) fn tests_only_servers(&self) -> bool {
-        self.has_only_workload() && !self.has_relay
+    /// Returns true if the servers also had no clients but the lab's own.
+    pub(crate) fn has_only_workload(&self) -> bool {
+        self.has_exclusive_lab() && !self.has_applications
     }
 
     /// Returns the nodes that were faulty before the run.

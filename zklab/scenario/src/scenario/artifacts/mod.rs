@@ -6,10 +6,12 @@
 pub(crate) mod account;
 pub mod applications;
 pub mod availability;
+pub mod checksums;
 pub mod coverage;
 pub mod divergence;
 pub(crate) mod facts;
 pub mod load_series;
+pub mod omission;
 pub mod output;
 pub mod read;
 pub mod record;

@@ -18,6 +18,7 @@ use super::account;
 use super::applications::ApplicationRecord;
 use super::facts::{self, RunFacts};
 use super::load_series::{LoadSeries, WriteGap};
+use super::omission::Omission;
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use super::recovery::Recovery;
 use crate::account::{Account, AccountBuilder, length_us};
@@ -125,6 +126,8 @@ pub struct RunJson {
     pub server: String,
     /// The server version of each node.
     pub servers: BTreeMap<String, String>,
+    /// Whether any node ran Apache ZooKeeper.
+    pub has_apache: bool,
     /// The kind of network.
     pub net: String,
     /// Number of voters.
@@ -141,6 +144,8 @@ pub struct RunJson {
     pub checks: Vec<CheckResult>,
     /// Results of the expectations.
     pub expects: Vec<ExpectationResult>,
+    /// What was not checked. Release 0.7 has only the skipped `checks`.
+    pub omissions: Vec<Omission>,
     /// The longest host stall, in milliseconds.
     pub host_stall_max_ms: f64,
     /// A host stall longer than this, in milliseconds, can excuse a missed expectation.
@@ -269,6 +274,9 @@ impl RunJson {
             lab_start_us: count(value, "lab_start_us"),
             server: text(value, "server"),
             servers: text_map(value, "servers"),
+            // Release 0.7 and earlier recorded only the servers' names.
+            has_apache: (value["has_apache"].as_bool())
+                .unwrap_or_else(|| text(value, "server").contains("Apache")),
             net: text(measured, "net"),
             nodes: count(value, "nodes"),
             observers: count(value, "observers"),
@@ -280,6 +288,7 @@ impl RunJson {
                 .iter()
                 .map(parse_expectation)
                 .collect(),
+            omissions: Vec::deserialize(&value["omissions"]).unwrap_or_default(),
             host_stall_max_ms: number(value, "host_stall_max_ms"),
             host_stall_limit_ms: number(value, "host_stall_limit_ms"),
             load: load.map(load_record),

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::applications::ApplicationRecord;
+use super::checksums::FileChecksum;
+use super::omission::Omission;
 use super::recovery::Recovery;
 use crate::account::Account;
 use crate::error::Exit;
@@ -179,7 +181,8 @@ impl CheckResult {
         self.status() == CheckStatus::Fail
     }
 
-    /// Returns true if the check applies to the run but could not be performed.
+    /// Returns true if the check applies to the run but could not be performed. This is for results
+    /// without an [`Omission`]: those that a runner or an earlier release has saved.
     pub fn is_incomplete(&self) -> bool {
         let applies = ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER, NO_CASES]
             .contains(&self.message.as_str());
@@ -273,6 +276,9 @@ pub struct RunRecord {
     pub server: String,
     /// The server version of each node.
     pub servers: BTreeMap<NodeId, String>,
+    /// Whether any node ran Apache ZooKeeper, if the run got as far as its checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_apache: Option<bool>,
     /// The `--server` value, for reproducing the run.
     pub server_word: String,
     /// The `--version-of` values, for reproducing the run.
@@ -299,6 +305,9 @@ pub struct RunRecord {
     pub checks: Vec<CheckResult>,
     /// Results of the expectations.
     pub expects: Vec<ExpectationResult>,
+    /// The checks and the limits that were not checked, or only in part.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omissions: Vec<Omission>,
     /// The longest host stall, in milliseconds.
     pub host_stall_max_ms: f64,
     /// A host stall longer than this, in milliseconds, can excuse a missed expectation.
@@ -335,6 +344,9 @@ pub struct RunRecord {
     pub versions: BTreeMap<String, String>,
     /// Description of the host.
     pub machine: String,
+    /// The checksums of the directory's evidence, by relative path. Release 0.7 has none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, FileChecksum>,
 }
 
 impl RunRecord {
@@ -347,12 +359,14 @@ impl RunRecord {
     /// Describes the missed expectations and incomplete checks, apart from the user's programs.
     pub fn ensemble_problems(&self) -> Vec<String> {
         let missed = self.expects.iter();
-        let missed = missed.filter(|one| !one.ok && !one.is_about_program());
-        let incomplete = self.checks.iter().filter(|check| check.is_incomplete());
-        let incomplete = incomplete.map(|one| format!("{} not checked: {}", one.rule, one.message));
+        let missed = missed.filter(|result| !result.ok && !result.is_about_program());
+        let required = self
+            .omissions
+            .iter()
+            .filter(|omission| omission.is_required);
         missed
             .map(ExpectationResult::describe)
-            .chain(incomplete)
+            .chain(Omission::describe_all(required))
             .collect()
     }
 
@@ -414,7 +428,7 @@ pub struct Sample {
 pub struct Summary {
     /// Version of this format, 1.
     pub v: u32,
-    /// The record of each case, without its checks and its account.
+    /// The record of each case, without its checks, its account and its checksums.
     pub cases: Vec<RunRecord>,
     /// Number of cases that passed.
     pub passed: usize,

@@ -7,6 +7,7 @@ use crate::fault::amount::Unit;
 use crate::fault::takeover::{Takeover, TakeoverOutcome};
 use crate::observe::ownership::changes_by_path;
 use crate::scenario::spec::setup::quoted;
+use crate::scenario::verdict::exits::is_crash;
 use crate::supervisor::command_log::CommandsReport;
 
 /// The elections and takeovers of a lab. Times are in microseconds since its start.
@@ -37,11 +38,9 @@ impl LabOutcomes {
 
     fn find_elections(&mut self, report: &CommandsReport, events: &[LabEvent]) {
         let mut crash_us = None;
-        for event in events {
+        for (at, event) in events.iter().enumerate() {
             match event.kind {
-                LabEventKind::NodeExited {
-                    expected: false, ..
-                } => {
+                LabEventKind::NodeExited { .. } if is_crash(&events[..=at], &|_| String::new()) => {
                     crash_us = Some(event.t_us);
                     let note = |node| format!("not carried over: the unexpected exit of {node}");
                     self.notes.extend(event.node.map(note));

@@ -5,9 +5,13 @@ use std::fmt::Write;
 use super::{Plan, PlannedStep, StepTrigger};
 use crate::fault::amount::{AmountDistribution, Unit};
 use crate::scenario::spec::condition::WhenCondition;
-use crate::scenario::spec::expect::Expectations;
+use crate::scenario::spec::expect::{EnabledChecks, Expectations};
+use crate::scenario::spec::limits::ScenarioLimits;
 use crate::scenario::spec::setup::quoted;
 use crate::scenario::spec::{FinalCondition, FinalHeal, canaries, checks};
+
+/// Start of a rendered file, whose last line is its `check` table.
+pub(crate) const HEADER: &str = "# Resolved with seed";
 
 fn time(us: u64) -> String {
     quoted(&Unit::Time.render(us))
@@ -22,7 +26,7 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
     };
 
     line(format!(
-        "# Resolved with seed {} from {}.",
+        "{HEADER} {} from {}.",
         plan.seed,
         plan.file.replace(char::is_control, "?")
     ));
@@ -52,9 +56,23 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
     }
 
     line(format!("final = {}", render_final(plan)));
-    line(format!("expect = {}", render_expectations(&plan.expect)));
-    line(format!("check = {}", render_checks(plan)));
+    line(format!(
+        "expect = {}",
+        render_inline_table(&render_expectations(&plan.expect))
+    ));
+    line(format!(
+        "check = {}",
+        render_inline_table(&render_checks(&plan.check))
+    ));
     out
+}
+
+/// Renders each limit, each check that is off, and each final step.
+pub(crate) fn render_limits(limits: &ScenarioLimits) -> Vec<String> {
+    let mut entries = render_expectations(&limits.expect);
+    entries.extend(render_checks(&limits.check));
+    entries.extend(limits.then.iter().map(render_final_step));
+    entries
 }
 
 fn render_step(step: &PlannedStep) -> String {
@@ -127,26 +145,7 @@ fn render_final(plan: &Plan) -> String {
         FinalHeal::Core(nodes) => format!("core {}", nodes.join(",")),
     };
 
-    let then: Vec<String> = plan
-        .then
-        .iter()
-        .map(|condition| {
-            quoted(&match condition {
-                FinalCondition::CoreServes(us) => {
-                    format!("core serves within {}", Unit::Time.render(*us))
-                }
-                FinalCondition::AllServe(us) => {
-                    format!("all serve within {}", Unit::Time.render(*us))
-                }
-                FinalCondition::DigestEqual(us) => {
-                    format!("digest equal within {}", Unit::Time.render(*us))
-                }
-                FinalCondition::HealAll => "heal all".to_owned(),
-                FinalCondition::Reload => "reload all".to_owned(),
-            })
-        })
-        .collect();
-
+    let then = Vec::from_iter(plan.then.iter().map(render_final_step));
     if then.is_empty() {
         format!("{{ heal = {} }}", quoted(&heal))
     } else {
@@ -158,7 +157,15 @@ fn render_final(plan: &Plan) -> String {
     }
 }
 
-fn render_expectations(expect: &Expectations) -> String {
+fn render_final_step(step: &FinalCondition) -> String {
+    quoted(&match step.limit() {
+        Some((what, us)) => format!("{what} within {}", Unit::Time.render(us)),
+        None if *step == FinalCondition::HealAll => "heal all".to_owned(),
+        None => "reload all".to_owned(),
+    })
+}
+
+fn render_expectations(expect: &Expectations) -> Vec<String> {
     let mut parts = Vec::new();
     let mut add = |key: &str, value: Option<String>| {
         if let Some(value) = value {
@@ -190,8 +197,9 @@ fn render_expectations(expect: &Expectations) -> String {
         );
     }
 
-    add("apache", expect.apache.as_deref().map(render_expectations));
-    render_inline_table(&parts)
+    let apache = expect.apache.as_deref().map(render_expectations);
+    add("apache", apache.as_deref().map(render_inline_table));
+    parts
 }
 
 fn render_count(choice: &AmountDistribution) -> String {
@@ -202,10 +210,9 @@ fn render_count(choice: &AmountDistribution) -> String {
     }
 }
 
-fn render_checks(plan: &Plan) -> String {
-    let disabled = checks::keys().filter(|(_, name)| !plan.check.is_on(name));
-    let parts = Vec::from_iter(disabled.map(|(key, _)| format!("{key} = false")));
-    render_inline_table(&parts)
+fn render_checks(enabled: &EnabledChecks) -> Vec<String> {
+    let disabled = checks::keys().filter(|(_, name)| !enabled.is_on(name));
+    disabled.map(|(key, _)| format!("{key} = false")).collect()
 }
 
 fn render_inline_table(parts: &[String]) -> String {

@@ -17,7 +17,7 @@ use crate::id::NodeId;
 use crate::relay::RuleStatus;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::plan::{PlannedStep, random_faults};
-use crate::scenario::verdict::exits::injected_errors;
+use crate::scenario::verdict::exits::has_disk_error;
 use crate::supervisor::protocol::{
     ActionReport, DropOrHoldReport, Fault, FaultReport, HealReport, LinkReport, MemberReport,
     NetworkRequest,
@@ -27,7 +27,7 @@ use crate::supervisor::protocol::{
 const LISTED_MAX: usize = 5;
 
 /// Reason and advice for a failing or full disk that had no effect.
-const UNNOTICED_DISK_FAULT: &str = "no server logged the disk error; let the fault last longer, or \
+const UNNOTICED_DISK_FAULT: &str = "no server received a disk error; let the fault last longer, or \
     raise load.rate (a full disk stops a server only when its preAllocSize is used up)";
 /// Reason and advice for a fault on messages or requests that had no effect.
 const UNMATCHED_RULE: &str =
@@ -51,8 +51,8 @@ pub(crate) enum ObservedEffect {
     /// The step has an effect if one of these nodes, which are down, starts while the fault is
     /// active. Holds the fault's duration in microseconds, or 0 if it has none.
     IfStarted(Vec<NodeId>, u64),
-    /// The step has an effect if one of these nodes logs one of these errors.
-    IfLogged(Vec<NodeId>, Vec<&'static str>),
+    /// The step has an effect if one of these nodes receives a disk error.
+    IfDiskError(Vec<NodeId>),
 }
 
 /// Summary of the supervisor's response to a step.
@@ -60,6 +60,8 @@ pub(crate) enum ObservedEffect {
 pub(crate) struct StepSummary {
     /// The nodes that the step acted on.
     nodes: Vec<String>,
+    /// Whether the step was a partition that isolated `nodes`.
+    is_isolation: bool,
     /// Description of the result, for the schedule.
     pub(crate) text: String,
     pub(crate) effect: ObservedEffect,
@@ -71,6 +73,7 @@ impl StepSummary {
     fn new(text: String, effect: ObservedEffect) -> Self {
         Self {
             nodes: Vec::new(),
+            is_isolation: false,
             text,
             effect,
             fault_id: None,
@@ -150,6 +153,8 @@ impl StepSummary {
             _ => ObservedEffect::Certain,
         };
         Self {
+            nodes: report.isolated.clone(),
+            is_isolation: !report.isolated.is_empty(),
             fault_id: report.id.clone(),
             ..Self::new(text.trim_start().to_owned(), effect)
         }
@@ -214,7 +219,7 @@ impl StepSummary {
             }
             Fault::Disk(disk) if disk.slow_fsync_ms > 0 => if_running(ids),
             Fault::Disk(disk) if disk.bitflip.is_none() && !disk.write_back => {
-                ObservedEffect::IfLogged(ids, injected_errors(disk.fail_every > 0, disk.full))
+                ObservedEffect::IfDiskError(ids)
             }
             Fault::Clock(clock) if !clock.reset => if_running(ids),
             _ => ObservedEffect::Certain,
@@ -228,40 +233,22 @@ impl StepSummary {
 
     /// Returns the step's text with roles replaced by the nodes that they resolved to.
     pub(crate) fn text_with_resolved_roles(&self, step: &PlannedStep) -> String {
+        if self.nodes.is_empty() {
+            return step.text();
+        }
+
         let mut words = step.do_.split_whitespace();
         let verb = words.next().unwrap_or_default();
+        let verb = if self.is_isolation { "isolate" } else { verb };
         let modifiers: Vec<&str> = words.skip_while(|word| !is_option_keyword(word)).collect();
         let mut plain = step.clone();
-        plain.do_ = if self.nodes.is_empty() {
-            match resolved_partition(&self.text) {
-                Some(words) => words,
-                None => return step.text(),
-            }
-        } else {
-            format!("{verb} {}", self.nodes.join(" "))
-        };
+        plain.do_ = format!("{verb} {}", self.nodes.join(" "));
         for word in modifiers {
             plain.do_.push(' ');
             plain.do_.push_str(word);
         }
         plain.text()
     }
-}
-
-/// Converts a partition report such as `f1 isolate leader (n5): …` to the action `isolate n5`.
-fn resolved_partition(text: &str) -> Option<String> {
-    let (description, _) = text.split_once(": ")?;
-    let (action, nodes) = description.strip_suffix(')')?.split_once('(')?;
-    matches!(
-        Vec::from_iter(action.split(' '))[1..],
-        ["isolate", ..]
-            | [
-                "partition",
-                "leader" | "majority" | "minority" | "halves",
-                ..
-            ]
-    )
-    .then(|| format!("isolate {nodes}"))
 }
 
 /// One attempt to run a step, and its effect.
@@ -378,7 +365,7 @@ pub(crate) fn find_ineffective_steps(
                     nodes.len(),
                 )
             }
-            ObservedEffect::IfLogged(nodes, errors) if !evidence.has_logged(nodes, errors) => {
+            ObservedEffect::IfDiskError(nodes) if !evidence.has_disk_error(nodes, line.t_us) => {
                 (UNNOTICED_DISK_FAULT, nodes.len())
             }
             _ => {
@@ -446,9 +433,8 @@ impl RunEvidence<'_> {
         })
     }
 
-    fn has_logged(&self, nodes: &[NodeId], errors: &[&str]) -> bool {
-        let mut logs = nodes.iter().map(|node| (self.server_log)(*node));
-        logs.any(|log| errors.iter().any(|error| log.contains(error)))
+    fn has_disk_error(&self, nodes: &[NodeId], since_us: u64) -> bool {
+        (nodes.iter()).any(|node| has_disk_error(self.events, *node, since_us, self.server_log))
     }
 }
 
@@ -456,7 +442,6 @@ impl RunEvidence<'_> {
 mod tests {
     use super::*;
     use crate::fault::registry::StepOptions;
-    use crate::scenario::verdict::exits::{EIO_TEXT, ENOSPC_TEXT};
 
     fn step(id: &str, action: &str, optional: bool) -> PlannedStep {
         PlannedStep {
@@ -473,7 +458,7 @@ mod tests {
         }
     }
 
-    /// Resolves attempts of one step, in a run without events in which every server logged EIO.
+    /// Resolves attempts of one step, in a run whose only event is a disk error of n1.
     fn resolve_attempts(step: PlannedStep, effects: &[ObservedEffect]) -> IneffectiveSteps {
         let line = ScheduleLine {
             t_us: 0,
@@ -487,10 +472,12 @@ mod tests {
         let attempts: Vec<_> = attempts
             .map(|(at, effect)| StepAttempt::new(&step, at, effect.clone()))
             .collect();
+        let error = serde_json::json!({"v": 1, "seq": 1, "t_us": 1, "lab": "", "node": "n1",
+            "src": "fault", "kind": "disk.error", "error": "EIO"});
         let evidence = RunEvidence {
-            events: &[],
+            events: &[serde_json::from_value(error).unwrap()],
             final_heal_start_us: 1,
-            server_log: &|_| EIO_TEXT.to_owned(),
+            server_log: &|_| String::new(),
         };
         find_ineffective_steps(
             &[step],
@@ -503,13 +490,13 @@ mod tests {
     #[test]
     fn required_step_needs_an_effect_in_one_round() {
         let unmatched = || ObservedEffect::IfMessageIntercepted("h1".to_owned());
-        let logged = |error| ObservedEffect::IfLogged(vec![NodeId(1)], vec![error]);
+        let failing = |node| ObservedEffect::IfDiskError(vec![NodeId(node)]);
         for (effects, is_reported) in [
             (vec![], true),
             (vec![unmatched()], true),
             (vec![ObservedEffect::IfStarted(vec![NodeId(1)], 0)], true),
-            (vec![logged(ENOSPC_TEXT)], true),
-            (vec![logged(EIO_TEXT)], false),
+            (vec![failing(2)], true),
+            (vec![failing(1)], false),
             (
                 vec![unmatched(), ObservedEffect::Certain, unmatched()],
                 false,
@@ -567,31 +554,24 @@ mod tests {
 
     #[test]
     fn resolved_text_keeps_step_options() {
-        let resolved = |action: &str, nodes: &[&str], text: &str| {
+        let resolved = |action: &str, nodes: &[&str], is_isolation| {
             let summary = StepSummary {
                 nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
-                ..StepSummary::new(text.to_owned(), ObservedEffect::Certain)
+                is_isolation,
+                ..StepSummary::new(String::new(), ObservedEffect::Certain)
             };
             summary.text_with_resolved_roles(&step("s1", action, false))
         };
         assert_eq!(
-            resolved(
-                "isolate leader style jam",
-                &[],
-                "f1 isolate leader (n5): 8 links jammed"
-            ),
+            resolved("partition leader style jam", &["n5"], true),
             "isolate n5 style jam for 1s"
         );
         assert_eq!(
-            resolved(
-                "partition ring",
-                &[],
-                "f1 partition ring (n1 n2): 8 links cut"
-            ),
+            resolved("partition ring", &[], false),
             "partition ring for 1s"
         );
         assert_eq!(
-            resolved("kill leader as host lose-unsynced", &["n2"], ""),
+            resolved("kill leader as host lose-unsynced", &["n2"], false),
             "kill n2 as host lose-unsynced for 1s"
         );
     }

@@ -57,7 +57,7 @@ use super::artifacts::applications::ApplicationRecord;
 use super::artifacts::facts::{Convergence, TreeComparison};
 use super::artifacts::record::{LoadRecord, RunRecord, Verdict};
 use super::artifacts::timestamp;
-use super::artifacts::{RunDir, copy_tree};
+use super::artifacts::{RunDir, checksums, copy_tree};
 use super::plan::Plan;
 use super::spec::builtin;
 use super::verdict;
@@ -274,6 +274,7 @@ fn run_within(
 
     record.exit = record.verdict.exit().code();
     record.ms = ms(now_us() - start_us);
+    record.files = checksums::of_evidence(run_dir.path())?;
     run_dir.write_json("run.json", &record)?;
     Ok(record)
 }
@@ -305,6 +306,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
             None => case.servers.server.name().to_owned(),
         },
         servers: BTreeMap::new(),
+        has_apache: None,
         server_word: case.servers.word.clone(),
         version_of: case
             .servers
@@ -322,6 +324,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         message: String::new(),
         checks: Vec::new(),
         expects: Vec::new(),
+        omissions: Vec::new(),
         host_stall_max_ms: 0.0,
         host_stall_limit_ms: ms(case.stall_limit_us),
         host_busy_percent: None,
@@ -337,6 +340,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         folder: case.folder.display().to_string(),
         versions: BTreeMap::from([("zklab".to_owned(), env!("CARGO_PKG_VERSION").to_owned())]),
         machine: describe_host(),
+        files: BTreeMap::new(),
     }
 }
 
@@ -534,14 +538,14 @@ async fn execute(
     let mut executor = Executor::new(lab, case.plan.clone(), handle, programs, facts);
     executor.cpu_meter = Some(cpu_meter);
     executor.limits = case.plan.expect.for_server(case.servers.has_apache());
-    let addresses = relay::workload_addresses(case, info).unwrap_or_default();
+    let addresses = relay::monitor_addresses(case, info).unwrap_or_default();
     executor.addresses = executor.lab.nodes.iter().copied().zip(addresses).collect();
 
     round
         .limit(wait_for_first_writes(&executor.load, load.as_ref()))
         .await;
     round
-        .limit(executor.start_monitors(relay::has_workload_faults(case, info)))
+        .limit(executor.start_monitors(relay::do_monitors_share_faults(case, info)))
         .await;
     let canaries = availability::start_canaries(&executor, info).await;
     executor.begin_us = executor.lab.timeline_now_us();

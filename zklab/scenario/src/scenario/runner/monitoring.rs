@@ -7,9 +7,11 @@ use tokio::time::sleep;
 use super::executor::Executor;
 use crate::load::OpMix;
 use crate::load::monitors::{MonitorConfig, Monitors};
-use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::artifacts::facts::{RunFacts, WriterObstacle};
 use crate::scenario::spec::checks;
-use crate::scenario::verdict::allowance::{session_config, setting_that_limits_own_clients};
+use crate::scenario::verdict::allowance::{
+    limiting_setting, session_config, setting_that_limits_own_clients,
+};
 use crate::scenario::verdict::availability::{PauseState, classify_pause, is_release_pending};
 
 /// Interval between two questions to the verdict's rules.
@@ -27,28 +29,19 @@ impl Executor {
     /// faults count requests, so with `shares_request_faults` a writer would use them up.
     pub(super) async fn start_monitors(&mut self, shares_request_faults: bool) {
         let mut facts = self.current_facts().await;
-        let has_writes = OpMix::parse(&self.plan.mix).is_ok_and(|mix| mix.has_writes());
-
-        // On a slow disk or link, the workload would queue behind the writers.
-        let limits = &self.limits;
-        let limits_only_latency = limits.p99_max.is_some()
-            && limits.no_writes_max.is_none()
-            && limits.quorum_regained_within.is_none();
-
-        facts.setup.has_writers = has_writes && !shares_request_faults && !limits_only_latency;
-        facts.setup.has_holders = facts.setup.tests_only_servers()
+        let obstacle = self.writer_obstacle(shares_request_faults);
+        facts.setup.has_writers = obstacle.is_none();
+        facts.setup.has_holders = facts.setup.has_exclusive_lab()
             && self.plan.check.is_on(checks::AVAILABILITY)
             && !facts.configs().any(|config| config.has_local_sessions);
 
-        // Under a limit on connections, the workload comes first, and then the writers.
-        if facts.setup.has_holders
-            && let Some(key) = setting_that_limits_own_clients(&facts)
-        {
-            facts.setup.has_holders = false;
-            let note = format!("{key} leaves no room for the lab's lock holders");
-            self.records().facts.notes.push(note);
-        }
-        facts.setup.has_writers &= setting_that_limits_own_clients(&facts).is_none();
+        // Under a limit on connections, the user's clients come first, and then the writers.
+        facts.setup.holder_obstacle = limiting_setting(&facts).map(str::to_owned);
+        facts.setup.has_holders &= facts.setup.holder_obstacle.is_none();
+        let setting = setting_that_limits_own_clients(&facts);
+        let setting = setting.map(|key| WriterObstacle::Setting(key.to_owned()));
+        facts.setup.writer_obstacle = obstacle.or(setting);
+        facts.setup.has_writers = facts.setup.writer_obstacle.is_none();
 
         let writer_timeout = Duration::from_micros(self.plan.session_timeout_us);
         let config = MonitorConfig {
@@ -58,6 +51,22 @@ impl Executor {
         };
         self.records().facts.setup = facts.setup;
         self.monitors = Some(Monitors::start(config, &self.load, &self.sessions).await);
+    }
+
+    /// Returns why the scenario itself leaves no room for writers, if it does not.
+    fn writer_obstacle(&self, shares_request_faults: bool) -> Option<WriterObstacle> {
+        let limits = &self.limits;
+        let limits_only_latency = limits.p99_max.is_some()
+            && limits.no_writes_max.is_none()
+            && limits.quorum_regained_within.is_none();
+
+        if !OpMix::parse(&self.plan.mix).is_ok_and(|mix| mix.has_writes()) {
+            Some(WriterObstacle::ReadOnlyMix)
+        } else if limits_only_latency {
+            Some(WriterObstacle::LatencyLimit)
+        } else {
+            shares_request_faults.then_some(WriterObstacle::SharedRelay)
+        }
     }
 
     /// Returns true if a healthy majority has not written for longer than a failover, and may still
@@ -110,8 +119,8 @@ impl Executor {
                 return;
             }
             if self.has_timed_out(begin_us, timeout) {
-                let note = "the release of an abandoned lock was not observed";
-                return self.records().facts.notes.push(note.to_owned());
+                self.records().facts.has_release_timed_out = true;
+                return;
             }
 
             if let Some(monitors) = &self.monitors {

@@ -12,21 +12,14 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::load::request_probe::{ProbeError, probe_requests, probe_semantics};
 use crate::probe::session::SessionError;
-use crate::scenario::artifacts::facts::{Convergence, ProbeFailure, ProbeResponse, TreeComparison};
+use crate::scenario::artifacts::facts::{
+    Convergence, ProbeFailure, ProbeKind, ProbeResponse, TreeComparison,
+};
 use crate::scenario::spec::checks;
 use crate::scenario::verdict::availability::{ProbeClass, classify_probe};
 
 /// Interval between two attempts of a probe.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The requests that a probe sends.
-#[derive(Clone, Copy, Debug)]
-enum ProbeKind {
-    /// One request of each kind, none of which changes data.
-    EachRequest,
-    /// A series whose responses are compared with a model. It leaves znodes behind.
-    Semantics { checks_acls: bool },
-}
 
 impl Executor {
     /// Verifies that servers that report to have converged respond to every kind of request.
@@ -44,9 +37,9 @@ impl Executor {
     /// Verifies the exact responses of each server, and waits for the abandoned locks. This writes,
     /// so it runs last, and leaves the data of a failed case as it is.
     pub(super) async fn verify_semantics(self: &Arc<Self>, convergence: &Convergence) {
-        let tests_only_servers = self.records().facts.setup.tests_only_servers();
+        let has_exclusive_lab = self.records().facts.setup.has_exclusive_lab();
         let has_failed_probe = self.records().has_failed_probe;
-        if !tests_only_servers
+        if !has_exclusive_lab
             || has_failed_probe
             || convergence.time_to_converge_us.is_none()
             || matches!(convergence.trees, TreeComparison::Different(..))
@@ -55,18 +48,14 @@ impl Executor {
             return;
         }
 
-        let checks_acls = !self
-            .records()
-            .facts
-            .configs()
-            .any(|config| config.skips_acl);
-        self.probe_all(ProbeKind::Semantics { checks_acls }).await;
+        self.probe_all(ProbeKind::Semantics).await;
         self.decide_releases().await;
     }
 
     async fn probe_all(self: &Arc<Self>, kind: ProbeKind) -> u64 {
         let mut probes = JoinSet::new();
         for (node, address) in self.servers_to_probe().await {
+            self.records().facts.last_probe = Some(kind);
             probes.spawn(Arc::clone(self).repeat_probe(kind, node, address));
         }
         probes.join_all().await.into_iter().max().unwrap_or(0)
@@ -121,14 +110,13 @@ impl Executor {
         address: SocketAddr,
     ) -> u64 {
         let limit = Duration::from_micros(self.allowed().outage_us);
+        let checks_acls = !(self.records().facts.configs()).any(|config| config.skips_acl);
         let begin_us = self.lab.timeline_now_us();
         loop {
             let attempt_us = self.lab.timeline_now_us();
             let result = match kind {
                 ProbeKind::EachRequest => probe_requests(address, limit / 2).await,
-                ProbeKind::Semantics { checks_acls } => {
-                    probe_semantics(address, limit / 2, checks_acls).await
-                }
+                ProbeKind::Semantics => probe_semantics(address, limit / 2, checks_acls).await,
             };
             let Err((request, error)) = result else {
                 return attempt_us - begin_us;

@@ -10,7 +10,7 @@ use super::lab::Lab;
 use super::{full_disks, relay};
 use crate::check::Rule;
 use crate::clock::{ms, now_us};
-use crate::error::LabError;
+use crate::error::{ErrorContext, LabError};
 use crate::event::{LabEvent, LabEventKind};
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
@@ -52,6 +52,8 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         has_burst: canaries.is_some_and(|all| all.burst.is_some()),
         has_writers: false,
         has_holders: false,
+        writer_obstacle: None,
+        holder_obstacle: None,
         skips_availability: !plan.check.is_on(AVAILABILITY),
         has_relay: relay::is_needed(plan),
         has_applications: !plan.own.apps.is_empty(),
@@ -133,9 +135,13 @@ pub(super) fn save_timeline(
 /// Saves the facts, and computes the verdict. The timeline and the server logs must have been saved.
 pub(super) fn conclude(
     run_dir: &RunDir,
-    facts: RunFacts,
+    mut facts: RunFacts,
     record: &mut RunRecord,
 ) -> Result<(), LabError> {
+    let scenario = run_dir.file("scenario.toml");
+    facts.scenario = std::fs::read_to_string(&scenario)
+        .doing(|| format!("cannot read {}", scenario.display()))?;
+    record.has_apache = Some(facts.has_apache());
     run_dir.write_ndjson(facts::FILE, [facts])?;
 
     let start_us = now_us();

@@ -51,7 +51,7 @@ fn has_programs(case: &Case, info: &LabInfo) -> bool {
 }
 
 /// Returns true if a client fault of the plan is meant for the workload.
-pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
+fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
     let is_only_client = !has_programs(case, info);
     client_faults(&case.plan)
         .any(|fault| is_only_client || fault.app.as_deref() == Some(WORKLOAD_APP_NAME))
@@ -63,9 +63,7 @@ pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
 pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
     let is_relayed =
         has_workload_faults(case, info) || case.plan.own.forces_relay && !has_programs(case, info);
-    let servers = || info.nodes.iter().map(|node| &node.addr);
-    let shares_ports = case.subject.is_some()
-        && (info.relay.as_ref()).is_some_and(|relay| relay.hosts.iter().eq(servers()));
+    let shares_ports = case.subject.is_some() && is_transparent(info);
     match &info.relay {
         Some(relay) if is_relayed || shares_ports => {
             let addresses = relay.load.iter().map(|address| address.parse());
@@ -74,6 +72,26 @@ pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<Sock
         }
         _ => info.addresses(),
     }
+}
+
+/// Returns true if the servers' own addresses lead to the relay, as in a lab that added it later.
+fn is_transparent(info: &LabInfo) -> bool {
+    let servers = info.nodes.iter().map(|node| &node.addr);
+    (info.relay.as_ref()).is_some_and(|relay| relay.hosts.iter().eq(servers))
+}
+
+/// Returns the addresses for the monitors and the probes, which bypass the relay if they can.
+pub(super) fn monitor_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
+    if is_transparent(info) {
+        return workload_addresses(case, info);
+    }
+    info.addresses()
+}
+
+/// Returns true if the monitors could use up a client fault that is meant for the workload.
+pub(super) fn do_monitors_share_faults(case: &Case, info: &LabInfo) -> bool {
+    // A running lab without a relay adds a transparent one at its first client fault.
+    has_workload_faults(case, info) && (info.relay.is_none() || is_transparent(info))
 }
 
 /// Allows `pause-client` to pause the programs that this process starts.

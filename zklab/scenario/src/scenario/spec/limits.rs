@@ -21,8 +21,12 @@ impl ScenarioLimits {
         let name = path.display().to_string();
         let bytes = std::fs::read(path)
             .map_err(|error| LabError::usage(format!("cannot read {name}: {error}")))?;
+        Self::parse(&name, &bytes)
+    }
 
-        let source = &SourceFile::decode(&name, &bytes)?;
+    /// Like [`Self::open`], for the contents of the file `name`.
+    pub(crate) fn parse(name: &str, bytes: &[u8]) -> Result<Self, LabError> {
+        let source = &SourceFile::decode(name, bytes)?;
         let table = source.parse()?;
         let top = Section::new(source, &table, 0, "a scenario", &KEYS)?;
         Ok(Self {

@@ -90,7 +90,7 @@ pub(crate) fn setting_that_limits_own_clients(facts: &RunFacts) -> Option<&'stat
 }
 
 /// Like [`setting_that_limits_own_clients`], but allows for the user's programs too.
-pub(super) fn limiting_setting(facts: &RunFacts) -> Option<&'static str> {
+pub(crate) fn limiting_setting(facts: &RunFacts) -> Option<&'static str> {
     if facts.setup.has_only_workload() {
         return setting_that_limits_own_clients(facts);
     }

@@ -2,120 +2,193 @@
 //!
 //! A runner that must decide whether to wait asks the same rules, with the facts so far.
 
-use std::ops::Range;
+use zkd_proto::error::ErrorCode;
 
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
+use super::consistency::cut_short;
 use super::evidence::RunEvidence;
+use super::findings::{Checked, Judgment};
 use super::links::LinkDemand;
 use super::outages::{Outage, OutageRules, seconds};
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
 use crate::event::{LabEvent, LabEventKind};
-use crate::scenario::artifacts::facts::{LabPlace, ProbeFailure, ProbeResponse, RunFacts};
+use crate::scenario::artifacts::facts::{
+    LabPlace, ProbeFailure, ProbeKind, ProbeResponse, RunFacts, WriterObstacle,
+};
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::spec::action;
 use crate::scenario::spec::checks::AVAILABILITY;
 use crate::scenario::spec::expect::ExpectationResult;
 
-/// Returns why the lab cannot tell when the servers had to respond, if it cannot.
-fn why_unobserved(facts: &RunFacts) -> Option<&'static str> {
+/// What the parts of the check examine.
+pub(super) struct Observations<'a> {
+    pub(super) run: &'a RunEvidence,
+    pub(super) clients: &'a ClientExperience,
+    pub(super) rules: &'a OutageRules,
+    /// Origin of the event timeline on the workload's clock.
+    pub(super) lab_start_us: u64,
+    /// Whether a consistency check has failed.
+    pub(super) has_violation: bool,
+}
+
+/// Adds one result for each part of the check.
+pub(super) fn check(seen: &Observations<'_>, findings: &mut Findings) {
+    if seen.run.facts.setup.skips_availability {
+        let omission = Omission::required("the check was off during the run", "replay the case");
+        findings.add_omission(AVAILABILITY, omission);
+    }
+    findings.add_judgment("requests", check_requests(seen.run));
+    findings.add_judgment("writes", check_writes(seen));
+    findings.add_judgment("expiry", check_expiry(seen));
+    findings.add_judgment("interruptions", check_interruptions(seen));
+}
+
+/// Fails if the lab cannot tell when the servers had to respond.
+fn require_known_faults(facts: &RunFacts) -> Checked<()> {
     let starts = &facts.lab.starts;
-    match facts.setup.place {
-        LabPlace::Kubernetes { .. } => Some("the pods can have faults that the lab does not see"),
+    let links = facts.lab.links.first();
+    let (reason, advice) = match facts.setup.place {
+        LabPlace::Kubernetes { .. } => (
+            "pods can have faults that the lab does not see",
+            "use a local lab",
+        ),
         LabPlace::Existing {
             had_faults: true, ..
-        } => Some("the lab had faults before the run"),
-        _ if facts.setup.has_burst => Some("the burst overloads the servers"),
-        _ if starts.is_empty() || starts.iter().any(|start| start.config.is_none()) => {
-            Some("the servers' settings are unknown")
-        }
-        _ if facts
-            .lab
-            .links
-            .first()
-            .is_none_or(|state| state.t_us > facts.begin_us) =>
+        } => ("the lab had faults before the run", "heal it first"),
+        _ if facts.setup.has_burst => ("the burst overloads the servers", "remove load.burst"),
+        _ if starts.is_empty()
+            || starts.iter().any(|start| start.config.is_none())
+            || links.is_none_or(|state| state.t_us > facts.begin_us) =>
         {
-            Some("the links' settings are unknown")
+            (
+                "the settings of the servers or links are unknown",
+                "use a new lab with valid settings",
+            )
         }
-        _ => None,
-    }
+        _ => return Ok(()),
+    };
+    Err(Omission::inapplicable(reason, advice))
 }
 
-/// Adds the findings about the servers' responses. `pauses` are those of the writers.
-pub(super) fn check(
-    run: &RunEvidence,
-    clients: &ClientExperience,
-    pauses: &[Range<u64>],
-    rules: &OutageRules,
-    findings: &mut Findings,
-) {
-    let facts = &run.facts;
-    if facts.setup.skips_availability {
-        findings.add_unchecked(AVAILABILITY, "the check was off during the run");
-    }
-    check_probes(run, findings);
-    if let Some(why) = why_unobserved(facts) {
-        return findings.notes.push(format!("outages not checked: {why}"));
-    }
-
-    check_silences(facts, clients, pauses, rules, findings);
-    if let Some(key) = limiting_setting(facts) {
-        let note = format!("single clients not checked: {key} can turn them away");
-        return findings.notes.push(note);
-    }
-    if facts.configs().any(|config| config.has_local_sessions) {
-        let note = "lost sessions not checked: a local session cannot move";
-        return findings.notes.push(note.to_owned());
-    }
-
-    // The user's programs can end any session, and a server that has lost data may have lost sessions.
-    if !facts.setup.has_only_workload() || findings.has_failed_check() {
-        return;
-    }
-    if !facts.setup.has_relay && !repairs::has_unsafe_power_cut(facts, &run.events) {
-        check_sessions(run, clients, rules, findings);
-    }
-    check_interruptions(run, clients, rules, findings);
-}
-
-fn check_silences(
-    facts: &RunFacts,
-    clients: &ClientExperience,
-    pauses: &[Range<u64>],
-    rules: &OutageRules,
-    findings: &mut Findings,
-) {
-    let min_us = rules.allowed.failover_us;
-    let long = pauses
-        .iter()
-        .filter(|pause| pause.end - pause.start > min_us);
-    let common = Vec::from_iter(long.cloned().map(Silence::of_writers));
-    let mut outages = Vec::from_iter(common.iter().flat_map(|pause| rules.outages_in(pause)));
-
-    if let Some(outage) = outages.iter().find(|outage| rules.is_undecided(outage)) {
-        findings.gaps.push(format!(
-            "writes {}, and the faults changed before the servers had run for their limit of {}",
-            outage.description,
-            seconds(outage.limit_us)
+/// Fails if something that the lab does not record could act on the servers.
+fn require_exclusive_lab(facts: &RunFacts) -> Checked<()> {
+    if facts.setup.place != LabPlace::Own {
+        require_known_faults(facts)?;
+        return Err(Omission::inapplicable(
+            "others can use a running lab",
+            "omit -L",
         ));
     }
-    let unchecked = common
-        .iter()
-        .find_map(|pause| rules.describe_unchecked(pause));
-    findings.notes.extend(unchecked);
-    if rules.periods.iter().all(|period| !period.health.must_serve) {
-        let note = "outages not checked: no majority ever had sound links and no fault";
-        findings.notes.push(note.to_owned());
+    if facts.setup.runs_commands() {
+        let reason = "your commands can act on the servers";
+        return Err(Omission::inapplicable(
+            reason,
+            "run the faults without them",
+        ));
     }
+    Ok(())
+}
 
-    if limiting_setting(facts).is_none() {
+/// Fails if anything but a fault or a defect could end a session or a connection.
+fn require_undisturbed_clients(seen: &Observations<'_>) -> Checked<()> {
+    let facts = &seen.run.facts;
+    require_known_faults(facts)?;
+    require_exclusive_lab(facts)?;
+
+    if let Some(key) = limiting_setting(facts) {
+        Err(limited_by(key))
+    } else if facts.configs().any(|config| config.has_local_sessions) {
+        Err(Omission::inapplicable(
+            "a local session cannot move",
+            "unset localSessionsEnabled",
+        ))
+    } else if seen.has_violation {
+        Err(Omission::inapplicable(
+            "the violation can affect sessions too",
+            "fix it first",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn limited_by(key: &str) -> Omission {
+    Omission::inapplicable(
+        format!("{key} can reject the lab's clients"),
+        "raise or unset it",
+    )
+}
+
+fn check_writes(seen: &Observations<'_>) -> Checked<Judgment> {
+    let Observations { clients, rules, .. } = seen;
+    let facts = &seen.run.facts;
+    require_known_faults(facts)?;
+
+    let pauses = clients.pauses_of_writers(facts).iter();
+    let long = pauses.filter(|pause| pause.end - pause.start > rules.allowed.failover_us);
+    let common = Vec::from_iter(long.cloned().map(Silence::of_writers));
+    let mut outages = Vec::from_iter(common.iter().flat_map(|pause| rules.outages_in(pause)));
+    let undecided = outages
+        .iter()
+        .find(|outage| rules.is_undecided(outage))
+        .cloned();
+
+    let setting = limiting_setting(facts);
+    if setting.is_none() {
         for silence in clients.client_silences(rules.allowed.outage_us) {
             outages.extend(rules.outages_in(&silence));
         }
     }
-    findings
-        .expects
-        .extend(find_unanswered(&outages, clients, rules));
+    if let Some(result) = find_unanswered(&outages, clients, rules) {
+        return Ok(Judgment::Failed(result));
+    }
+
+    if let Some(outage) = undecided {
+        let reason = format!(
+            "they {}, and the faults changed before the servers had run for their limit of {}",
+            outage.description,
+            seconds(outage.limit_us)
+        );
+        return Err(Omission::required(reason, "wait longer between the steps"));
+    }
+    if rules.periods.iter().all(|period| !period.health.must_serve) {
+        let reason = "no majority ever had sound links and no fault";
+        return Err(Omission::inapplicable(
+            reason,
+            "use milder links or longer timeouts",
+        ));
+    }
+
+    let unchecked = common
+        .iter()
+        .find_map(|pause| rules.describe_unchecked(pause));
+    let omission = (setting.map(limited_by))
+        .or_else(|| facts.setup.writer_obstacle.as_ref().map(without_writers))
+        .or_else(|| {
+            Some(Omission::inapplicable(
+                unchecked?,
+                "set no_writes_max to limit that",
+            ))
+        });
+    omission.map_or(Ok(Judgment::Held), |omission| Err(omission.in_part()))
+}
+
+fn without_writers(obstacle: &WriterObstacle) -> Omission {
+    let (reason, advice) = match obstacle {
+        WriterObstacle::ReadOnlyMix => ("no client writes", "add writes to load.mix"),
+        WriterObstacle::LatencyLimit => (
+            "the lab's writers would affect p99_max",
+            "also set no_writes_max",
+        ),
+        WriterObstacle::SharedRelay => (
+            "the lab's writers would use up the request faults",
+            "start the lab with --relay",
+        ),
+        WriterObstacle::Setting(key) => return limited_by(key),
+    };
+    Omission::inapplicable(reason, advice)
 }
 
 fn find_unanswered(
@@ -154,50 +227,85 @@ fn describe_stuck_client(wait: &FinalClientWait) -> ExpectationResult {
     )
 }
 
-fn check_sessions(
-    run: &RunEvidence,
-    clients: &ClientExperience,
-    rules: &OutageRules,
-    findings: &mut Findings,
-) {
-    let model = SessionModel::new(&run.facts, &run.events, rules);
-    let mut lives = model.lives(&run.facts.sessions);
-    for (record, written_us) in &clients.expired {
-        lives.push(SessionLife::new(record, *written_us));
+fn check_expiry(seen: &Observations<'_>) -> Checked<Judgment> {
+    let facts = &seen.run.facts;
+    let judged = check_sessions(seen);
+    if matches!(judged, Ok(Judgment::Failed(_))) {
+        return judged;
     }
-    let violation = model.first_violation(&lives);
-    findings
-        .expects
-        .extend(violation.or_else(|| first_missed_event(&run.facts.sessions)));
 
-    let unchecked = describe_unchecked_locks(run, &lives);
-    findings.notes.extend(unchecked.map(str::to_owned));
+    // A case cannot pass after the lab has given up a wait, whatever kept it from judging that.
+    let reason = match facts.load_summary().and_then(|load| load.leftover.as_ref()) {
+        Some(leftover) => format!("the ephemeral {} outlasted the workload", leftover.path),
+        None if facts.has_release_timed_out => "an abandoned lock was still unreleased".to_owned(),
+        None => return judged,
+    };
+    Err(Omission::required(reason, "see the server logs"))
 }
 
-/// Describes what the run had no chance to show about locks.
-fn describe_unchecked_locks(run: &RunEvidence, lives: &[SessionLife<'_>]) -> Option<&'static str> {
-    let facts = &run.facts;
-    if facts.sessions.listings.is_empty() {
-        return Some("locks not checked: the lab held none");
+fn check_sessions(seen: &Observations<'_>) -> Checked<Judgment> {
+    let RunEvidence { facts, events, .. } = seen.run;
+    require_undisturbed_clients(seen)?;
+    repairs::require_durable_writes(facts, events)?;
+
+    let model = SessionModel::new(facts, events, seen.rules);
+    let mut lives = model.lives(&facts.sessions);
+
+    // The relay's faults end the workload's sessions on purpose.
+    for (record, written_us) in seen
+        .clients
+        .expired
+        .iter()
+        .filter(|_| !facts.setup.has_relay)
+    {
+        lives.push(SessionLife::new(record, *written_us));
     }
-    let Some(last_release_us) = lives.iter().filter_map(|life| life.released_us).max() else {
-        return Some("lock expiry not checked: no release was observed");
-    };
+    let violation = (model.first_violation(&lives))
+        .or_else(|| first_missed_event(&facts.sessions))
+        .or_else(|| model.find_late_ephemeral(facts, seen.lab_start_us));
+    if let Some(violation) = violation {
+        return Ok(Judgment::Failed(violation));
+    }
+
+    require_released_lock(seen.run, &lives).map_err(Omission::in_part)?;
+    Ok(Judgment::Held)
+}
+
+/// Fails unless the run had the chance to show that locks are released, also after a failover.
+fn require_released_lock(run: &RunEvidence, lives: &[SessionLife<'_>]) -> Checked<()> {
+    let facts = &run.facts;
+    if let Some(key) = &facts.setup.holder_obstacle {
+        return Err(limited_by(key));
+    } else if facts.sessions.listings.is_empty() {
+        return Err(Omission::inapplicable(
+            "the lab held no lock",
+            "let it create /zklab-locks",
+        ));
+    }
 
     let steps = facts.begin_us..facts.convergence.reload_us.unwrap_or(u64::MAX);
     let first_failover = run.events.iter().find(|event| {
         matches!(event.kind, LabEventKind::EpochBumped { .. }) && steps.contains(&event.t_us)
-    })?;
-    (last_release_us < first_failover.t_us)
-        .then_some("lock expiry not checked under a new leader: no release was observed")
+    });
+    let reason = match lives.iter().filter_map(|life| life.released_us).max() {
+        None => "no lock was released",
+        Some(us) if first_failover.is_some_and(|event| us < event.t_us) => {
+            "no new leader released a lock"
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(Omission::inapplicable(reason, "run longer"))
 }
 
-fn check_interruptions(
-    run: &RunEvidence,
-    clients: &ClientExperience,
-    rules: &OutageRules,
-    findings: &mut Findings,
-) {
+fn check_interruptions(seen: &Observations<'_>) -> Checked<Judgment> {
+    let Observations {
+        run,
+        clients,
+        rules,
+        ..
+    } = seen;
+    require_undisturbed_clients(seen)?;
+
     let mut interruptions = clients.interruptions.clone();
     for (at_us, role, node) in &run.facts.sessions.disconnects {
         let client = describe_client(*role);
@@ -217,44 +325,68 @@ fn check_interruptions(
         .iter()
         .partition(|(at_us, _)| rules.is_near_stall(*at_us));
 
-    if let Some((_, text)) = stalled.first() {
-        findings.notes.push(format!("{text} after a host stall"));
-    }
     if let Some((at_us, text)) = unexplained.first() {
         let count = unexplained.len();
         let got = format!(
             "{count} without a fault (first at {}: {text})",
             seconds(*at_us)
         );
-        findings
-            .expects
-            .push(missed("interruptions", got, "none".to_owned()));
+        return Ok(Judgment::Failed(missed(
+            "interruptions",
+            got,
+            "none".to_owned(),
+        )));
     }
+    if let Some((_, text)) = stalled.first() {
+        let reason = format!("{text} after a host stall");
+        return Err(Omission::inapplicable(reason, "use a quieter host").in_part());
+    }
+    Ok(Judgment::Held)
 }
 
-fn check_probes(run: &RunEvidence, findings: &mut Findings) {
+fn check_requests(run: &RunEvidence) -> Checked<Judgment> {
+    let facts = &run.facts;
     let excused = run.excused_nodes();
-    for failure in &run.facts.failed_probes {
+    let mut explained = None;
+    for failure in &facts.failed_probes {
         let ProbeFailure {
             node,
             request,
             error,
             ..
         } = failure;
-        match classify_probe(&run.facts, failure) {
+        match classify_probe(facts, failure) {
             ProbeClass::Explained(why) => {
-                findings.notes.push(format!(
-                    "{why} ended the `requests` check of {node} at {request}"
-                ));
+                explained = Some(format!("{why} ended the check of {node} at {request}"))
             }
             ProbeClass::Unanswered if excused.contains(node) => {}
             ProbeClass::Unanswered | ProbeClass::Wrong => {
                 let got = format!("failed on {node} after the heal ({request}: {error})");
                 let wanted = "a correct response".to_owned();
-                return findings.expects.push(missed("requests", got, wanted));
+                return Ok(Judgment::Failed(missed("requests", got, wanted)));
             }
         }
     }
+
+    let omission = match (explained, facts.last_probe) {
+        (Some(reason), _) => Omission::inapplicable(reason, "run the case without it"),
+        (None, Some(ProbeKind::Semantics)) => return Ok(Judgment::Held),
+        _ if facts.cut_short_by.is_some() => cut_short(),
+        _ if facts.scenario.is_empty() => {
+            Omission::inapplicable("release 0.7 recorded only failures", "replay the case")
+        }
+        _ => require_exclusive_lab(facts).err().unwrap_or_else(|| {
+            Omission::inapplicable(
+                "the servers did not all recover intact",
+                "end with `heal all`, or fix the failure",
+            )
+        }),
+    };
+    Err(if facts.last_probe.is_some() {
+        omission.in_part()
+    } else {
+        omission
+    })
 }
 
 /// Meaning of a probe's failure.
@@ -272,6 +404,12 @@ pub(crate) enum ProbeClass {
 pub(crate) fn classify_probe(facts: &RunFacts, failure: &ProbeFailure) -> ProbeClass {
     match failure.response {
         ProbeResponse::Wrong => return ProbeClass::Wrong,
+        // An application can restrict the root znode.
+        ProbeResponse::Error(code)
+            if code == ErrorCode::NoAuth.code() && facts.setup.has_applications =>
+        {
+            return ProbeClass::Explained("an ACL");
+        }
         ProbeResponse::Error(code) if !errors::is_session_error(code) => {
             let waited_us = failure.during.end - failure.during.start;
             if errors::is_configured(code, waited_us, facts) {
@@ -310,7 +448,7 @@ pub(crate) enum PauseState {
 
 /// Classifies a write pause that began at `since_us` and has not ended.
 pub(crate) fn classify_pause(facts: &RunFacts, events: &[LabEvent], since_us: u64) -> PauseState {
-    if why_unobserved(facts).is_some() {
+    if require_known_faults(facts).is_err() {
         return PauseState::Explained;
     }
     let rules = OutageRules::new(facts, events);
@@ -335,7 +473,7 @@ pub(crate) fn classify_pause(facts: &RunFacts, events: &[LabEvent], since_us: u6
 
 /// Returns true if a longer run would show whether an abandoned lock is released in time.
 pub(crate) fn is_release_pending(facts: &RunFacts, events: &[LabEvent]) -> bool {
-    if why_unobserved(facts).is_some() {
+    if require_known_faults(facts).is_err() {
         return false;
     }
     let rules = OutageRules::new(facts, events);

@@ -7,18 +7,25 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::evidence::RunEvidence;
-use super::limits::NOT_RECORDED;
+use super::findings::{Checked, Findings};
+use super::limits::not_recorded;
 use super::{errors, repairs};
 use crate::check::{self, Rule};
 use crate::event::EventSource;
 use crate::history::History;
 use crate::scenario::artifacts::facts::{RunFacts, TreeComparison};
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::{CheckResult, CheckStatus, NO_CASES};
 use crate::scenario::spec::checks;
 use crate::scenario::spec::expect::EnabledChecks;
 
-/// Runs the enabled checks.
-pub(super) fn check(run: &RunEvidence, enabled: &EnabledChecks) -> Vec<CheckResult> {
+/// Name of the check that no acknowledged write of a canary was lost.
+pub(super) const CANARY_WRITES: &str = "canary-writes";
+/// Advice for a check whose data the run failed to collect.
+const SEE_LOGS: &str = "see the server logs";
+
+/// Adds one result for each row of the table of checks, apart from `availability`.
+pub(super) fn check(run: &RunEvidence, enabled: &EnabledChecks, findings: &mut Findings) {
     let facts = &run.facts;
 
     // Only zkd has an event feed. A path in `--server` may name any server.
@@ -28,25 +35,49 @@ pub(super) fn check(run: &RunEvidence, enabled: &EnabledChecks) -> Vec<CheckResu
     } else {
         has_feed.then_some(true)
     };
-    let mut results = check_history(&run.history_file(), enabled, is_zkd, Some(facts));
+    let history = check_history(&run.history_file(), enabled, is_zkd, Some(facts));
 
-    if enabled.digest {
-        results.push(match &facts.data.different_trees {
-            Some(different) => digest_check(different),
-            None if facts.cut_short_by.is_some() => {
-                CheckResult::skipped(checks::DIGEST, "the run was cut short")
-            }
-            None => digest_check(&facts.convergence.trees),
-        });
+    for (_, name) in checks::keys().filter(|(_, name)| *name != checks::AVAILABILITY) {
+        let result = match name {
+            _ if !enabled.is_on(name) => Err(turned_off()),
+            checks::DIGEST => check_digest(facts),
+            checks::LOGS => saved_result(facts.data.logs.as_ref()),
+            checks::REPAIRS => repairs::check(run),
+            _ => history_result(&history, name),
+        };
+        findings.add_check(name, result);
     }
-    if enabled.is_on(checks::REPAIRS) {
-        results.extend(repairs::check(run));
+    if !facts.setup.canary_timeouts_us.is_empty() {
+        findings.add_check(CANARY_WRITES, check_canary_writes(run));
     }
-    if enabled.logs {
-        let compared = facts.data.logs.clone();
-        results.push(compared.unwrap_or_else(|| CheckResult::skipped(checks::LOGS, NOT_RECORDED)));
+}
+
+/// Returns the omission of a check that the scenario has turned off.
+pub(super) fn turned_off() -> Omission {
+    Omission::inapplicable("turned off", "see the scenario's `check` table")
+}
+
+/// Selects one of the results of [`check_history`].
+pub(super) fn history_result(all: &Checked<Vec<CheckResult>>, name: &str) -> Checked<CheckResult> {
+    let mut results = all.as_ref().map_err(Omission::clone)?.iter();
+    let result =
+        results.find(|result| result.rule == name && (result.count > 0 || result.has_failed()));
+    result
+        .cloned()
+        .ok_or_else(|| Omission::inapplicable(NO_CASES, "extend load.mix or the run"))
+}
+
+/// Converts a result that only the run could compute, because it needs the servers' files.
+pub(super) fn saved_result(saved: Option<&CheckResult>) -> Checked<CheckResult> {
+    let saved = saved.ok_or_else(not_recorded)?;
+    match saved.status() {
+        CheckStatus::Pass | CheckStatus::Fail => Ok(saved.clone()),
+        _ if saved.is_incomplete() => Err(Omission::required(&saved.message, SEE_LOGS)),
+        _ => Err(Omission::inapplicable(
+            &saved.message,
+            "run the case in a lab of its own",
+        )),
     }
-    results
 }
 
 /// Checks the workload's history. `promises_fresh_sync` is as for [`History`]. The `errors` check
@@ -56,18 +87,12 @@ pub(super) fn check_history(
     enabled: &EnabledChecks,
     promises_fresh_sync: Option<bool>,
     facts: Option<&RunFacts>,
-) -> Vec<CheckResult> {
-    let skip_all = |why: &str| {
-        let rules = enabled.rules.iter();
-        rules
-            .map(|rule| CheckResult::skipped(rule.name(), why))
-            .collect()
-    };
-    let mut history = match History::open(file) {
-        Ok(history) if history.ops.is_empty() => return skip_all("there were no operations"),
-        Ok(history) => history,
-        Err(failure) => return skip_all(&failure.cause),
-    };
+) -> Checked<Vec<CheckResult>> {
+    let mut history =
+        History::open(file).map_err(|failure| Omission::required(failure.cause, SEE_LOGS))?;
+    if history.ops.is_empty() {
+        return Err(Omission::required("there were no operations", SEE_LOGS));
+    }
     history.promises_fresh_sync = promises_fresh_sync;
     check::hide_local_session_close_zxids(&mut history);
 
@@ -87,21 +112,18 @@ pub(super) fn check_history(
         witness: ids.iter().filter_map(|id| lines.get(id).cloned()).collect(),
         ..result
     };
-    results.into_iter().map(with_witness).collect()
+    Ok(results.into_iter().map(with_witness).collect())
 }
 
 fn rule_result(verdict: &check::Verdict, counted: &check::RuleResult) -> (CheckResult, Vec<u32>) {
     let name = counted.rule.name();
-    if counted.cases == 0 && counted.broken == 0 {
-        return (CheckResult::skipped(name, NO_CASES), Vec::new());
-    }
-
     let first = verdict
         .violations
         .iter()
         .find(|violation| violation.rule == counted.rule);
-    let mut notes = verdict.notes.iter().filter(|_| counted.rule == Rule::Sync);
-    let note = notes.find(|note| note.contains("after a sync"));
+
+    // No other rule has notes.
+    let note = verdict.notes.first().filter(|_| counted.rule == Rule::Sync);
     let message = first.map(|violation| &violation.what).or(note);
 
     let result = CheckResult {
@@ -138,29 +160,55 @@ fn witnesses(file: &Path, wanted: &[u32]) -> BTreeMap<u32, Value> {
     lines
 }
 
-/// Converts the comparison of the data trees to the result of the `digest` check.
-fn digest_check(trees: &TreeComparison) -> CheckResult {
-    let check = |verdict: CheckStatus, count: usize, message: String| CheckResult {
-        verdict: verdict.name().to_owned(),
-        count: count as u64,
-        message,
-        ..CheckResult::skipped(checks::DIGEST, "")
+fn check_digest(facts: &RunFacts) -> Checked<CheckResult> {
+    let trees = match &facts.data.different_trees {
+        Some(different) => different,
+        None if facts.cut_short_by.is_some() => return Err(cut_short()),
+        None => &facts.convergence.trees,
     };
+
     match trees {
-        TreeComparison::Unknown => CheckResult::skipped(
-            checks::DIGEST,
-            "the data trees could not all be read at the same zxid",
-        ),
-        TreeComparison::Unreadable(why) => CheckResult::skipped(checks::DIGEST, why),
-        TreeComparison::Equal(zxid, count) => {
-            check(CheckStatus::Pass, *count, format!("equal at {zxid}"))
+        TreeComparison::Unknown => {
+            let reason = "the data trees could not all be read at the same zxid";
+            Err(Omission::required(reason, SEE_LOGS))
         }
+        TreeComparison::Unreadable(why) => Err(Omission::required(why, SEE_LOGS)),
+        TreeComparison::Equal(zxid, count) => Ok(CheckResult {
+            message: format!("equal at {zxid}"),
+            ..CheckResult::performed(checks::DIGEST, *count, None)
+        }),
         TreeComparison::Different(zxid, digests, znodes) => {
             let text = format!("the data trees differ at {zxid}: {}", digests.join(", "));
-            CheckResult {
+            Ok(CheckResult {
                 witness: znodes.clone(),
-                ..check(CheckStatus::Fail, digests.len(), text)
-            }
+                ..CheckResult::performed(checks::DIGEST, digests.len(), Some(text))
+            })
         }
     }
+}
+
+fn check_canary_writes(run: &RunEvidence) -> Checked<CheckResult> {
+    let canaries = run.canaries.as_ref();
+    let Some((canaries, lost)) = canaries.and_then(|all| Some((all, all.lost_writes?))) else {
+        return Err(Omission::required(
+            "the canaries' znodes were not listed",
+            SEE_LOGS,
+        ));
+    };
+
+    let count = canaries
+        .acked_writes
+        .saturating_sub(canaries.acked_burst_writes);
+    let violation =
+        (lost > 0).then(|| format!("{lost} znodes that the canaries created are missing"));
+    Ok(CheckResult::performed(
+        CANARY_WRITES,
+        count as usize,
+        violation,
+    ))
+}
+
+/// Returns the omission of a check that needs the end of the run.
+pub(super) fn cut_short() -> Omission {
+    Omission::required("the run was cut short", "let it finish")
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 use super::exits;
-use crate::error::LabError;
 use crate::event::LabEvent;
 use crate::id::NodeId;
+use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::facts::{self, RunFacts};
 use crate::scenario::artifacts::record::{Sample, ScheduleLine};
 
@@ -21,20 +21,21 @@ pub(super) struct RunEvidence {
     pub(super) events: Vec<LabEvent>,
     pub(super) schedule: Vec<ScheduleLine>,
     pub(super) samples: Vec<Sample>,
+    pub(super) canaries: Option<Availability>,
 }
 
 impl RunEvidence {
     /// Reads a run directory. Unlike a report, a verdict tolerates no damage: a missing event could
     /// be the fault that explains an outage.
-    pub(super) fn read(dir: &Path) -> Result<Self, LabError> {
-        let file = dir.join(facts::FILE);
-        let facts = read_values(&file)?.pop();
+    pub(super) fn read(dir: &Path) -> Result<Self, String> {
+        let facts = read_values(dir, facts::FILE)?.pop();
         Ok(Self {
             dir: dir.to_owned(),
-            facts: facts.ok_or_else(|| unreadable(&file, "the file is empty"))?,
-            events: read_values(&dir.join("events.ndjson"))?,
-            schedule: read_values(&dir.join("schedule.ndjson"))?,
-            samples: read_values(&dir.join("samples.ndjson"))?,
+            facts: facts.ok_or_else(|| format!("{} is empty", facts::FILE))?,
+            canaries: Availability::read(dir),
+            events: read_values(dir, "events.ndjson")?,
+            schedule: read_values(dir, "schedule.ndjson")?,
+            samples: read_values(dir, "samples.ndjson")?,
         })
     }
 
@@ -56,14 +57,10 @@ impl RunEvidence {
     }
 }
 
-fn read_values<T: DeserializeOwned>(file: &Path) -> Result<Vec<T>, LabError> {
-    let open = File::open(file).map_err(|error| unreadable(file, error))?;
-    let values = serde_json::Deserializer::from_reader(BufReader::new(open)).into_iter();
+fn read_values<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Vec<T>, String> {
+    let file =
+        File::open(dir.join(name)).map_err(|error| format!("{name} is unreadable: {error}"))?;
+    let values = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter();
     let values: Result<Vec<T>, _> = values.collect();
-    values.map_err(|error| unreadable(file, error))
-}
-
-fn unreadable(file: &Path, error: impl std::fmt::Display) -> LabError {
-    LabError::usage(format!("cannot read {}: {error}", file.display()))
-        .hint("a verdict needs the whole run directory, as the run saved it")
+    values.map_err(|error| format!("{name} is invalid: {error}"))
 }

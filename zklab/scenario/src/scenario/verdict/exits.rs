@@ -5,36 +5,33 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::event::{EventSource, FaultKind, LabEvent, LabEventKind};
 use crate::fault::disk::DiskEffect;
 use crate::id::NodeId;
+use crate::node::process::ExitReason;
 use crate::scenario::artifacts::facts::RunSetup;
 
-/// Text of EIO, which a failing fsync returns.
-pub(crate) const EIO_TEXT: &str = "Input/output error";
-/// Text of ENOSPC, which a write to a full disk returns.
-pub(crate) const ENOSPC_TEXT: &str = "No space left on device";
+/// The texts of EIO and ENOSPC, which disk faults return.
+const DISK_ERROR_TEXTS: [&str; 2] = ["Input/output error", "No space left on device"];
 /// Time that a server may take to exit after a disk error, in microseconds.
 const EXIT_AFTER_DISK_ERROR_US: u64 = 5_000_000;
 /// Exit code of zkd for an unusable or corrupt data directory.
 const ZKD_EXIT_BAD_DATA: i32 = 3;
-/// Exit code of a Rust program that panicked.
-const PANIC_EXIT_CODE: i32 = 101;
 /// Maximum number of characters quoted from the last log line of an exited node.
 const LOG_LINE_MAX: usize = 500;
 
 /// What the events so far show about one node.
 #[derive(Debug, Default)]
 struct NodeHistory<'e> {
-    /// For each failing or full disk, by fault id: its errors, and when it was healed.
-    disk_faults: BTreeMap<&'e str, (Vec<&'static str>, Option<u64>)>,
+    /// When each failing, full or slow disk was healed, by fault id.
+    disk_faults: BTreeMap<&'e str, Option<u64>>,
+    /// When the current process was started.
+    spawned_us: u64,
     is_corrupted: bool,
     /// Whether the current process has an event feed.
     has_feed: bool,
     /// Whether the current process has served clients.
     has_served: bool,
-    /// The reason that the current process reported for its exit.
-    stop_reason: Option<&'e str>,
     /// Whether the node is down because it refused its corrupted data.
     refused_corrupted_data: bool,
     /// Whether the node is down although the lab did not stop it.
@@ -50,31 +47,22 @@ impl<'e> NodeHistory<'e> {
         match &event.kind {
             LabEventKind::FaultOn(fault) => match DiskEffect::of(fault) {
                 Some(DiskEffect::BitFlip) => self.is_corrupted = true,
-                Some(DiskEffect::FaultyIo {
-                    fails_fsync,
-                    is_full,
-                }) => {
-                    let errors = injected_errors(fails_fsync, is_full);
-                    self.disk_faults.insert(&fault.id, (errors, None));
-                }
+                Some(DiskEffect::FaultyIo { .. }) => _ = self.disk_faults.insert(&fault.id, None),
                 Some(DiskEffect::PowerCut) | None => {}
             },
             LabEventKind::FaultOff(fault) => {
-                if let Some((_, healed_us)) = self.disk_faults.get_mut(fault.id.as_str()) {
+                if let Some(healed_us) = self.disk_faults.get_mut(fault.id.as_str()) {
                     *healed_us = Some(event.t_us);
                 }
             }
             LabEventKind::NodeSpawned { .. } => {
-                (
-                    self.has_served,
-                    self.stop_reason,
-                    self.refused_corrupted_data,
-                ) = (false, None, false);
+                self.spawned_us = event.t_us;
+                self.has_served = false;
+                self.refused_corrupted_data = false;
                 self.has_exited_by_itself = false;
                 self.has_feed = false;
             }
             LabEventKind::NodeServing { .. } => self.has_served = true,
-            LabEventKind::NodeStopping { why, .. } => self.stop_reason = Some(why),
             LabEventKind::NodeExited {
                 code: Some(code),
                 expected: false,
@@ -91,29 +79,60 @@ impl<'e> NodeHistory<'e> {
         }
     }
 
-    /// Returns true if the server exited at `t_us` because of an injected disk error. The error
-    /// must be the reported reason or, if the server reported none, appear in the server log.
-    fn is_stopped_by_disk(&self, t_us: u64, log: impl Fn() -> String) -> bool {
-        let faults = self.disk_faults.values();
-        let recent = faults.filter(|(_, healed_us)| {
-            healed_us.is_none_or(|at| t_us <= at + EXIT_AFTER_DISK_ERROR_US)
-        });
-        recent
-            .flat_map(|(errors, _)| errors)
-            .any(|error| match self.stop_reason {
-                Some(reason) => reason.contains(error),
-                None => log().contains(error),
-            })
+    /// Returns true if a disk fault was active at `t_us`, or shortly before.
+    fn has_recent_disk_fault(&self, t_us: u64) -> bool {
+        let mut heals_us = self.disk_faults.values();
+        heals_us.any(|healed_us| healed_us.is_none_or(|us| t_us <= us + EXIT_AFTER_DISK_ERROR_US))
     }
 }
 
-/// Returns the errors that a disk fault makes system calls return.
-pub(crate) fn injected_errors(fails_fsync: bool, is_full: bool) -> Vec<&'static str> {
-    let errors = [
-        fails_fsync.then_some(EIO_TEXT),
-        is_full.then_some(ENOSPC_TEXT),
-    ];
-    errors.into_iter().flatten().collect()
+/// Returns true if a fault has made a system call of `node` fail since `since_us`.
+pub(crate) fn has_disk_error(
+    events: &[LabEvent],
+    node: NodeId,
+    since_us: u64,
+    server_log: &dyn Fn(NodeId) -> String,
+) -> bool {
+    events.iter().any(|event| match &event.kind {
+        LabEventKind::DiskError { .. } => event.node == Some(node) && event.t_us >= since_us,
+        // Chaos Mesh reports neither a fault's outcome nor its errors, so only the server can.
+        LabEventKind::FaultOn(fault)
+            if fault.what == FaultKind::Disk && fault.outcome.is_none() =>
+        {
+            let is_logged = |text: &&str| server_log(node).contains(text);
+            fault.nodes.contains(&node) && DISK_ERROR_TEXTS.iter().any(is_logged)
+        }
+        _ => false,
+    })
+}
+
+/// Returns true if the last of the events is a server's exit that no fault explains.
+pub(crate) fn is_crash(events: &[LabEvent], server_log: &dyn Fn(NodeId) -> String) -> bool {
+    let Some(&LabEvent {
+        t_us,
+        node: Some(node),
+        kind:
+            LabEventKind::NodeExited {
+                code,
+                signal,
+                expected: false,
+            },
+        ..
+    }) = events.last()
+    else {
+        return false;
+    };
+
+    let mut history = NodeHistory::default();
+    for event in events.iter().filter(|event| event.node == Some(node)) {
+        history.observe(event);
+    }
+
+    // A standalone Apache server exits with 0 after a disk error.
+    let is_stopped_by_disk = ExitReason { code, signal }.is_orderly()
+        && history.has_recent_disk_fault(t_us)
+        && has_disk_error(events, node, history.spawned_us, server_log);
+    !is_stopped_by_disk && !history.refused_corrupted_data
 }
 
 /// Returns the nodes whose history after all events satisfies `is_selected`.
@@ -145,8 +164,8 @@ pub(crate) fn crashed_nodes(
 ) -> Vec<NodeId> {
     let mut nodes = select(events, |history| history.has_exited_by_itself);
     nodes.retain(|node| {
-        let own = events.iter().filter(|event| event.node == Some(*node));
-        unexpected_exit(&Vec::from_iter(own.cloned()), server_log).is_some()
+        (0..events.len())
+            .any(|at| events[at].node == Some(*node) && is_crash(&events[..=at], server_log))
     });
     nodes
 }
@@ -170,40 +189,25 @@ pub fn unexpected_exit(
     events: &[LabEvent],
     server_log: &dyn Fn(NodeId) -> String,
 ) -> Option<String> {
-    let mut nodes: BTreeMap<NodeId, NodeHistory<'_>> = BTreeMap::new();
-    for (at, event) in events.iter().enumerate() {
-        let Some(node) = event.node else { continue };
-        let history = nodes.entry(node).or_default();
-        history.observe(event);
-        let LabEventKind::NodeExited {
-            code,
-            signal,
-            expected: false,
-        } = event.kind
-        else {
-            continue;
-        };
-        let is_orderly = code.is_some_and(|code| code != 0 && code != PANIC_EXIT_CODE);
-        if history.refused_corrupted_data
-            || is_orderly && history.is_stopped_by_disk(event.t_us, || server_log(node))
-        {
-            continue;
-        }
-        let status = match (code, signal) {
-            (Some(code), _) => format!("exit code {code}"),
-            (None, Some(signal)) => format!("signal {signal}"),
-            (None, None) => "unknown exit status".to_owned(),
-        };
-        let has_restarted = events[at..].iter().any(|later| {
-            later.node == event.node && matches!(later.kind, LabEventKind::NodeSpawned { .. })
-        });
-        let line = (!has_restarted).then(|| last_line(&server_log(node)));
-        let line = line
-            .flatten()
-            .map_or_else(String::new, |line| format!(": {line}"));
-        return Some(format!("{node} exited unexpectedly ({status}){line}"));
-    }
-    None
+    let at = (0..events.len()).find(|at| is_crash(&events[..=*at], server_log))?;
+    let node = events[at].node?;
+    let status = match events[at].kind {
+        LabEventKind::NodeExited {
+            code: Some(code), ..
+        } => format!("exit code {code}"),
+        LabEventKind::NodeExited {
+            signal: Some(signal),
+            ..
+        } => format!("signal {signal}"),
+        _ => "unknown exit status".to_owned(),
+    };
+
+    let has_restarted = events[at..].iter().any(|later| {
+        later.node == Some(node) && matches!(later.kind, LabEventKind::NodeSpawned { .. })
+    });
+    let line = last_line(&server_log(node)).filter(|_| !has_restarted);
+    let line = line.map_or_else(String::new, |line| format!(": {line}"));
+    Some(format!("{node} exited unexpectedly ({status}){line}"))
 }
 
 /// Returns the last line of a server log that is not an indented continuation line.
@@ -216,14 +220,17 @@ fn last_line(log: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{FaultDetails, FaultKind};
+    use crate::event::FaultDetails;
+    use crate::event::fault_outcome::FaultOutcome;
 
-    /// Returns events of n1, 10 s apart.
+    const PANIC_EXIT_CODE: i32 = 101;
+
+    /// Returns events of n1, 3 s apart.
     fn events(kinds: &[LabEventKind]) -> Vec<LabEvent> {
         let event = |(kind, seq): (&LabEventKind, u64)| LabEvent {
             v: 1,
             seq,
-            t_us: seq * 10_000_000,
+            t_us: seq * 3_000_000,
             lab: String::new(),
             node: Some(NodeId(1)),
             src: EventSource::Zkd,
@@ -273,19 +280,50 @@ mod tests {
 
     #[test]
     fn disk_fault_excuses_only_the_exit_that_it_caused() {
-        let on = || LabEventKind::FaultOn(disk("every fsync fails on n1"));
-        let off = LabEventKind::FaultOff(disk("every fsync fails on n1"));
-        let other = LabEventKind::NodeStopping {
-            why: "SIGTERM".to_owned(),
-            code: 1,
+        let effect = DiskEffect::FaultyIo {
+            fails_fsync: true,
+            is_full: false,
         };
-        assert!(is_excused(&[on(), exit(3)], EIO_TEXT));
-        assert!(!is_excused(&[on(), exit(3)], ENOSPC_TEXT));
-        assert!(!is_excused(&[on(), exit(0)], EIO_TEXT));
-        assert!(!is_excused(&[on(), exit(PANIC_EXIT_CODE)], EIO_TEXT));
-        assert!(!is_excused(&[exit(3), on()], EIO_TEXT));
-        assert!(!is_excused(&[on(), off, exit(3)], EIO_TEXT));
-        assert!(!is_excused(&[on(), other, exit(1)], EIO_TEXT));
+        let fault = || FaultDetails {
+            outcome: Some(FaultOutcome::Disk(effect)),
+            ..disk("")
+        };
+        let on = || LabEventKind::FaultOn(fault());
+        let off = || LabEventKind::FaultOff(fault());
+        let error = || LabEventKind::DiskError {
+            error: "EIO".to_owned(),
+        };
+
+        for code in 0..=255 {
+            let is_orderly = code <= 128 && code != PANIC_EXIT_CODE;
+            assert_eq!(is_excused(&[on(), error(), exit(code)], ""), is_orderly);
+        }
+        for signal in 1..32 {
+            let crash = LabEventKind::NodeExited {
+                code: None,
+                signal: Some(signal),
+                expected: false,
+            };
+            assert!(!is_excused(&[on(), error(), crash], ""));
+        }
+
+        let restart = LabEventKind::NodeSpawned { pid: 2 };
+        assert!(!is_excused(&[on(), exit(3)], DISK_ERROR_TEXTS[0]));
+        assert!(!is_excused(&[on(), exit(3), error()], ""));
+        assert!(!is_excused(&[on(), error(), restart, exit(3)], ""));
+        assert!(is_excused(&[on(), error(), off(), exit(3)], ""));
+        let later = LabEventKind::HostStall { ms: 0 };
+        assert!(!is_excused(&[on(), error(), off(), later, exit(3)], ""));
+    }
+
+    #[test]
+    fn server_log_shows_the_errors_of_a_fault_without_an_interceptor() {
+        let kinds = [
+            LabEventKind::FaultOn(disk("every fsync fails on n1")),
+            exit(3),
+        ];
+        assert!(is_excused(&kinds, DISK_ERROR_TEXTS[0]));
+        assert!(!is_excused(&kinds, "out of memory"));
     }
 
     #[test]

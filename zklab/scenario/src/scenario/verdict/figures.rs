@@ -8,7 +8,6 @@ use super::outages::OutageRules;
 use crate::account::{Account, length_us};
 use crate::clock::ms;
 use crate::scenario::artifacts::account;
-use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::coverage::RecoveryCoverage;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
 use crate::scenario::artifacts::record::LoadRecord;
@@ -24,13 +23,9 @@ pub(super) struct RunFigures {
 }
 
 impl RunFigures {
-    pub(super) fn new(
-        run: &RunEvidence,
-        clients: &ClientExperience,
-        rules: &OutageRules,
-        canaries: Option<&Availability>,
-    ) -> Self {
+    pub(super) fn new(run: &RunEvidence, clients: &ClientExperience, rules: &OutageRules) -> Self {
         let facts = &run.facts;
+        let canaries = run.canaries.as_ref();
         let summary = facts.load_summary();
         let to_us = |ms: f64| (ms * 1000.0).round() as u64;
         let write_pauses = &clients.write_pauses;

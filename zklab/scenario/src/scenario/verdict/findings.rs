@@ -1,17 +1,29 @@
 //! What the rules have found, and the verdict that follows from it.
 
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::read::harm_rank;
-use crate::scenario::artifacts::record::{CheckResult, CheckStatus, NO_CASES, RunRecord, Verdict};
+use crate::scenario::artifacts::record::{CheckResult, RunRecord, Verdict};
 use crate::scenario::spec::expect::{ExpectationResult, Period, Timing};
+
+/// What every check returns: whether it held or failed, or else why it did not run.
+pub(super) type Checked<T> = Result<T, Omission>;
+
+/// Result of a built-in expectation that was checked.
+#[derive(Debug)]
+pub(super) enum Judgment {
+    Held,
+    Failed(ExpectationResult),
+}
 
 /// The results of all rules for one run.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) checks: Vec<CheckResult>,
     pub(super) expects: Vec<ExpectationResult>,
-    /// What the run should have shown but did not. Each entry makes the case inconclusive.
-    pub(super) gaps: Vec<String>,
-    /// What a passed case has left out.
+    pub(super) omissions: Vec<Omission>,
+    /// The required faults that had no effect. Each makes the case inconclusive.
+    pub(super) steps_without_effect: Vec<String>,
+    /// Remarks on a passed case.
     pub(super) notes: Vec<String>,
     /// Description of the first server exit that no fault explains.
     pub(super) unexpected_exit: Option<String>,
@@ -39,8 +51,28 @@ pub(super) fn missed(what: &str, got: String, wanted: String) -> ExpectationResu
 }
 
 impl Findings {
-    pub(super) fn add_unchecked(&mut self, what: &str, why: &str) {
-        self.gaps.push(format!("{what} not checked: {why}"));
+    pub(super) fn add_omission(&mut self, check: &str, mut omission: Omission) {
+        check.clone_into(&mut omission.check);
+        self.omissions.push(omission);
+    }
+
+    pub(super) fn add_check(&mut self, name: &str, result: Checked<CheckResult>) {
+        match result {
+            Ok(result) => self.checks.push(result),
+            Err(omission) => {
+                self.checks
+                    .push(CheckResult::skipped(name, &omission.reason));
+                self.add_omission(name, omission);
+            }
+        }
+    }
+
+    pub(super) fn add_judgment(&mut self, name: &str, result: Checked<Judgment>) {
+        match result {
+            Ok(Judgment::Held) => {}
+            Ok(Judgment::Failed(result)) => self.expects.push(result),
+            Err(omission) => self.add_omission(name, omission),
+        }
     }
 
     pub(super) fn has_failed_check(&self) -> bool {
@@ -57,6 +89,7 @@ impl Findings {
         record.rule = first_failed(&self.checks).map(|check| check.rule.clone());
         record.checks = self.checks;
         record.expects = self.expects;
+        record.omissions = self.omissions;
     }
 
     /// Returns the verdict and its reason. For a pass, that is what the case left out.
@@ -94,47 +127,32 @@ impl Findings {
             return (Verdict::Inconclusive, text.to_owned());
         }
 
-        // All history rules are skipped for the same reason, which is shown once.
-        let mut incomplete =
-            Vec::from_iter(self.checks.iter().filter(|check| check.is_incomplete()));
-        incomplete.dedup_by_key(|check| &check.message);
-        let mut gaps = self.gaps.clone();
-        gaps.extend(incomplete.into_iter().map(describe_skipped));
+        let required = self
+            .omissions
+            .iter()
+            .filter(|omission| omission.is_required);
+        let gaps = [
+            self.steps_without_effect.clone(),
+            Omission::describe_all(required),
+        ]
+        .concat();
         if !gaps.is_empty() {
             return (Verdict::Inconclusive, gaps.join("; "));
         }
-        (Verdict::Pass, self.omissions())
-    }
 
-    fn omissions(&self) -> String {
+        // Apache ZooKeeper may return stale data after a `sync` request.
+        let sync = self
+            .checks
+            .iter()
+            .filter(|check| check.rule == "sync" && check.count > 0);
         let mut notes = self.notes.clone();
-        let mut without_cases = Vec::new();
-        for check in &self.checks {
-            match check.status() {
-                CheckStatus::Skipped if check.message == NO_CASES => {
-                    without_cases.push(&*check.rule)
-                }
-                CheckStatus::Skipped => notes.push(describe_skipped(check)),
-                // Apache ZooKeeper may return stale data after a `sync` request.
-                _ if check.rule == "sync" && !check.message.is_empty() => {
-                    notes.push(check.message.clone())
-                }
-                _ => {}
-            }
-        }
-
-        if !without_cases.is_empty() {
-            notes.push(format!(
-                "the history has no case for {}",
-                without_cases.join(", ")
-            ));
-        }
-        notes.join("; ")
+        notes.extend(
+            sync.map(|check| check.message.clone())
+                .filter(|text| !text.is_empty()),
+        );
+        notes.extend(Omission::describe_all(&self.omissions));
+        (Verdict::Pass, notes.join("; "))
     }
-}
-
-fn describe_skipped(check: &CheckResult) -> String {
-    format!("{} not checked: {}", check.rule, check.message)
 }
 
 /// Returns the failed check that shows the worst harm.
@@ -146,7 +164,6 @@ fn first_failed(checks: &[CheckResult]) -> Option<&CheckResult> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::artifacts::record::EXISTING_LAB_SKIP_REASON;
 
     fn verdict_after(change: impl FnOnce(&mut Findings)) -> (Verdict, String) {
         let mut findings = Findings {
@@ -159,14 +176,18 @@ mod tests {
 
     #[test]
     fn pass_requires_every_step_and_check() {
-        let with_check =
-            |why| verdict_after(|found| found.checks.push(CheckResult::skipped("logs", why)));
-        assert_eq!(with_check(EXISTING_LAB_SKIP_REASON).0, Verdict::Pass);
-        let text = "logs not checked: bad checksum".to_owned();
-        assert_eq!(with_check("bad checksum"), (Verdict::Inconclusive, text));
+        let without_logs = |omission| verdict_after(|found| found.add_check("logs", Err(omission)));
+        let text = || "logs not checked: why (how)".to_owned();
+        assert_eq!(
+            without_logs(Omission::inapplicable("why", "how")),
+            (Verdict::Pass, text())
+        );
+        assert_eq!(
+            without_logs(Omission::required("why", "how")),
+            (Verdict::Inconclusive, text())
+        );
 
-        let (verdict, _) =
-            verdict_after(|found| found.gaps.push("step s1 had no effect".to_owned()));
+        let (verdict, _) = verdict_after(|found| found.steps_without_effect.push("s1".to_owned()));
         assert_eq!(verdict, Verdict::Inconclusive);
     }
 

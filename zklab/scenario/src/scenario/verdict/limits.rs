@@ -4,13 +4,16 @@ use super::Findings;
 use super::takeovers::longest_takeover_us;
 use crate::fault::amount::Unit;
 use crate::scenario::artifacts::facts::{APPLICATION_PREFIX, OwnerFacts, RunFacts, WaitEnd};
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::spec::expect::{
     self, ExpectationResult, Expectations, NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing,
 };
 use crate::scenario::spec::limits::ScenarioLimits;
 
-/// Reason for a limit that was added to the scenario after the run.
-pub(super) const NOT_RECORDED: &str = "the run did not record it";
+/// Returns the omission of a limit or a check that was added to the scenario after the run.
+pub(super) fn not_recorded() -> Omission {
+    Omission::required("the run did not record it", "replay the case")
+}
 
 /// Evaluates `takeover_max` and `no_owner_max`.
 pub(super) fn check_owners(owners: &OwnerFacts, limits: &Expectations, findings: &mut Findings) {
@@ -29,7 +32,7 @@ pub(super) fn check_owners(owners: &OwnerFacts, limits: &Expectations, findings:
             Some(got) => findings
                 .expects
                 .push(expect::evaluate_owner_limit(key, pattern, *limit_us, &got)),
-            None => findings.add_unchecked(&format!("{key} {pattern}"), NOT_RECORDED),
+            None => findings.add_omission(&format!("{key} {pattern}"), not_recorded()),
         }
     }
 }
@@ -51,11 +54,11 @@ pub(super) fn check_final_steps(
             Some(WaitEnd::TreesNotEqual) => None,
             Some(WaitEnd::TimedOut(us)) => {
                 let why = format!("the run waited only {}", Unit::Time.render(us));
-                findings.add_unchecked(what, &why);
+                findings.add_omission(what, Omission::required(why, "replay the case"));
                 continue;
             }
             None => {
-                findings.add_unchecked(what, NOT_RECORDED);
+                findings.add_omission(what, not_recorded());
                 continue;
             }
         };

@@ -14,6 +14,7 @@ pub(crate) mod exits;
 mod figures;
 mod findings;
 mod health;
+mod integrity;
 mod leadership;
 mod limits;
 mod links;
@@ -28,14 +29,15 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use self::availability::Observations;
 use self::client_experience::ClientExperience;
 use self::evidence::RunEvidence;
 use self::figures::RunFigures;
 use self::findings::{Findings, missed};
 use self::outages::OutageRules;
 use super::artifacts::RunDir;
-use super::artifacts::availability::Availability;
 use super::artifacts::facts::{self, EarlyEnd, RunFacts};
+use super::artifacts::omission::Omission;
 use super::artifacts::record::{RunRecord, Verdict};
 use super::spec::limits::ScenarioLimits;
 use super::spec::{checks, expect};
@@ -47,16 +49,27 @@ const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers;
 
 /// Computes the verdict of a saved run again, with the limits in its `scenario.toml`. Changes no file.
 ///
+/// If a file is damaged, the result names it, and is the run's own verdict unless that was a pass.
+///
 /// # Errors
-/// Fails if a file of the run is missing or invalid.
+/// Fails if `run.json` is missing or invalid, or an edit has made the scenario invalid.
 pub fn recompute_verdict(dir: &Path) -> Result<RunRecord, LabError> {
     let mut record = RunDir::open(dir)?.record()?;
     record.folder = dir.display().to_string();
 
     // A run without checks ended before its workload, so its own verdict is all that it recorded.
-    if dir.join(facts::FILE).exists() {
-        compute(dir, &mut record)?;
-    } else if !record.checks.is_empty() {
+    let has_checks = !record.checks.is_empty();
+    let is_recent = !record.files.is_empty()
+        || record
+            .versions
+            .get("zklab")
+            .is_some_and(|version| version == "0.7.0");
+    if dir.join(facts::FILE).exists() || has_checks && is_recent {
+        match integrity::read_intact(dir, &record) {
+            Ok(run) => judge(&run, &mut record)?,
+            Err(damage) => mark_damaged(&mut record, &damage),
+        }
+    } else if has_checks {
         let limits = ScenarioLimits::open(&dir.join("scenario.toml"))?;
         older_run::findings(dir, &record, &limits).store_in(&mut record);
     }
@@ -64,26 +77,42 @@ pub fn recompute_verdict(dir: &Path) -> Result<RunRecord, LabError> {
     Ok(record)
 }
 
+/// Keeps the run's own verdict, because damaged files could hide a failure or feign one.
+fn mark_damaged(record: &mut RunRecord, damage: &str) {
+    if record.verdict == Verdict::Pass {
+        record.verdict = Verdict::Inconclusive;
+        record.message = format!("{damage}, so the run's pass cannot be confirmed");
+    } else {
+        append_note(
+            record,
+            &format!("{damage}, so this is the run's own verdict"),
+        );
+    }
+    record.message.push_str(" (copy the whole directory again)");
+}
+
 /// Stores the figures, the results of all rules and the verdict in `record`, of which it reads only
 /// the start time, the number of voters and the host's condition.
 pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError> {
-    let limits = ScenarioLimits::open(&dir.join("scenario.toml"))?;
-    let run = &RunEvidence::read(dir)?;
+    judge(
+        &RunEvidence::read(dir).map_err(LabError::environment)?,
+        record,
+    )
+}
+
+fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
+    let limits = ScenarioLimits::open(&run.dir.join("scenario.toml"))?;
     let facts = &run.facts;
-    let canaries = Availability::read(dir);
 
     let mut findings = Findings {
-        checks: consistency::check(run, &limits.check),
-        gaps: facts.steps.without_effect.clone(),
+        steps_without_effect: facts.steps.without_effect.clone(),
         unexpected_exit: exits::unexpected_exit(&run.events, &|node| run.server_log(node)),
         is_unrecovered: facts.convergence.is_unrecovered(),
         ops_ok: facts.load_summary().map_or(0, |load| load.ok),
         ..Findings::default()
     };
-    findings
-        .checks
-        .extend(canaries.as_ref().map(Availability::lost_writes_check));
-    findings.notes = omissions(run, &findings);
+    consistency::check(run, &limits.check, &mut findings);
+    add_remarks(run, &mut findings);
 
     // The checks have already reported a missing history.
     let clients = match File::open(run.history_file()) {
@@ -91,12 +120,13 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
         Err(_) => ClientExperience::default(),
     };
     let rules = OutageRules::new(facts, &run.events);
-    let figures = RunFigures::new(run, &clients, &rules, canaries.as_ref());
+    let figures = RunFigures::new(run, &clients, &rules);
 
     let expect = limits.expect.for_server(facts.has_apache());
     findings.expects = expect::evaluate(&expect, &figures.measured);
     if expect.no_writes_max.is_some() && figures.measured.longest_write_pause_us.is_none() {
-        findings.add_unchecked("no_writes_max", "no client wrote; add writes to load.mix");
+        let omission = Omission::required("no client wrote", "add writes to load.mix");
+        findings.add_omission("no_writes_max", omission);
     }
     limits::check_owners(&facts.owners, &expect, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);
@@ -112,13 +142,16 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
     // An outage explains the steps and the limits that it made fail, so it is named first.
     let of_limits = std::mem::take(&mut findings.expects);
     if limits.check.is_on(checks::AVAILABILITY) {
-        availability::check(
+        let seen = Observations {
             run,
-            &clients,
-            clients.pauses_of_writers(facts),
-            &rules,
-            &mut findings,
-        );
+            clients: &clients,
+            rules: &rules,
+            lab_start_us: record.lab_start_us,
+            has_violation: findings.has_failed_check(),
+        };
+        availability::check(&seen, &mut findings);
+    } else {
+        findings.add_omission(checks::AVAILABILITY, consistency::turned_off());
     }
     findings.expects.extend(of_limits);
 
@@ -133,12 +166,15 @@ pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError
     record.recovery = facts.cut_short_by.is_none().then_some(figures.recovery);
     record.account = Some(figures.account);
     apply_circumstances(facts, record);
+    if let Some(edits) = integrity::describe_edits(run, &limits) {
+        append_note(record, &edits);
+    }
     Ok(())
 }
 
-/// Describes what the run left out, apart from its checks.
-fn omissions(run: &RunEvidence, findings: &Findings) -> Vec<String> {
-    let mut notes = Vec::new();
+/// Adds the steps and the servers that the run left out.
+fn add_remarks(run: &RunEvidence, findings: &mut Findings) {
+    let notes = &mut findings.notes;
     match run.facts.steps.optional_without_effect {
         0 => {}
         1 => notes.push("1 optional step had no effect".to_owned()),
@@ -165,13 +201,11 @@ fn omissions(run: &RunEvidence, findings: &Findings) -> Vec<String> {
         .checks
         .iter()
         .find(|check| check.rule == checks::DIGEST);
-    if let Some(digest) = digest.filter(|digest| digest.count < node_count) {
-        notes.push(format!(
-            "{} of {node_count} data trees compared",
-            digest.count
-        ));
+    if let Some(digest) = digest.filter(|digest| (1..node_count).contains(&digest.count)) {
+        let reason = format!("{} of {node_count} data trees compared", digest.count);
+        let omission = Omission::inapplicable(reason, "let every server accept clients");
+        findings.add_omission(checks::DIGEST, omission.in_part());
     }
-    notes
 }
 
 /// Adapts the verdict to an early end and to failures of the host, and appends the run's notes.

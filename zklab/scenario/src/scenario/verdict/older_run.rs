@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::limits::NOT_RECORDED;
 use super::{Findings, consistency};
-use crate::scenario::artifacts::record::{CheckResult, RunRecord, Verdict};
+use crate::scenario::artifacts::omission::Omission;
+use crate::scenario::artifacts::record::{RunRecord, Verdict};
 use crate::scenario::spec::checks;
 use crate::scenario::spec::expect::{self, Measurements};
 use crate::scenario::spec::limits::ScenarioLimits;
@@ -21,17 +21,23 @@ pub(super) fn findings(dir: &Path, record: &RunRecord, limits: &ScenarioLimits) 
         .iter()
         .any(|word| word.starts_with("apache") || *word == "mixed");
 
-    let history = dir.join("history.ndjson");
     let mut findings = Findings {
-        checks: consistency::check_history(&history, &limits.check, Some(!has_apache), None),
         unexpected_exit: (record.verdict == Verdict::Died).then(|| record.message.clone()),
         ops_ok: record.load.ok,
         ..Findings::default()
     };
+    let history = dir.join("history.ndjson");
+    let history = consistency::check_history(&history, &limits.check, Some(!has_apache), None);
+    for rule in &limits.check.rules {
+        findings.add_check(
+            rule.name(),
+            consistency::history_result(&history, rule.name()),
+        );
+    }
     for saved in &record.checks {
-        let is_repeated = |check: &CheckResult| check.rule == saved.rule;
-        if limits.check.is_on(&saved.rule) && !findings.checks.iter().any(is_repeated) {
-            findings.checks.push(saved.clone());
+        let is_repeated = findings.checks.iter().any(|check| check.rule == saved.rule);
+        if limits.check.is_on(&saved.rule) && !is_repeated {
+            findings.add_check(&saved.rule, consistency::saved_result(Some(saved)));
         }
     }
 
@@ -60,9 +66,12 @@ pub(super) fn findings(dir: &Path, record: &RunRecord, limits: &ScenarioLimits) 
         lacking.push(checks::AVAILABILITY.to_owned());
     }
     let why = format!(
-        "{NOT_RECORDED} (its own verdict was \"{}\")",
+        "the run, whose own verdict was \"{}\", did not record it",
         record.verdict
     );
-    findings.add_unchecked(&lacking.join(", "), &why);
+    findings.add_omission(
+        &lacking.join(", "),
+        Omission::required(why, "replay the case"),
+    );
     findings
 }

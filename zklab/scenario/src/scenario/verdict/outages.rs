@@ -145,7 +145,7 @@ impl OutageRules {
         let mut lengths_us = open.map(|period| silence.waits.total_us(&period.during));
         let length = seconds(lengths_us.find(|us| *us > self.allowed.outage_us)?);
         Some(format!(
-            "writes stopped for {length} under faults that can explain it"
+            "they stopped for {length} under faults that can explain it"
         ))
     }
 

@@ -6,20 +6,20 @@ use zkd_proto::event::SyncMode;
 
 use super::evidence::RunEvidence;
 use super::exits;
+use super::findings::Checked;
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::disk::DiskEffect;
 use crate::observe::txn_trace::ServerProgress;
 use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::CheckResult;
 use crate::scenario::spec::checks;
 
-/// Checks the zkd servers whose data nothing but the server has changed. Returns `None` if there
-/// is no such server. Apache ZooKeeper repairs nothing.
-pub(super) fn check(run: &RunEvidence) -> Option<CheckResult> {
+/// Checks the zkd servers whose data nothing but the server has changed. Apache ZooKeeper
+/// repairs nothing.
+pub(super) fn check(run: &RunEvidence) -> Checked<CheckResult> {
     let facts = &run.facts;
-    if has_unsafe_power_cut(facts, &run.events) {
-        return None;
-    }
+    require_durable_writes(facts, &run.events)?;
 
     let mut excused = run.excused_nodes();
     excused.extend(exits::corrupted_nodes(&run.events));
@@ -37,10 +37,18 @@ pub(super) fn check(run: &RunEvidence) -> Option<CheckResult> {
     nodes.retain(|node| {
         let is_from_feed =
             |event: &LabEvent| event.node == Some(*node) && event.src == EventSource::Zkd;
-        !excused.contains(node) && run.events.iter().any(is_from_feed)
+        run.events.iter().any(is_from_feed)
     });
     if nodes.is_empty() {
-        return None;
+        return Err(Omission::inapplicable(
+            "no server reports them",
+            "use zkd in a local lab",
+        ));
+    }
+    nodes.retain(|node| !excused.contains(node));
+    if nodes.is_empty() {
+        let reason = "faults or your commands can explain damage on every server";
+        return Err(Omission::inapplicable(reason, "spare one server"));
     }
 
     let reported = nodes.iter().find_map(|node| {
@@ -54,16 +62,22 @@ pub(super) fn check(run: &RunEvidence) -> Option<CheckResult> {
         .filter(|exit| nodes.contains(&exit.node));
     let found = reported.or_else(|| exits.find_map(|exit| lost_at_restart(exit, &run.events)));
     let found = found.map(|text| format!("{text}, which no fault or setting explains"));
-    Some(CheckResult::performed(checks::REPAIRS, nodes.len(), found))
+    Ok(CheckResult::performed(checks::REPAIRS, nodes.len(), found))
 }
 
-/// Returns true if the power was cut although the servers acknowledge writes without an fsync.
-pub(super) fn has_unsafe_power_cut(facts: &RunFacts, events: &[LabEvent]) -> bool {
+/// Fails if the power was cut although the servers acknowledge writes without an fsync.
+pub(super) fn require_durable_writes(facts: &RunFacts, events: &[LabEvent]) -> Checked<()> {
     let is_power_cut = |event: &LabEvent| match &event.kind {
         LabEventKind::FaultOn(fault) => DiskEffect::of(fault) == Some(DiskEffect::PowerCut),
         _ => false,
     };
-    facts.configs().any(|config| !config.forces_sync) && events.iter().any(is_power_cut)
+    if facts.configs().any(|config| !config.forces_sync) && events.iter().any(is_power_cut) {
+        return Err(Omission::inapplicable(
+            "a power cut can lose any write",
+            "set forceSync=yes",
+        ));
+    }
+    Ok(())
 }
 
 /// Describes the loss if a follower restarted without a transaction that it had acknowledged
@@ -72,7 +86,7 @@ fn lost_at_restart(exit: &ServerProgress, events: &[LabEvent]) -> Option<String>
     let (node, acked) = (exit.node, exit.acked?);
     let mut later = events
         .iter()
-        .filter(|it| it.node == Some(node) && it.t_us > exit.until_us);
+        .filter(|event| event.node == Some(node) && event.t_us > exit.until_us);
     let loaded = later.find_map(|event| match event.kind {
         LabEventKind::NodeRecovered { zxid, .. } => Some(zxid),
         _ => None,

@@ -18,6 +18,7 @@ use super::missed;
 use super::outages::{OutageRules, seconds};
 use crate::event::{HexZxid, LabEvent};
 use crate::id::NodeId;
+use crate::load::LeftoverEphemeral;
 use crate::load::monitors::LOCKS_PATH;
 use crate::load::session_log::{ClientRole, Contact, SessionLog, SessionRecord};
 use crate::node::EffectiveConfig;
@@ -130,7 +131,11 @@ impl<'a> SessionModel<'a> {
                     continue;
                 }
                 life.alive_us = life.alive_us.max(read.sent_us);
-                if life.late_listing.is_none() && self.is_release_late(life, read.sent_us) {
+                if life.late_listing.is_none()
+                    && let Some(silent_us) = life.silent_us()
+                    && self
+                        .is_release_late(&(silent_us..read.sent_us), self.timeout_us(life.record))
+                {
                     life.late_listing = Some(*read);
                 }
             }
@@ -230,29 +235,52 @@ impl<'a> SessionModel<'a> {
         );
         let wanted = format!(
             "a release within the {} that a timeout of {} allows each leader",
-            seconds(self.release_limit_us(life.record)),
+            seconds(self.release_limit_us(self.timeout_us(life.record))),
             seconds(self.timeout_us(life.record))
         );
         Some(missed(EXPECTATION, got, wanted))
     }
 
-    fn is_release_late(&self, life: &SessionLife<'_>, listed_us: u64) -> bool {
-        let Some(silent_us) = life.silent_us() else {
-            return false;
-        };
+    /// Statement 2 for the workload's sessions, whose clients have all left before the final read.
+    pub(super) fn find_late_ephemeral(
+        &self,
+        facts: &RunFacts,
+        origin_us: u64,
+    ) -> Option<ExpectationResult> {
+        let LeftoverEphemeral { path, during_us } = facts.load_summary()?.leftover.as_ref()?;
+        let silent =
+            during_us.start.saturating_sub(origin_us)..during_us.end.saturating_sub(origin_us);
+        let timeout_us = self
+            .config
+            .session_timeout_us(facts.setup.session_timeout_us);
+        let was_in_touch = self
+            .leadership
+            .was_in_touch(None, &(silent.end..silent.end));
+        if !was_in_touch || !self.is_release_late(&silent, timeout_us) {
+            return None;
+        }
 
+        let length = seconds(silent.end - silent.start);
+        let got =
+            format!("had not removed the ephemeral {path} {length} after its client had left");
+        let wanted = format!(
+            "a removal within {}",
+            seconds(self.release_limit_us(timeout_us))
+        );
+        Some(missed(EXPECTATION, got, wanted))
+    }
+
+    /// Returns true if a session with this timeout had to end while its client was `silent`.
+    fn is_release_late(&self, silent: &Range<u64>, timeout_us: u64) -> bool {
         // A new leader starts every timeout again, and a server that returns can report an old request.
-        let start_us = silent_us.max(self.leadership.last_join_us(listed_us));
-        self.exceeds(&(start_us..listed_us), self.release_limit_us(life.record))
+        let start_us = silent.start.max(self.leadership.last_join_us(silent.end));
+        self.exceeds(&(start_us..silent.end), self.release_limit_us(timeout_us))
     }
 
     /// Returns the timeout, the time to report the last request, the two ticks by which a leader may
     /// round up and extend it, and the time by which a follower may lag.
-    fn release_limit_us(&self, record: &SessionRecord) -> u64 {
-        self.timeout_us(record)
-            + self.report_us
-            + 2 * self.config.tick_us
-            + self.config.sync_limit_us
+    fn release_limit_us(&self, timeout_us: u64) -> u64 {
+        timeout_us + self.report_us + 2 * self.config.tick_us + self.config.sync_limit_us
     }
 
     /// Returns the granted timeout, or the configured one if a server has granted more.
@@ -264,27 +292,40 @@ impl<'a> SessionModel<'a> {
 
     /// Statement 3. A server that is cut off notices that after `syncLimit`, at its next tick.
     fn is_answered_late(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
-        let released_us = life.released_us?;
+        let record = life.record;
+        life.released_us.or(record.expired_us)?;
         let config = &self.config;
         let limit_us = config.sync_limit_us + 2 * config.tick_us + config.unleased_gap_us;
 
-        // A degraded server can lag without limit, and a paused one does not notice the time.
-        let late = life.record.contacts.iter().rfind(|contact| {
+        let (late, ended_us) = record.contacts.iter().rev().find_map(|contact| {
+            // Without a lock to show its end, a session times out once its server is cut off.
             let period = self.rules.period_at(contact.sent_us);
-            let start_us = released_us.max(period.during.start);
-            !period.health.healthy.is_empty()
+            let healthy = &period.health.healthy;
+            let is_cut_off = contact.node.is_some_and(|node| !healthy.contains(&node));
+            let timeout_us = is_cut_off.then_some(period.during.start + record.granted_us);
+            let ended_us = life.released_us.or(timeout_us)?;
+
+            // A degraded server can lag without limit, and a paused one does not notice the time.
+            let is_late = !healthy.is_empty()
                 && period.health.degraded.is_empty()
                 && period.during.contains(&contact.answered_us)
-                && self.exceeds(&(start_us..contact.sent_us), limit_us)
+                && self.exceeds(
+                    &(ended_us.max(period.during.start)..contact.sent_us),
+                    limit_us,
+                );
+            is_late.then_some((contact, ended_us))
         })?;
 
+        let end = match life.released_us {
+            Some(_) => format!("released the lock {}", lock_path(record)),
+            None => format!("was due for the session {}", record.id),
+        };
         let got = format!(
-            "released the lock {} at {}, but {} still answered {} as its owner {} later",
-            lock_path(life.record),
-            seconds(released_us),
+            "{end} at {}, but {} still answered {} as its owner {} later",
+            seconds(ended_us),
             describe_server(late.node),
-            describe_client(life.record.role),
-            seconds(late.sent_us - released_us)
+            describe_client(record.role),
+            seconds(late.sent_us - ended_us)
         );
         let wanted = format!("a closed connection within {}", seconds(limit_us));
         Some(missed(EXPECTATION, got, wanted))

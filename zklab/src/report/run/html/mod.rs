@@ -115,7 +115,8 @@ fn has_only_command_failed(run: &RunJson) -> bool {
     run.outcome == RunOutcome::Missed
         && missed.peek().is_some()
         && missed.all(|expect| expect.is_about_test_command())
-        && !run.checks.iter().any(CheckResult::is_incomplete)
+        && !run.omissions.iter().any(|omission| omission.is_required)
+        && !(run.omissions.is_empty() && run.checks.iter().any(CheckResult::is_incomplete))
 }
 
 /// Writes the script and the end of the page.

@@ -10,6 +10,7 @@ use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
 use crate::report::{capitalize, format_ms};
+use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
 use crate::scenario::artifacts::record::CheckStatus;
 
@@ -120,6 +121,15 @@ pub(super) fn verdict_section(
     }
     if let Some(recovery) = &run.recovery {
         page.element("p", &[], capitalize(&format!("{recovery}.")));
+    }
+    // The summary of a pass does not have the verdict's message.
+    let shown = if run.outcome == RunOutcome::Pass {
+        ""
+    } else {
+        &run.message
+    };
+    if let Some(text) = Omission::describe_beyond(&run.omissions, shown) {
+        labeled_paragraph(page, "Omitted", &text);
     }
     write_reproduce_commands(page, run_dir);
     page.close("section");
@@ -383,7 +393,7 @@ pub(super) fn describe_event(event: &RecordedEvent) -> String {
     match event.kind.as_str() {
         "fault.on" => format!("fault: {}", text("fault")),
         "fault.off" => format!("fault healed: {}", text("fault")),
-        "node.exited" if event.rest["expected"] == false => "exited UNEXPECTEDLY".to_owned(),
+        "node.exited" if event.rest["expected"] == false => "exited BY ITSELF".to_owned(),
         "node.exited" => "exited as requested".to_owned(),
         "node.spawned" => "started".to_owned(),
         "node.stepped_down" => format!("no longer {}: {}", text("role"), text("why")),

@@ -20,11 +20,11 @@ use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::LabEvent;
 use crate::fault::amount::Unit;
 use crate::load::session_log::SessionLog;
-use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts};
 use crate::scenario::artifacts::record::{
     CheckResult, KUBERNETES_NETWORK, LOGS_STAY_IN_CLUSTER, RunRecord, Verdict,
 };
+use crate::scenario::artifacts::{RunDir, checksums};
 use crate::scenario::runner::executor::Executor;
 use crate::scenario::runner::host_monitor::HostReading;
 use crate::scenario::runner::lab::Lab;
@@ -106,6 +106,9 @@ impl ClusterTarget {
         }
         record.exit = record.verdict.exit().code();
         record.ms = ms(now_us() - start_us);
+        // The servers' logs grow until their readers are dropped.
+        drop(progress);
+        record.files = checksums::of_evidence(run_dir.path())?;
         run_dir.write_json("run.json", &record)?;
         Ok(record)
     }

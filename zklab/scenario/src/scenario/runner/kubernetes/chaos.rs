@@ -139,6 +139,7 @@ impl ClusterLab {
             what,
             done: "set by Chaos Mesh".to_owned(),
             links: names,
+            isolated: Vec::new(),
             of: count * (count - 1),
             effective_us: now_us() - begin_us,
             healed: None,

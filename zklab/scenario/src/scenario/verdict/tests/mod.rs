@@ -1,5 +1,7 @@
 //! Tests the verdict on generated records, on both sides of each limit.
 
+mod damage;
+mod omissions;
 pub(super) mod run_builder;
 mod sessions;
 
@@ -78,7 +80,7 @@ fn client_waits_only_while_a_request_or_its_connection_is_pending() {
         let kind = *prng.pick(&[OpKind::Set, OpKind::Get]);
         let sent_us = prng.between(20 * S, 40 * S);
         let mut run = RunBuilder::new(3, "");
-        run.facts.setup.has_applications = true;
+        run.facts.setup.has_step_commands = true;
 
         // The client is idle for longer than the limit, before and after its lost request.
         let lost_us = sent_us + prng.below(3 * S);
@@ -177,7 +179,10 @@ fn outage_is_not_judged_where_the_lab_was_not_watching() {
 
         let record = run.verdict("");
         assert!(
-            record.exit == 0 && record.message.contains("outages not checked"),
+            record.exit == 0
+                && record
+                    .message
+                    .contains("writes, expiry, interruptions not checked"),
             "{record:?}"
         );
     }
@@ -265,21 +270,17 @@ fn damage_fails_unless_the_user_could_have_caused_it() {
 }
 
 #[test]
-fn older_directory_opens_and_damaged_one_does_not() {
+fn older_directory_opens() {
     for (limit, exit, text) in [
         ("70ms", 4, "availability not checked"),
         ("69ms", 3, "no_writes_max"),
     ] {
         let scenario = format!("lab.profile = 'elsewhere.toml'\nexpect.no_writes_max = '{limit}'");
         let dir = RunBuilder::new(3, "").save(&scenario);
-        std::fs::write(dir.path().join("events.ndjson"), "{\"v\":").unwrap();
-        assert!(
-            recompute_verdict(dir.path())
-                .unwrap_err()
-                .cause
-                .contains("events.ndjson")
-        );
-
+        let run_dir = RunDir::open(dir.path()).unwrap();
+        let mut saved = run_dir.record().unwrap();
+        saved.files.clear();
+        run_dir.write_json("run.json", &saved).unwrap();
         std::fs::remove_file(dir.path().join(facts::FILE)).unwrap();
         let record = recompute_verdict(dir.path()).unwrap();
         assert!(

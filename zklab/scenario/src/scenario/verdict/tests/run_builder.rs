@@ -13,9 +13,9 @@ use crate::load::session_log::{ClientRole, Contact, SessionRecord};
 use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
 use crate::node::EffectiveConfig;
 use crate::relay::HexSessionId;
-use crate::scenario::artifacts::RunDir;
-use crate::scenario::artifacts::facts::{self, RunFacts, TreeComparison};
+use crate::scenario::artifacts::facts::{self, ProbeKind, RunFacts, TreeComparison};
 use crate::scenario::artifacts::record::{CheckResult, RunRecord};
+use crate::scenario::artifacts::{RunDir, checksums};
 use crate::scenario::recompute_verdict;
 use crate::supervisor::lab_facts::{LinkState, ServerStart};
 
@@ -67,6 +67,7 @@ impl RunBuilder {
         facts.convergence.is_fully_healed = true;
         facts.convergence.time_to_converge_us = Some(0);
         facts.convergence.trees = TreeComparison::Equal(HexZxid(1), count.into());
+        facts.last_probe = Some(ProbeKind::Semantics);
         facts.data.logs = Some(CheckResult::performed("logs", 1, None));
 
         let mut run = Self {
@@ -172,6 +173,12 @@ impl RunBuilder {
         line(mark).encode(&mut self.history);
     }
 
+    /// Adds the line that follows the final state.
+    pub(crate) fn end_history(&mut self) {
+        let zxid = Zxid(self.op_count.into());
+        HistoryLine::End { zxid, at: END_US }.encode(&mut self.history);
+    }
+
     /// Adds a session with a timeout of 1 s, whose requests `node` answers at once at these times.
     pub(crate) fn session(
         &mut self,
@@ -212,17 +219,20 @@ impl RunBuilder {
     pub(crate) fn save(&self, scenario: &str) -> tempfile::TempDir {
         let temporary = tempfile::tempdir().unwrap();
         let dir = RunDir::create(temporary.path()).unwrap();
-        let record = json!({"v": 1, "name": "", "file": "", "seed": "1", "started": "", "ms": 0,
+        let mut record = json!({"v": 1, "name": "", "file": "", "seed": "1", "started": "", "ms": 0,
             "lab_start_us": 0, "server": "", "servers": {}, "server_word": "zkd", "net": "",
             "nodes": self.facts.setup.nodes.len(), "observers": 0, "verdict": "pass", "exit": 0,
-            "message": "", "checks": [self.facts.data.logs], "expects": [],
+            "message": "", "checks": Vec::from_iter(&self.facts.data.logs), "expects": [],
             "host_stall_max_ms": 0, "host_stall_limit_ms": 100,
             "load": {"ops": 9, "ok": 9, "failed": 0, "unknown": 0, "p50_ms": 1, "p99_ms": 1,
                 "longest_gap_ms": 70},
             "faults": 0, "story": [], "repro": "", "shrink": "", "versions": {}, "machine": ""});
 
-        dir.write_json("run.json", &record).unwrap();
-        dir.write_ndjson(facts::FILE, [&self.facts]).unwrap();
+        let facts = RunFacts {
+            scenario: scenario.to_owned(),
+            ..self.facts.clone()
+        };
+        dir.write_ndjson(facts::FILE, [facts]).unwrap();
         dir.write_ndjson("events.ndjson", &self.events).unwrap();
         for (name, text) in [
             ("scenario.toml", scenario),
@@ -232,6 +242,9 @@ impl RunBuilder {
         ] {
             dir.write(name, text).unwrap();
         }
+
+        record["files"] = json!(checksums::of_evidence(dir.path()).unwrap());
+        dir.write_json("run.json", &record).unwrap();
         temporary
     }
 

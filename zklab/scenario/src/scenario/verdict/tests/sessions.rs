@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::event::HexZxid;
+use crate::load::LeftoverEphemeral;
 use crate::load::session_log::{ClientRole, LockListing};
 use crate::scenario::verdict::availability::is_release_pending;
 
@@ -131,6 +132,56 @@ fn cut_off_server_stops_answering_a_holder_that_has_lost_its_lock() {
 }
 
 #[test]
+fn cut_off_server_stops_answering_any_client_whose_session_has_expired() {
+    on_both_sides(|prng, excess| {
+        let role = *prng.pick(&[ClientRole::Canary, ClientRole::Writer]);
+        let cut_us = prng.between(5 * S, 20 * S);
+        let last_us = cut_us + S + 1_400_000 + excess;
+        let mut run = RunBuilder::new(3, "");
+        run.session(role, 3, [0, last_us].into_iter()).expired_us = Some(last_us + 5 * S);
+        run.assert_misses("", "", false);
+
+        run.set_links(cut_us, CUT, LINKS_OF_N3);
+        run.assert_misses("", "but n3 still answered", excess > 0);
+    });
+}
+
+#[test]
+fn ephemeral_that_outlasts_the_workload_never_passes() {
+    on_both_sides(|prng, excess| {
+        let left_us = prng.between(5 * S, 20 * S);
+        let mut run = RunBuilder::new(3, "");
+        run.facts.setup.has_applications = prng.below(2) == 0;
+        let summary = run
+            .facts
+            .workload
+            .result
+            .as_mut()
+            .unwrap()
+            .as_mut()
+            .unwrap();
+        summary.leftover = Some(LeftoverEphemeral {
+            path: "/e/1".to_owned(),
+            during_us: left_us..left_us + 5_600_000 + excess,
+        });
+        let assert_exit = |run: &RunBuilder, exit| {
+            let record = run.verdict("");
+            assert!(
+                record.exit == exit && record.message.contains("/e/1"),
+                "{record:?}"
+            );
+        };
+        assert_exit(&run, if excess > 0 { 3 } else { 4 });
+
+        let mut stale = run.clone();
+        stale.set_links(left_us, CUT, LINKS_OF_N3);
+        assert_exit(&stale, 4);
+        run.facts.setup.has_step_commands = true;
+        assert_exit(&run, 4);
+    });
+}
+
+#[test]
 fn waiting_client_is_notified_of_a_release() {
     let mut run = run_with_lock(ClientRole::CrashedHolder, 5 * S, 1, 7 * S);
     run.assert_misses("", "", false);
@@ -164,9 +215,12 @@ fn pass_says_if_no_lock_was_released_after_the_failover() {
         let failover = serde_json::json!({"kind": "epoch.bumped", "from": 1, "to": 2});
         run.event(released_us + excess, failover);
         let message = run.verdict("").message;
-        assert_eq!(message.contains("lock expiry not checked"), excess > 0);
+        assert_eq!(
+            message.contains("no new leader released a lock"),
+            excess > 0
+        );
 
         run.facts.sessions.sessions[1].contacts.pop();
-        assert!(run.verdict("").message.contains("lock expiry not checked:"));
+        assert!(run.verdict("").message.contains("no lock was released"));
     });
 }

@@ -1,0 +1,76 @@
+//! The record of a check that did not run.
+
+use serde::{Deserialize, Serialize};
+
+/// Check that did not run, or that ran only in part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omission {
+    /// Name of the check or the limit.
+    pub(crate) check: String,
+    pub(crate) reason: String,
+    /// What the user can change to make the check run.
+    advice: String,
+    /// Whether the rest of the check ran, and held.
+    is_partial: bool,
+    /// Whether the case cannot pass without the check.
+    pub is_required: bool,
+}
+
+impl Omission {
+    /// Creates an omission that follows from the scenario or its servers, so the case can pass.
+    pub(crate) fn inapplicable(reason: impl Into<String>, advice: &str) -> Self {
+        Self {
+            check: String::new(),
+            reason: reason.into(),
+            advice: advice.to_owned(),
+            is_partial: false,
+            is_required: false,
+        }
+    }
+
+    /// Creates the omission of a check that the run should have allowed, so the case cannot pass.
+    pub(crate) fn required(reason: impl Into<String>, advice: &str) -> Self {
+        Self {
+            is_required: true,
+            ..Self::inapplicable(reason, advice)
+        }
+    }
+
+    /// Limits the omission to a part of its check.
+    pub(crate) fn in_part(self) -> Self {
+        Self {
+            is_partial: true,
+            ..self
+        }
+    }
+
+    /// Returns one clause for each distinct reason, with the checks that it applies to.
+    pub(crate) fn describe_all<'a>(omissions: impl IntoIterator<Item = &'a Self>) -> Vec<String> {
+        let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+        for omission in omissions {
+            let why = format!("{} ({})", omission.reason, omission.advice);
+            let part = if omission.is_partial {
+                " (in part)"
+            } else {
+                ""
+            };
+            let name = format!("{}{part}", omission.check);
+            match groups.iter_mut().find(|(known, _)| *known == why) {
+                Some((_, names)) => names.push(name),
+                None => groups.push((why, vec![name])),
+            }
+        }
+
+        let describe = |(why, names): (String, Vec<String>)| {
+            format!("{} not checked: {why}", names.join(", "))
+        };
+        groups.into_iter().map(describe).collect()
+    }
+
+    /// Describes the omissions that a verdict's `message` does not have, if there are any.
+    pub fn describe_beyond(omissions: &[Self], message: &str) -> Option<String> {
+        let mut clauses = Self::describe_all(omissions);
+        clauses.retain(|clause| !message.contains(clause));
+        (!clauses.is_empty()).then(|| clauses.join("; "))
+    }
+}

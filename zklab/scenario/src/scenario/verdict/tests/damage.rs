@@ -1,0 +1,169 @@
+//! Tests the verdict of directories whose files were lost, cut short or edited.
+
+use std::fs;
+
+use super::*;
+use crate::scenario::artifacts::availability::{self, Availability};
+use crate::scenario::artifacts::checksums;
+use crate::scenario::artifacts::record::CheckResult;
+
+const SCENARIO: &str = "# Resolved with seed 1 from a.toml.\nname = \"a\"\n\
+    expect = { no_writes_max = \"2s\", sessions_lost = 0, epoch_bumps = 0 }\ncheck = {}\n";
+
+/// The exit code, and the change that causes it. The last change gives a pass.
+const OUTCOMES: [(u8, fn(&mut RunBuilder, &mut Availability)); 7] = [
+    (1, |run, _| run.op(OpKind::Get, 2..3, Outcome::Failed(-102))),
+    (1, |run, _| {
+        run.facts.data.logs = Some(CheckResult::performed("logs", 1, Some("differ".to_owned())))
+    }),
+    (6, |run, _| {
+        run.event(
+            S,
+            json!({"kind": "node.exited", "node": "n2", "signal": 11, "expected": false}),
+        )
+    }),
+    (3, |run, _| run.write_except(S..4 * S)),
+    (3, |run, _| {
+        run.event(0, json!({"kind": "epoch.bumped", "from": 0, "to": 1}));
+        run.event(S, json!({"kind": "epoch.bumped", "from": 1, "to": 2}));
+    }),
+    (3, |_, canaries| canaries.expired_on_healthy = 1),
+    (0, |_, _| {}),
+];
+
+/// Saves a run with its own verdict, as this release does or, without checksums, as 0.7 did.
+fn save(change: fn(&mut RunBuilder, &mut Availability), has_checksums: bool) -> tempfile::TempDir {
+    let mut run = RunBuilder::new(3, "");
+    let mut canaries = Availability {
+        lost_writes: Some(0),
+        ..Availability::default()
+    };
+    run.facts.setup.canary_timeouts_us.push(4 * S);
+    change(&mut run, &mut canaries);
+    run.facts.convergence.reload_us = Some(END_US);
+    run.event(END_US + 1, json!({"kind": "host.stall", "ms": 1}));
+    run.end_history();
+
+    let temporary = run.save(SCENARIO);
+    let dir = RunDir::open(temporary.path()).unwrap();
+    dir.write_json(availability::FILE, &canaries).unwrap();
+    fs::create_dir(dir.file("n2")).unwrap();
+    dir.write("n2/log", "the last line\n").unwrap();
+
+    let mut record = dir.record().unwrap();
+    compute(dir.path(), &mut record).unwrap();
+    record
+        .versions
+        .insert("zklab".to_owned(), "0.7.0".to_owned());
+    record.files = checksums::of_evidence(dir.path()).unwrap();
+    record.files.retain(|_, _| has_checksums);
+    dir.write_json("run.json", &record).unwrap();
+    temporary
+}
+
+/// Returns a file's contents after its removal, and after cuts at its start, within a line and at
+/// the end of a line.
+fn damaged_versions<'a>(bytes: &'a [u8], prng: &mut Prng) -> Vec<Option<&'a [u8]>> {
+    let content = bytes.trim_ascii_end();
+    let mut lengths = vec![0];
+    for _ in 0..2 {
+        let length = prng.below(content.len().max(1) as u64) as usize;
+        let line_end = content[..length].iter().rposition(|byte| *byte == b'\n');
+        lengths.extend([length, line_end.map_or(0, |at| at + 1)]);
+    }
+    lengths.extend(
+        content
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map(|at| at + 1),
+    );
+    lengths.retain(|length| *length < content.len());
+    lengths.sort_unstable();
+    lengths.dedup();
+
+    let cuts = lengths.into_iter().map(|length| Some(&bytes[..length]));
+    cuts.chain([None]).collect()
+}
+
+#[test]
+fn damaged_file_is_named_and_never_passes() {
+    let mut prng = Prng::new(1);
+    for (exit, change) in OUTCOMES {
+        for has_checksums in [true, false] {
+            let dir = save(change, has_checksums);
+            assert_eq!(recompute_verdict(dir.path()).unwrap().exit, exit);
+
+            let mut names = Vec::from_iter(checksums::of_evidence(dir.path()).unwrap().into_keys());
+            assert_eq!(names.len(), 7);
+            names.extend(["run.json", "scenario.toml"].map(str::to_owned));
+            for name in names {
+                let path = dir.path().join(&name);
+                let bytes = fs::read(&path).unwrap();
+                for version in damaged_versions(&bytes, &mut prng) {
+                    match version {
+                        Some(rest) => fs::write(&path, rest).unwrap(),
+                        None => fs::remove_file(&path).unwrap(),
+                    }
+                    println!("exit {exit}, {name}, {:?} bytes", version.map(<[u8]>::len));
+
+                    // A directory of 0.7 has no end mark for its server logs.
+                    let is_detectable = has_checksums || name != "n2/log";
+                    match recompute_verdict(dir.path()) {
+                        Ok(record) if is_detectable => {
+                            assert_eq!(record.exit, if exit == 0 { 4 } else { exit });
+                            assert!(record.message.contains(&name), "{}", record.message);
+                        }
+                        Ok(record) => assert_eq!(record.exit, exit),
+                        Err(error) => {
+                            assert!(
+                                name == "run.json" || name == "scenario.toml" && !has_checksums
+                            );
+                            assert!(format!("{error:?}").contains(&name), "{error:?}");
+                        }
+                    }
+                }
+                fs::write(&path, bytes).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn changed_byte_is_damage() {
+    let dir = save(|_, _| {}, true);
+    let path = dir.path().join("history.ndjson");
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, text.replace("/absent", "/absenT")).unwrap();
+
+    let record = recompute_verdict(dir.path()).unwrap();
+    assert!(record.exit == 4 && record.message.starts_with("history.ndjson has changed"));
+}
+
+#[test]
+fn edited_limits_apply_and_are_named() {
+    let dir = save(|run, _| run.write_except(S..4 * S), true);
+    for (from, to, exit, edits) in [
+        (
+            "\"2s\"",
+            "'5s'",
+            0,
+            "removed no_writes_max = \"2s\", added no_writes_max = \"5s\"",
+        ),
+        (
+            "no_writes_max = \"2s\",",
+            "",
+            0,
+            "removed no_writes_max = \"2s\"",
+        ),
+        ("check = {}", "check.logs = false", 3, "added logs = false"),
+        ("\n", "\r\n", 3, ""),
+    ] {
+        fs::write(dir.path().join("scenario.toml"), SCENARIO.replace(from, to)).unwrap();
+        let record = recompute_verdict(dir.path()).unwrap();
+        let named = record.message.split_once("scenario.toml was edited: ");
+        assert_eq!(
+            (record.exit, named.map_or("", |(_, edits)| edits)),
+            (exit, edits)
+        );
+    }
+}
