@@ -26,7 +26,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const AFTER_HELP: &str = "\
 With --to, the leader keeps its role if the target is an observer, has weight 0, or is down,
-unhealthy or more than 500 ms behind the quorum. Only the leader must be zkd.
+unhealthy or behind. A target may be 500 ms behind the quorum, and 200 ms behind followers that are a
+quorum by themselves. Only the leader must be zkd, but an Apache target disconnects all clients.
 
 Exit codes:
   0  another server leads; with --to, the target leads
@@ -184,7 +185,8 @@ fn transfer_to(config: &Config, target: i64, timeout: Duration) -> Result<String
     match after.leader_id {
         Some(winner) if winner == target => Ok(describe_success(target, after.is_serving)),
         Some(winner) => Err(failure(format!(
-            "server {winner} has won the election, and leads now; repeat the command there"
+            "server {winner} has won the election, and leads now; check that the target runs, and \
+             reaches the other servers quickly"
         ))),
         None => Err(failure(format!(
             "this server has stepped down, but knows of no new leader after {timeout:?}; check the \
@@ -193,20 +195,22 @@ fn transfer_to(config: &Config, target: i64, timeout: Duration) -> Result<String
     }
 }
 
-/// Waits until the server has joined another leader. After `timeout`, returns the last
-/// leader that it has known of since it stepped down: over slow links, joining takes much longer.
+/// Waits until the server has stepped down and serves again. After `timeout`, returns the last
+/// leader that it has known of since: over slow links, joining takes much longer.
 fn await_successor(
     addresses: &[(String, u16)],
     timeout: Duration,
 ) -> Result<Leadership, AdminError> {
     let deadline = Instant::now() + timeout;
     let mut successor = None;
+    let mut has_stepped_down = false;
     loop {
         std::thread::sleep(POLL_INTERVAL);
         let mut leadership = query_leadership(addresses)?;
         successor = leadership.successor().or(successor);
+        has_stepped_down |= !leadership.is_leader;
 
-        if leadership.is_serving && !leadership.is_leader || Instant::now() >= deadline {
+        if has_stepped_down && leadership.is_serving || Instant::now() >= deadline {
             leadership.leader_id = leadership.leader_id.or(successor);
             return Ok(leadership);
         }

@@ -7,7 +7,7 @@ use std::task::Poll;
 use super::{QuorumPeer, Role};
 use crate::ids::ServerId;
 use crate::time::Now;
-use crate::zab::{TRANSFER_TIMEOUT_MS, ZabPhase};
+use crate::zab::ZabPhase;
 
 /// Reason why the leadership was not transferred to the target. The leader keeps its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +51,8 @@ impl fmt::Display for TransferError {
                  firewall"
             }
             Self::Behind => {
-                return write!(
-                    f,
-                    "the target is behind: it has not acknowledged a transaction within \
-                     {TRANSFER_TIMEOUT_MS} ms; check its disk, its CPU and its link to the leader"
-                );
+                "the target is behind: it acknowledges transactions much later than a quorum; check \
+                 its disk, its CPU and its distance from the other servers"
             }
             Self::TimedOut => {
                 "timed out waiting for the followers to acknowledge a transaction; raise --timeout, \

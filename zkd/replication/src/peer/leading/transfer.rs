@@ -14,6 +14,7 @@
 use zkd_proto::log;
 
 use super::Leading;
+use crate::election::timing::FINALIZE_WAIT_MS;
 use crate::error::ErrorCode;
 use crate::ids::{ServerId, SessionId, Xid, Zxid};
 use crate::peer::{PeerCore, TransferError};
@@ -130,6 +131,13 @@ impl Leading {
             transfer.enter(step, now + TRANSFER_TIMEOUT_MS);
         }
 
+        // Followers that can elect a leader by themselves wait only this long for the target's vote.
+        if matches!(transfer.step, TransferStep::ProbeCommitted { .. })
+            && self.has_quorum_of_other_followers(core, &transfer)
+        {
+            transfer.step_deadline = transfer.step_deadline.min(now + FINALIZE_WAIT_MS);
+        }
+
         let is_logged = self.zab.has_logged(target, transfer.zxid);
         let is_due = transfer.step_deadline <= now;
         match transfer.step {
@@ -155,6 +163,14 @@ impl Leading {
             _ => {}
         }
         Ok(Some(transfer))
+    }
+
+    /// Returns true if a quorum without this server and the target has logged the probe.
+    fn has_quorum_of_other_followers(&self, core: &PeerCore, transfer: &Transfer) -> bool {
+        core.config.view.verifier().is_quorum(|sid| {
+            let is_other = sid != transfer.target && Some(sid) != core.config.my_id;
+            is_other && self.zab.has_logged(sid, transfer.zxid)
+        })
     }
 
     /// Fails if `target` cannot lead, or the next leader is being chosen in another way.

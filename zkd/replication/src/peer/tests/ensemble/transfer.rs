@@ -141,6 +141,26 @@ fn a_target_that_is_behind_is_rejected_without_delaying_a_write() {
 }
 
 #[test]
+fn a_target_is_rejected_if_the_other_followers_would_not_wait_for_its_vote() {
+    for (slow_servers, stall_ms, outcome, leader) in [
+        (1, 199, Ok(()), 1),
+        (1, 200, Err(TransferError::Behind), 5),
+        (2, 499, Ok(()), 1),
+    ] {
+        let mut zk = serving(5, |list| list);
+        (1..=slow_servers).for_each(|sid| zk.host(sid).stalls_after = Some(0));
+        assert_eq!(zk.transfer(5, 1), Ok(()));
+
+        zk.run(stall_ms);
+        (1..=slow_servers).for_each(|sid| zk.host(sid).stalls_after = None);
+        zk.run(1000);
+
+        assert_eq!(zk.peer(5).poll_transfer(), Poll::Ready(outcome));
+        zk.assert_all_follow(leader);
+    }
+}
+
+#[test]
 fn writes_wait_500_ms_for_a_target_that_stalls_after_the_probe() {
     let mut zk = serving(3, |list| list);
     let client = zk.connect(2, 60_000);
