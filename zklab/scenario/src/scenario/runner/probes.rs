@@ -48,7 +48,11 @@ impl Executor {
             return;
         }
 
-        self.probe_all(ProbeKind::Semantics).await;
+        // An application that reads the whole tree would meet vanishing and unreadable znodes.
+        let has_applications = self.records().facts.setup.has_applications;
+        if !has_applications {
+            self.probe_all(ProbeKind::Semantics).await;
+        }
         self.decide_releases().await;
     }
 

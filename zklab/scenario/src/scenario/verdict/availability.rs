@@ -2,8 +2,6 @@
 //!
 //! A runner that must decide whether to wait asks the same rules, with the facts so far.
 
-use zkd_proto::error::ErrorCode;
-
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
 use super::consistency::cut_short;
@@ -85,7 +83,7 @@ fn require_exclusive_lab(facts: &RunFacts) -> Checked<()> {
         let reason = "your commands can act on the servers";
         return Err(Omission::inapplicable(
             reason,
-            "run the faults without them",
+            "`zklab run` without commands checks that",
         ));
     }
     Ok(())
@@ -267,6 +265,10 @@ fn check_sessions(seen: &Observations<'_>) -> Checked<Judgment> {
         return Ok(Judgment::Failed(violation));
     }
 
+    if facts.setup.has_relay && !seen.clients.expired.is_empty() {
+        let reason = "the relay can end the workload's sessions";
+        return Err(Omission::inapplicable(reason, "run without it").in_part());
+    }
     require_released_lock(seen.run, &lives).map_err(Omission::in_part)?;
     Ok(Judgment::Held)
 }
@@ -375,6 +377,12 @@ fn check_requests(run: &RunEvidence) -> Checked<Judgment> {
         _ if facts.scenario.is_empty() => {
             Omission::inapplicable("release 0.7 recorded only failures", "replay the case")
         }
+        _ if facts.setup.has_exclusive_lab() && facts.setup.has_applications => {
+            Omission::inapplicable(
+                "its znodes could disturb the applications",
+                "run without them",
+            )
+        }
         _ => require_exclusive_lab(facts).err().unwrap_or_else(|| {
             Omission::inapplicable(
                 "the servers did not all recover intact",
@@ -404,12 +412,6 @@ pub(crate) enum ProbeClass {
 pub(crate) fn classify_probe(facts: &RunFacts, failure: &ProbeFailure) -> ProbeClass {
     match failure.response {
         ProbeResponse::Wrong => return ProbeClass::Wrong,
-        // An application can restrict the root znode.
-        ProbeResponse::Error(code)
-            if code == ErrorCode::NoAuth.code() && facts.setup.has_applications =>
-        {
-            return ProbeClass::Explained("an ACL");
-        }
         ProbeResponse::Error(code) if !errors::is_session_error(code) => {
             let waited_us = failure.during.end - failure.during.start;
             if errors::is_configured(code, waited_us, facts) {

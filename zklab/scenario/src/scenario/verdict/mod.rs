@@ -127,6 +127,10 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     if expect.no_writes_max.is_some() && figures.measured.longest_write_pause_us.is_none() {
         let omission = Omission::required("no client wrote", "add writes to load.mix");
         findings.add_omission("no_writes_max", omission);
+    } else if expect.no_writes_max.is_some() && facts.setup.has_relay && facts.setup.has_writers {
+        let reason = "the lab's writers bypass the relay and its faults";
+        let omission = Omission::inapplicable(reason, "p99_max limits the workload's waits");
+        findings.add_omission("no_writes_max", omission.in_part());
     }
     limits::check_owners(&facts.owners, &expect, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);

@@ -48,7 +48,10 @@ pub(super) fn check(run: &RunEvidence) -> Checked<CheckResult> {
     nodes.retain(|node| !excused.contains(node));
     if nodes.is_empty() {
         let reason = "faults or your commands can explain damage on every server";
-        return Err(Omission::inapplicable(reason, "spare one server"));
+        return Err(Omission::inapplicable(
+            reason,
+            "leave one server running and uncorrupted",
+        ));
     }
 
     let reported = nodes.iter().find_map(|node| {

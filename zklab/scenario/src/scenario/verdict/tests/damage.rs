@@ -10,8 +10,10 @@ use crate::scenario::artifacts::record::CheckResult;
 const SCENARIO: &str = "# Resolved with seed 1 from a.toml.\nname = \"a\"\n\
     expect = { no_writes_max = \"2s\", sessions_lost = 0, epoch_bumps = 0 }\ncheck = {}\n";
 
+type RunChange = fn(&mut RunBuilder, &mut Availability);
+
 /// The exit code, and the change that causes it. The last change gives a pass.
-const OUTCOMES: [(u8, fn(&mut RunBuilder, &mut Availability)); 7] = [
+const OUTCOMES: [(u8, RunChange); 7] = [
     (1, |run, _| run.op(OpKind::Get, 2..3, Outcome::Failed(-102))),
     (1, |run, _| {
         run.facts.data.logs = Some(CheckResult::performed("logs", 1, Some("differ".to_owned())))
@@ -32,7 +34,7 @@ const OUTCOMES: [(u8, fn(&mut RunBuilder, &mut Availability)); 7] = [
 ];
 
 /// Saves a run with its own verdict, as this release does or, without checksums, as 0.7 did.
-fn save(change: fn(&mut RunBuilder, &mut Availability), has_checksums: bool) -> tempfile::TempDir {
+fn save(change: RunChange, has_checksums: bool) -> tempfile::TempDir {
     let mut run = RunBuilder::new(3, "");
     let mut canaries = Availability {
         lost_writes: Some(0),

@@ -116,6 +116,21 @@ fn missing_observation_is_named() {
 }
 
 #[test]
+fn what_the_relay_hides_is_named() {
+    for has_relay in [false, true] {
+        let mut run = RunBuilder::new(3, "");
+        run.facts.setup.has_relay = has_relay;
+        run.write_except(S..S);
+        run.fault(S..END_US, "client", "");
+        run.mark(50 * S, HistoryLine::Expired);
+
+        let record = run.verdict("expect.no_writes_max = '100s'");
+        assert_eq!(is_omitted(&record, "no_writes_max"), has_relay);
+        assert_eq!(record.message.contains("the relay can end"), has_relay);
+    }
+}
+
+#[test]
 fn idle_time_is_no_write_pause() {
     on_both_sides(|prng, excess| {
         let sent_us = prng.between(20 * S, 40 * S);
