@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::ScenarioFixture;
+use super::LabFixture;
 
 /// A single server has no minority to fail, so each of these rounds is inconclusive.
 const INCONCLUSIVE: &str = "--json chaos -n 1 --faults proc --net loopback --round 1s --seed 1";
@@ -14,7 +14,7 @@ fn objects(text: &str, kind: &str) -> Vec<Value> {
 
 #[test]
 fn round_is_cut_short_at_the_limit_and_reported_as_unfinished() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     // The first limit ends the lab's startup, and the second one its faults.
     std::fs::write(lab.dir().join("mute"), "#!/bin/sh\nexec sleep 600\n").unwrap();
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -42,7 +42,7 @@ fn round_is_cut_short_at_the_limit_and_reported_as_unfinished() {
 
 #[test]
 fn fail_fast_ends_the_search_and_junit_has_the_round_that_was_not_kept() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let options = "--for 1h --inconclusive-as fail --fail-fast --keep never --junit j.xml";
     let (code, text) = lab.run_line(&format!("{INCONCLUSIVE} {options}"));
     let cases = objects(&text, "case");
@@ -61,7 +61,7 @@ fn fail_fast_ends_the_search_and_junit_has_the_round_that_was_not_kept() {
 
 #[test]
 fn printed_command_repeats_a_round() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let run = |line: &str| {
         let text = lab.run_line(line).1;
         let case = objects(&text, "case").pop().expect(&text);
@@ -92,7 +92,7 @@ fn printed_command_repeats_a_round() {
 
 #[test]
 fn invalid_options_start_nothing() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     for (options, cause) in [
         ("--set tickTime=5", "managed by zklab"),
         ("--set initLimit=many", "initLimit=many"),

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::{ScenarioFixture, assert_not_failed};
+use super::assert_not_failed;
 use crate::fixture::{LabFixture, expect_exit, wait_until};
 
 fn nodes(lab: &LabFixture, command: &str) -> Vec<Value> {
@@ -54,7 +54,7 @@ fn load_fails_if_a_server_exits_during_it() {
 
 #[test]
 fn only_an_orderly_exit_after_a_disk_error_passes() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let scenario = r#"name = "x"
         lab = { nodes = 1, net = "loopback" }
@@ -83,13 +83,8 @@ fn only_an_orderly_exit_after_a_disk_error_passes() {
 
 #[test]
 fn killed_demo_leaves_no_lab() {
-    let lab = ScenarioFixture::new();
-    let mut demo = lab
-        .fixture
-        .command("demo")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let lab = LabFixture::new();
+    let mut demo = lab.command("demo").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines();
     let is_up = lines.any(|line| line.unwrap().contains("cli create"));
     demo.kill().unwrap();

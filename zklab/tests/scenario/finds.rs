@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::ScenarioFixture;
+use super::LabFixture;
 
 /// Without fsync, a power cut loses what the servers have acknowledged. The proxy shows their
 /// messages on every host.
@@ -31,7 +31,7 @@ step = [{ do = "pause n1", for = "10ms" }, { exec = "false" }]
 
 #[test]
 fn find_fails_unless_its_signature_is_accepted() {
-    let fixture = ScenarioFixture::new();
+    let fixture = LabFixture::new();
     fixture.file("cut.toml", NO_FSYNC);
     let run = |signatures: &str| {
         fixture.file("known.toml", signatures);
@@ -80,13 +80,13 @@ fn find_fails_unless_its_signature_is_accepted() {
 
 #[test]
 fn shrink_leaves_a_bug_report_even_if_it_is_interrupted() {
-    let fixture = ScenarioFixture::new();
+    let fixture = LabFixture::new();
     fixture.file("failing.toml", FAILING);
     let (code, output) = fixture.run(&["run", "failing.toml"]);
     assert_eq!(code, 7, "{output}");
     let report = fixture.dir().join("runs/last/bug-report");
     let read = |name: &str| std::fs::read_to_string(report.join(name)).unwrap();
-    let mut command = fixture.fixture.command("shrink runs/last");
+    let mut command = fixture.command("shrink runs/last");
     let mut shrink = command
         .current_dir(fixture.dir())
         .stdout(Stdio::null())

@@ -2,21 +2,21 @@
 
 use serde_json::Value;
 
-use super::{ScenarioFixture, assert_not_failed};
+use super::{LabFixture, assert_not_failed};
 
 const SHORT: &str = "load = { clients = 1, rate = 50 }\nduration = '100ms'";
 
-fn run(lab: &ScenarioFixture, line: &str) -> (i32, String) {
+fn run(lab: &LabFixture, line: &str) -> (i32, String) {
     lab.run(&Vec::from_iter(line.split(' ')))
 }
 
-fn read_last(lab: &ScenarioFixture, name: &str) -> String {
+fn read_last(lab: &LabFixture, name: &str) -> String {
     std::fs::read_to_string(lab.dir().join("runs/last").join(name)).unwrap()
 }
 
 #[test]
 fn misspelled_setting_is_reported_for_both_servers() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("zkd.toml", "lab = { set = { snapCuont = 9 } }");
     // zkd rejects the first value, and does not implement the second key.
     let set = "{ initLimit = 'x', syncEnabled = false, snapCuont = 9 }";
@@ -47,7 +47,7 @@ fn misspelled_setting_is_reported_for_both_servers() {
 
 #[test]
 fn option_that_cannot_apply_is_rejected_with_the_reason() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("led.toml", "lab = { nodes = 5, leader = 'n5' }");
     for (line, reason) in [
         ("run led.toml -n 3", "the voters are n1 to n3"),
@@ -85,7 +85,7 @@ fn option_that_cannot_apply_is_rejected_with_the_reason() {
 
 #[test]
 fn printed_command_and_replay_keep_the_options() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("short.toml", SHORT);
     let options = "--nodes 1 --net loopback --set snapCount=77";
     assert_not_failed(&run(&lab, &format!("run short.toml --seed 1 {options}")));
@@ -108,7 +108,7 @@ fn printed_command_and_replay_keep_the_options() {
 
 #[test]
 fn moved_run_has_its_links_and_replay_says_what_differs() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let profile = "within = { delay = '3ms' }";
     std::fs::create_dir(lab.dir().join("project")).unwrap();
     lab.file("project/links.toml", profile);
@@ -142,13 +142,13 @@ fn moved_run_has_its_links_and_replay_says_what_differs() {
 
 #[test]
 fn moved_project_replays_with_its_own_server() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     std::fs::create_dir(lab.dir().join("ci")).unwrap();
     std::os::unix::fs::symlink(zkd, lab.dir().join("ci/server")).unwrap();
     lab.file("ci/short.toml", SHORT);
     let exit_code = |dir: &str, line: &str| {
-        let mut command = lab.fixture.command(line);
+        let mut command = lab.command(line);
         command
             .current_dir(lab.dir().join(dir))
             .output()
@@ -168,7 +168,7 @@ fn moved_project_replays_with_its_own_server() {
 
 #[test]
 fn invalid_lab_of_a_file_stops_no_other_scenario() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("java.toml", "lab.jvm = '-Xmx256m'");
     let (code, text) = run(&lab, "run java.toml clean --dry-run");
     assert!(
@@ -179,7 +179,7 @@ fn invalid_lab_of_a_file_stops_no_other_scenario() {
 
 #[test]
 fn discarded_case_is_reproduced_from_its_scenario() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("links.toml", "sites = 1");
     lab.file("short.toml", SHORT);
     let line = "--json run short.toml -n 1 --net proxy --profile links.toml --keep never";
@@ -189,7 +189,7 @@ fn discarded_case_is_reproduced_from_its_scenario() {
 
 #[test]
 fn chaos_accepts_only_the_size_of_a_running_lab() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     assert_eq!(run(&lab, "up -n 1 --net loopback").0, 0);
     let chaos = |nodes| {
         run(

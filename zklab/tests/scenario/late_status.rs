@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::{ScenarioFixture, assert_not_failed};
+use super::{LabFixture, assert_not_failed};
 
 /// Runs zkd behind a relay that delays `mntr` by the seconds in the file `delay`, once that exists.
 const RELAY: &str = r#"
@@ -40,7 +40,7 @@ asyncio.run(main())
 
 /// Runs a case whose servers answer `mntr` this many seconds late.
 fn run_with_delay(seconds: f64) -> (i32, String) {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let delay = lab.dir().join("delay");
     let script = format!("#!/usr/bin/env python3\nZKD, DELAY = {zkd:?}, {delay:?}{RELAY}");

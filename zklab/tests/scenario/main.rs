@@ -24,22 +24,7 @@ use serde_json::Value;
 use fixture::LabFixture;
 use verdict::assert_not_failed;
 
-/// Temporary directory for scenario files and the labs that run them.
-struct ScenarioFixture {
-    fixture: LabFixture,
-}
-
-impl ScenarioFixture {
-    fn new() -> Self {
-        Self {
-            fixture: LabFixture::new(),
-        }
-    }
-
-    fn dir(&self) -> &Path {
-        self.fixture.dir.path()
-    }
-
+impl LabFixture {
     fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.dir().join(name);
         std::fs::write(&path, text).unwrap();
@@ -47,12 +32,7 @@ impl ScenarioFixture {
     }
 
     fn zklab(&self, args: &[&str]) -> Output {
-        self.fixture
-            .command("")
-            .args(args)
-            .current_dir(self.dir())
-            .output()
-            .unwrap()
+        self.command("").args(args).output().unwrap()
     }
 
     /// Runs zklab and returns its exit code and its combined stdout and stderr.
@@ -65,8 +45,8 @@ impl ScenarioFixture {
 
     /// Like `run`, but with `input` on standard input.
     fn run_with_stdin(&self, args: &[&str], input: &[u8]) -> (i32, String) {
-        let mut command = self.fixture.command("");
-        command.args(args).current_dir(self.dir());
+        let mut command = self.command("");
+        command.args(args);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input).unwrap();
@@ -99,7 +79,7 @@ expect = { epoch_bumps = "1..9" }
 
 #[test]
 fn run_gives_verdict_saves_run_directory_and_cleans_up() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let file = lab.file("kills.toml", KILLS);
     let file = file.to_str().unwrap();
     let result = lab.run(&[
@@ -220,7 +200,7 @@ const INVALID_LINES: &[(&str, &str)] = &[
 
 #[test]
 fn invalid_scenario_is_reported_with_line_and_has_no_effect() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     for (line, wanted) in INVALID_LINES {
         let second = if line.starts_with("lab") {
             ""
@@ -245,7 +225,7 @@ fn invalid_scenario_is_reported_with_line_and_has_no_effect() {
 
 #[test]
 fn plans_are_deterministic_and_builtin_scenarios_are_valid() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let builtin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/scenarios");
     let builtin = builtin.to_str().unwrap();
     let (code, text) = lab.run(&["scenario", "check", builtin]);
@@ -262,7 +242,7 @@ fn plans_are_deterministic_and_builtin_scenarios_are_valid() {
         "an existing file must not be overwritten"
     );
     assert_eq!(lab.run(&["scenario", "check", "mine.toml"]).0, 0);
-    let schema = lab.fixture.expect(0, "scenario schema");
+    let schema = lab.expect(0, "scenario schema");
     serde_json::from_str::<Value>(&schema).unwrap();
 }
 
@@ -277,7 +257,7 @@ matrix.down = { one = "n1", both = "n1 n3" }
 
 #[test]
 fn canaries_measure_the_selected_variant_on_each_server() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("lost.toml", LOST_QUORUM);
     let args = "run lost.toml@both --seed 1 --net loopback --server zkd --server zkd --jobs 2";
     let result = lab.run(&args.split(' ').collect::<Vec<_>>());
@@ -314,7 +294,7 @@ const KILLS_JSON: &str = r#"{
 
 #[test]
 fn a_scenario_is_the_same_in_toml_json_utf_16_and_from_standard_input() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file("kills.toml", KILLS);
     lab.file("kills.json", KILLS_JSON);
     lab.file("dos.toml", &KILLS.replace('\n', "\r\n"));
@@ -350,7 +330,7 @@ fn a_scenario_is_the_same_in_toml_json_utf_16_and_from_standard_input() {
 
 #[test]
 fn builtin_scenarios_work_anywhere_and_local_files_take_precedence() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let (code, text) = lab.run(&["scenario", "ls"]);
     assert_eq!(code, 0, "{text}");
     let wide = text.lines().filter(|line| line.chars().count() > 80);
@@ -386,7 +366,7 @@ fn builtin_scenarios_work_anywhere_and_local_files_take_precedence() {
 
 #[test]
 fn unsupported_scenarios_are_skipped_and_others_run() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     std::fs::create_dir(lab.dir().join("all")).unwrap();
     lab.file("all/kills.toml", KILLS);
     lab.file(
@@ -413,7 +393,7 @@ fn unsupported_scenarios_are_skipped_and_others_run() {
 
 #[test]
 fn unusable_server_binary_is_an_environment_error() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let file = lab.file("kills.toml", KILLS);
     let none = ["run", file.to_str().unwrap(), "--server", "/no/such/zkd"];
     assert_eq!(lab.run(&none).0, 5);
@@ -432,7 +412,7 @@ fn unusable_server_binary_is_an_environment_error() {
 
 #[test]
 fn restart_step_stops_the_server_successfully() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file(
         "again.toml",
         r#"
@@ -458,7 +438,7 @@ step = [ { at = "100ms", do = "restart n1" } ]
 }
 
 /// Runs a scenario of three nodes on the loopback network. `lab` holds more keys of that table.
-fn run_case(fixture: &ScenarioFixture, lab: &str, lines: &str) -> (i32, String) {
+fn run_case(fixture: &LabFixture, lab: &str, lines: &str) -> (i32, String) {
     let text = format!("name = \"x\"\nlab = {{ nodes = 3, net = \"loopback\"{lab} }}\n{lines}\n");
     fixture.file("it's a case.toml", &text);
     fixture.run(&["run", "it's a case.toml", "--seed", "1"])
@@ -466,7 +446,7 @@ fn run_case(fixture: &ScenarioFixture, lab: &str, lines: &str) -> (i32, String) 
 
 #[test]
 fn step_without_an_effect_is_inconclusive() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let (code, text) = run_case(
         &lab,
         "",
@@ -487,7 +467,7 @@ fn step_without_an_effect_is_inconclusive() {
 
 #[test]
 fn crashed_application_fails_the_case_and_its_output_is_kept() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let (code, text) = run_case(&lab, r#", apps = { web = "echo oops; exit 9" }"#, "");
     assert!(
         code == 7 && text.contains("application web exit code 9"),
@@ -499,9 +479,9 @@ fn crashed_application_fails_the_case_and_its_output_is_kept() {
 
 #[test]
 fn run_on_an_existing_lab_leaves_earlier_faults_alone() {
-    let lab = ScenarioFixture::new();
-    lab.fixture.expect(0, "up -n 5 --net loopback");
-    lab.fixture.expect(0, "kill n1");
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 5 --net loopback");
+    lab.expect(0, "kill n1");
     let steps = r#"[{ do = "kill n2" }, { do = "heal" }, { do = "start all" }]"#;
     lab.file("heal.toml", &format!("name = \"x\"\nstep = {steps}\n"));
     assert_not_failed(&lab.run(&["-L", "default", "run", "heal.toml"]));
@@ -513,14 +493,14 @@ fn run_on_an_existing_lab_leaves_earlier_faults_alone() {
 #[test]
 fn lab_with_unusual_settings_can_pass() {
     let settings = r#", set = { leaderServes = "no", localSessionsEnabled = "true" }"#;
-    let (code, text) = run_case(&ScenarioFixture::new(), settings, "");
+    let (code, text) = run_case(&LabFixture::new(), settings, "");
     assert_eq!(code, 0, "{text}");
     assert!(text.contains("2 of 3 data trees compared"), "{text}");
 }
 
 #[test]
 fn cases_are_planned_only_when_they_start() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let (code, text) = lab.run(&[
         "run",
         "clean",

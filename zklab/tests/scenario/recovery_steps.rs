@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{ScenarioFixture, assert_not_failed};
+use super::{LabFixture, assert_not_failed};
 
 const INTERRUPTED: &str = r#"
 name = "interrupted"
@@ -20,7 +20,7 @@ final = { then = ["reload all"] }
 
 #[test]
 fn dropped_message_triggers_a_step_and_all_servers_reload_at_the_end() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let file = lab.file("interrupted.toml", INTERRUPTED);
     assert_not_failed(&lab.run(&["run", file.to_str().unwrap()]));
     let events = std::fs::read_to_string(lab.dir().join("runs/last/events.ndjson")).unwrap();

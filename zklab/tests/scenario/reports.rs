@@ -1,6 +1,6 @@
 //! Tests what the reports state about finished runs and about a running lab.
 
-use super::{ScenarioFixture, assert_not_failed, run_case};
+use super::{LabFixture, assert_not_failed, run_case};
 
 #[track_caller]
 fn assert_has_all(text: &str, wanted: &[&str]) {
@@ -9,7 +9,7 @@ fn assert_has_all(text: &str, wanted: &[&str]) {
     }
 }
 
-impl ScenarioFixture {
+impl LabFixture {
     pub(super) fn run_line(&self, line: &str) -> (i32, String) {
         self.run(&line.split(' ').collect::<Vec<_>>())
     }
@@ -21,7 +21,7 @@ impl ScenarioFixture {
 
 #[test]
 fn every_report_has_every_case_with_its_elections_and_network() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     for (name, steps) in [
         ("kill", "{ do = 'kill leader' }"),
         ("idle", "{ do = 'kill n1' }, { do = 'kill n1' }"),
@@ -63,7 +63,7 @@ fn every_report_has_every_case_with_its_elections_and_network() {
 
 #[test]
 fn job_summary_has_chaos_rounds_and_single_cases_once() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     lab.file(
         "one.toml",
         "name = \"one\"\nlab = { nodes = 1 }\nduration = \"100ms\"\n",
@@ -79,7 +79,7 @@ fn job_summary_has_chaos_rounds_and_single_cases_once() {
 
 #[test]
 fn chaos_stops_when_its_lab_cannot_start() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let chaos = "chaos --faults proc --net loopback --for 1h --server /bin/true";
     let (code, text) = lab.run_line(chaos);
     assert!(
@@ -96,7 +96,7 @@ fn short_stall_does_not_excuse_a_long_outage() {
   { at = "500ms", do = "kill majority", restart_after = "3s" },
 ]
 expect = { no_writes_max = "100ms" }"#;
-    let (code, text) = run_case(&ScenarioFixture::new(), "", lines);
+    let (code, text) = run_case(&LabFixture::new(), "", lines);
     assert!(code == 3 && text.contains("no_writes_max"), "{text}");
 }
 
@@ -104,14 +104,14 @@ expect = { no_writes_max = "100ms" }"#;
 fn stall_excuses_the_write_pause_that_it_causes() {
     let lines = r#"step = [{ exec = "kill -STOP $PPID; sleep 1.5; kill -CONT $PPID" }]
 expect = { no_writes_max = "1s" }"#;
-    let (code, text) = run_case(&ScenarioFixture::new(), "", lines);
+    let (code, text) = run_case(&LabFixture::new(), "", lines);
     assert!(code == 4 && text.contains("  host stall "), "{text}");
 }
 
 #[test]
 fn convergence_counts_from_the_end_of_the_last_fault() {
     // The node restarts slowly, but serves long before the run ends.
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let script = format!("#!/bin/sh\nsleep 2\nexec '{}' \"$@\"\n", zkd.display());
     lab.file("slow-zkd", &script);
@@ -133,10 +133,10 @@ expect = { converge_within = "500ms" }"#,
 
 #[test]
 fn kill_leader_names_a_server_that_it_did_not_wait_for() {
-    let lab = ScenarioFixture::new();
-    lab.fixture.expect(0, "up -n 5 --net loopback");
-    lab.fixture.expect(0, "pause any-follower");
-    let text = lab.fixture.expect(0, "kill-leader");
+    let lab = LabFixture::new();
+    lab.expect(0, "up -n 5 --net loopback");
+    lab.expect(0, "pause any-follower");
+    let text = lab.expect(0, "kill-leader");
     assert_has_all(
         &text,
         &["did not serve before the kill; the others were in sync"],
@@ -145,11 +145,11 @@ fn kill_leader_names_a_server_that_it_did_not_wait_for() {
 
 #[test]
 fn running_lab_has_a_report() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     let (code, text) = lab.run_line("report");
     assert!(code == 2 && text.contains("zklab report DIR"), "{text}");
-    lab.fixture.expect(0, "up -n 3 --net loopback");
-    let text = lab.fixture.expect(0, "kill-leader --times 2");
+    lab.expect(0, "up -n 3 --net loopback");
+    let text = lab.expect(0, "kill-leader --times 2");
     assert_has_all(
         &text,
         &["2 leaders killed ", "in sync with the new leader within "],
@@ -162,7 +162,7 @@ fn running_lab_has_a_report() {
         &lab.read("e.html"),
         &[" data-jump=", "No messages were recorded"],
     );
-    lab.fixture.expect(0, "pause any-follower");
+    lab.expect(0, "pause any-follower");
     assert_has_all(
         &lab.run_line("report").1,
         &["2 of 3 voters", "→ lab-default.html"],
@@ -179,12 +179,12 @@ fn running_lab_has_a_report() {
             ", not healed",
         ],
     );
-    lab.fixture.expect(2, "report --junit j.xml");
+    lab.expect(2, "report --junit j.xml");
 }
 
 #[test]
 fn waits_for_a_cpu_are_recorded_before_the_first_step() {
-    let lab = ScenarioFixture::new();
+    let lab = LabFixture::new();
     // The delay makes the setup of the workload outlast a reading.
     lab.file("far.toml", "within = { delay = '50ms' }");
     let text = "lab = { nodes = 3, net = 'proxy', profile = 'far.toml' }\nduration = '1s'";
