@@ -51,8 +51,8 @@ impl fmt::Display for TransferError {
                  firewall"
             }
             Self::Behind => {
-                "the target is behind: it acknowledges transactions much later than a quorum; check \
-                 its disk, its CPU and its distance from the other servers"
+                "the target is behind: it has acknowledged a transaction much later than a quorum; \
+                 try again, because a lost packet causes that too, or check its disk, CPU and link"
             }
             Self::TimedOut => {
                 "timed out waiting for the followers to acknowledge a transaction; raise --timeout, \
