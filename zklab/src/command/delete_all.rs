@@ -1,25 +1,9 @@
 //! Deletes a znode and all its descendants.
 
-use std::net::SocketAddr;
-use std::time::Duration;
-
-use tokio::time::timeout;
 use zookeeper_client::{Client, Error};
 
-/// Timeout for deleting a workload's znodes.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of deletes per `multi`, chosen to stay below the servers' request size limit.
 const BATCH_SIZE: usize = 500;
-
-/// Connects to any of `servers` and deletes `path` recursively. Returns true on success.
-pub(super) async fn connect_and_delete(servers: &[SocketAddr], path: &str) -> bool {
-    let cluster: Vec<String> = servers.iter().map(ToString::to_string).collect();
-    let work = async {
-        let client = Client::connect(&cluster.join(",")).await?;
-        delete_tree(&client, path).await
-    };
-    matches!(timeout(TIMEOUT, work).await, Ok(Ok(_)))
-}
 
 /// Deletes `path` recursively and returns the number of znodes.
 pub(super) async fn delete_tree(client: &Client, path: &str) -> Result<usize, Error> {

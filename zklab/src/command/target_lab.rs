@@ -2,13 +2,21 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
+use tokio::time::timeout;
+use zkd_proto::prng::Prng;
 
-use super::{Context, call_supervisor, delete_all, hangup};
+use super::{Context, call_supervisor, hangup};
 use crate::error::LabError;
+use crate::load::SubtreeClient;
 use crate::scenario::{Case, ExistingLab, Plan};
 use crate::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
+
+/// Timeout for deleting a workload's znodes.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
 ///
@@ -70,7 +78,11 @@ pub(super) fn delete_workload_znodes(case: &Case) {
         .build();
     // If the lab has no quorum, the znodes remain.
     if let (Ok(addresses), Ok(runtime)) = (addresses, runtime) {
-        runtime.block_on(delete_all::connect_and_delete(&addresses, &root));
+        runtime.block_on(async {
+            let mut client = SubtreeClient::new(&addresses, &Arc::default(), Prng::new(0));
+            let _ = timeout(DELETE_TIMEOUT, client.delete(&root)).await;
+            client.close().await;
+        });
     }
 }
 

@@ -11,19 +11,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::ids::Xid;
 use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::prng::Prng;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ReplyHeader, SetDataRequest, xid};
 
-use super::access::ConnectionSettings;
 use super::client::CONNECT_TIMEOUT;
 use super::connection::{self, Connection};
+use super::monitors::{MonitorClient, MonitorContext};
 use super::request::LoadRequest;
-use super::session_log::{ClientRole, SessionIndex, SessionRecorder};
+use super::session_log::{ClientRole, SessionRecorder};
 use super::{LoadHandle, READY_TIMEOUT, SubtreeClient};
 use crate::clock::now_us;
 use crate::error::{ErrorContext, Exit, LabError};
@@ -97,23 +96,13 @@ pub struct CanaryResults {
     pub lost_writes: Option<usize>,
 }
 
-/// State that all canaries share.
-#[derive(Debug)]
-struct CanaryContext {
-    servers: Vec<(NodeId, SocketAddr)>,
-    access: Arc<ConnectionSettings>,
-    /// Parent of the znodes that the canaries create.
-    parent: String,
-    /// The canaries stop together with this workload.
-    workload: LoadHandle,
-    recorder: SessionRecorder,
-}
-
 /// The running canaries of a lab. Dropping this value aborts them.
 #[derive(Debug)]
 pub struct Canaries {
-    context: Arc<CanaryContext>,
+    context: Arc<MonitorContext>,
     root: String,
+    /// Parent of the znodes that the canaries create.
+    parent: String,
     begin_us: u64,
     tasks: JoinSet<CanaryLog>,
 }
@@ -126,30 +115,25 @@ impl Canaries {
         workload: &LoadHandle,
         recorder: &SessionRecorder,
     ) -> Result<Self, LabError> {
-        let access = Arc::default();
-        let mut client = subtree_client(&servers, &access);
+        let mut client = subtree_client(&servers);
         let root = client.create_root().await;
         client.close().await;
         let root = root?;
 
-        let context = Arc::new(CanaryContext {
-            servers,
-            access,
-            parent: format!("{root}/canaries"),
-            workload: workload.clone(),
-            recorder: recorder.clone(),
-        });
+        let context = MonitorContext::new(servers, workload, recorder);
+        let parent = format!("{root}/canaries");
         let mut connecting = JoinSet::new();
-        for canary in create_canaries(config, &context)? {
+        for canary in create_canaries(config, &context, &parent)? {
             connecting.spawn(canary.connect_first());
         }
         let connected = connecting.join_all().await.into_iter();
         let mut connected = connected.collect::<Result<Vec<_>, _>>()?;
 
-        if let Some((_, connection)) = connected.first_mut() {
-            let request = LoadRequest::new(OpKind::Create, &context.parent);
-            let created = connection.call(Xid(1), OpCode::Create, |out| request.encode(0, out));
-            let what = || format!("failed to create {}", context.parent);
+        if let Some((canary, connection)) = connected.first_mut() {
+            let request = LoadRequest::new(OpKind::Create, &parent);
+            let xid = canary.client.next_xid();
+            let created = connection.call(xid, OpCode::Create, |out| request.encode(0, out));
+            let what = || format!("failed to create {parent}");
             timeout(READY_TIMEOUT, created)
                 .await
                 .doing(what)?
@@ -172,6 +156,7 @@ impl Canaries {
         Ok(Self {
             context,
             root,
+            parent,
             begin_us: now_us(),
             tasks,
         })
@@ -184,10 +169,10 @@ impl Canaries {
         let since_stop = context.workload.deadline().elapsed();
         let end_us = now_us().saturating_sub(since_stop.as_micros() as u64);
         let logs = self.tasks.join_all().await;
-        let mut client = subtree_client(&context.servers, &context.access);
+        let mut client = subtree_client(&context.servers);
         let mut lost_writes = None;
-        if client.sync(&context.parent).await.is_some()
-            && let Some((_, found)) = client.list_children(&context.parent).await
+        if client.sync(&self.parent).await.is_some()
+            && let Some((_, found)) = client.list_children(&self.parent).await
         {
             lost_writes = Some(count_missing(&logs, &found));
             client.delete(&self.root).await;
@@ -209,17 +194,15 @@ fn count_missing(logs: &[CanaryLog], found: &[String]) -> usize {
     created.filter(|path| !found.contains(path)).count()
 }
 
-fn subtree_client(
-    servers: &[(NodeId, SocketAddr)],
-    access: &Arc<ConnectionSettings>,
-) -> SubtreeClient {
+fn subtree_client(servers: &[(NodeId, SocketAddr)]) -> SubtreeClient {
     let addresses: Vec<SocketAddr> = servers.iter().map(|(_, address)| *address).collect();
-    SubtreeClient::new(&addresses, access, Prng::new(now_us()))
+    SubtreeClient::new(&addresses, &Arc::default(), Prng::new(now_us()))
 }
 
 fn create_canaries(
     config: &CanaryConfig,
-    context: &Arc<CanaryContext>,
+    context: &Arc<MonitorContext>,
+    parent: &str,
 ) -> Result<Vec<Canary>, LabError> {
     let mut kinds = Vec::new();
     for timeout_us in &config.session_timeouts_us {
@@ -239,14 +222,15 @@ fn create_canaries(
     }
 
     let create = |(number, (server, timeout_us, activity))| Canary {
-        context: Arc::clone(context),
+        client: MonitorClient::new(
+            context,
+            ClientRole::Canary,
+            server,
+            Duration::from_micros(timeout_us),
+        ),
+        parent: parent.to_owned(),
         number,
         activity,
-        server,
-        session: SessionState::default(),
-        session_timeout: Duration::from_micros(timeout_us),
-        last_xid: 1,
-        record: SessionIndex::default(),
         next_write: Instant::now(),
         log: CanaryLog::default(),
     };
@@ -275,16 +259,11 @@ enum ConnectionEnd {
 /// One client that measures availability.
 #[derive(Debug)]
 struct Canary {
-    context: Arc<CanaryContext>,
+    client: MonitorClient,
+    /// Parent of the znodes that the canary creates.
+    parent: String,
     number: usize,
     activity: Activity,
-    /// Index of the current server, or of the one that was tried last.
-    server: usize,
-    session: SessionState,
-    session_timeout: Duration,
-    last_xid: i32,
-    /// The record of the current session.
-    record: SessionIndex,
     next_write: Instant,
     log: CanaryLog,
 }
@@ -294,13 +273,11 @@ impl Canary {
     async fn connect_first(mut self) -> Result<(Self, Connection), LabError> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            match self.connect(CONNECT_TIMEOUT).await {
+            match self.client.open(CONNECT_TIMEOUT).await {
                 Ok(connection) => return Ok((self, connection)),
                 Err(error) if Instant::now() >= deadline => {
-                    let (node, why) = (
-                        self.context.servers[self.server].0,
-                        connection::describe(&error),
-                    );
+                    let node = self.client.node();
+                    let why = connection::describe(&error);
                     return Err(LabError::new(
                         Exit::Missed,
                         format!("failed to connect to {node}: {why}"),
@@ -311,35 +288,6 @@ impl Canary {
         }
     }
 
-    async fn connect(&mut self, limit: Duration) -> Result<Connection, SessionError> {
-        let is_new = self.session.id == SessionId::NONE;
-        let asked_us = now_us();
-        let opened = Connection::open(
-            self.context.servers[self.server].1,
-            &self.context.access,
-            &mut self.session,
-            self.session_timeout,
-            limit,
-        )
-        .await;
-
-        let recorder = &self.context.recorder;
-        match &opened {
-            Ok(connection) if is_new => {
-                self.record = recorder.open(
-                    self.session.id,
-                    ClientRole::Canary,
-                    self.session_timeout,
-                    connection.negotiated_timeout,
-                    asked_us,
-                );
-            }
-            Err(SessionError::Expired) if !is_new => recorder.mark_expired(self.record, now_us()),
-            _ => {}
-        }
-        opened
-    }
-
     async fn run(mut self, mut connection: Connection) -> CanaryLog {
         loop {
             let end = self.use_connection(connection).await;
@@ -347,16 +295,15 @@ impl Canary {
                 return self.log;
             }
             let at_us = now_us();
-            let node = self.context.servers[self.server].0;
-            self.context
-                .recorder
-                .add_disconnect(ClientRole::Canary, node, at_us);
+            let node = self.client.node();
+            let recorder = &self.client.context.recorder;
+            recorder.add_disconnect(ClientRole::Canary, node, at_us);
 
-            let session = self.session.id;
+            let session = self.client.session_id();
             let reconnected = self.reconnect().await;
             let is_expired = end == ConnectionEnd::Expired
                 || reconnected.is_none()
-                || self.session.id != session;
+                || self.client.session_id() != session;
             self.log.disconnects.push(Disconnect {
                 at_us,
                 node,
@@ -372,19 +319,20 @@ impl Canary {
     /// Tries the servers in turn, with a new session once the old one has expired. Returns `None`
     /// if no server accepts the canary within [`READY_TIMEOUT`] after the workload has stopped.
     async fn reconnect(&mut self) -> Option<Connection> {
-        let count = self.context.servers.len();
-        let (session, give_up_at) = (self.session.id, Instant::now() + self.session_timeout);
-        while Instant::now() < self.context.workload.deadline() + READY_TIMEOUT {
+        let client = &mut self.client;
+        let count = client.context.servers.len();
+        let session = client.session_id();
+        let give_up_at = Instant::now() + client.requested;
+
+        while Instant::now() < client.context.workload.deadline() + READY_TIMEOUT {
             sleep(RECONNECT_DELAY).await;
             // Like Curator, assume that the session has expired if it cannot be resumed in time.
-            if self.session.id == session && Instant::now() >= give_up_at {
-                self.session = SessionState::default();
+            if client.session_id() == session && Instant::now() >= give_up_at {
+                client.forget_session();
             }
-            self.server = (self.server + 1) % count;
-            match self.connect(self.session_timeout / count as u32).await {
-                Ok(connection) => return Some(connection),
-                Err(SessionError::Expired) => self.session = SessionState::default(),
-                Err(_) => {}
+            client.server = (client.server + 1) % count;
+            if let Ok(connection) = client.open(client.requested / count as u32).await {
+                return Some(connection);
             }
         }
         None
@@ -394,7 +342,7 @@ impl Canary {
     /// the session timeout without a request, and gives up after 2/3 without a response.
     async fn use_connection(&mut self, mut connection: Connection) -> ConnectionEnd {
         let third = connection.negotiated_timeout / 3;
-        let node = self.context.servers[self.server].0;
+        let node = self.client.node();
         let mut send_times_us = VecDeque::new();
         let mut last_sent = Instant::now();
         let mut last_received = Instant::now();
@@ -411,7 +359,7 @@ impl Canary {
                     Activity::Write => !is_write_pending,
                     Activity::Burst(burst) => self.log.burst_sent < burst.count,
                 };
-            let must_close = close_xid.is_none() && self.context.workload.is_stopped();
+            let must_close = close_xid.is_none() && self.client.context.workload.is_stopped();
 
             // The loop wakes every `WRITE_INTERVAL`, so this is shortly before the request.
             let before_us = now_us();
@@ -427,7 +375,7 @@ impl Canary {
                         return ConnectionEnd::Closed;
                     }
                     if let Some(sent_us) = send_times_us.pop_front() && header.err == 0 {
-                        self.context.recorder.add_contact(self.record, node, sent_us, now_us());
+                        self.client.context.recorder.add_contact(self.client.record, node, sent_us, now_us());
                     }
                     is_write_pending &= header.xid.0 < 0;
                     last_received = Instant::now();
@@ -435,7 +383,7 @@ impl Canary {
                 }
                 () = sleep_until(last_received + third * 2) => return lost(close_xid),
                 () = std::future::ready(()), if must_close => {
-                    let xid = *close_xid.insert(self.next_xid());
+                    let xid = *close_xid.insert(self.client.next_xid());
                     timeout(third * 2, connection.send(xid, OpCode::CloseSession, |_| ())).await
                 }
                 () = sleep_until(self.next_write), if can_write => {
@@ -464,7 +412,7 @@ impl Canary {
         close_xid: Option<Xid>,
     ) -> Option<ReplyHeader> {
         let header = ReplyHeader::decode(&mut Reader::new(bytes)).ok()?;
-        self.session.last_zxid = self.session.last_zxid.max(header.zxid);
+        self.client.session.last_zxid = self.client.session.last_zxid.max(header.zxid);
         if header.err == 0 && header.xid.0 > 0 && Some(header.xid) != close_xid {
             self.log.acks_us.push(at_us);
             match self.activity {
@@ -476,11 +424,11 @@ impl Canary {
     }
 
     async fn send_write(&mut self, connection: &mut Connection) -> Result<(), SessionError> {
-        let xid = self.next_xid();
+        let xid = self.client.next_xid();
         if let Activity::Burst(burst) = self.activity {
             self.log.burst_sent += 1;
             let request = SetDataRequest {
-                path: self.context.parent.clone(),
+                path: self.parent.clone(),
                 data: Some(Bytes::from(vec![b'x'; burst.size])),
                 version: -1,
             };
@@ -497,14 +445,9 @@ impl Canary {
         connection.send(xid, OpCode::Create, body).await
     }
 
-    fn next_xid(&mut self) -> Xid {
-        self.last_xid += 1;
-        Xid(self.last_xid)
-    }
-
     /// Returns the path of the znode that the request with this xid creates.
     fn path(&self, xid: Xid) -> String {
-        format!("{}/{}-{}", self.context.parent, self.number, xid.0)
+        format!("{}/{}-{}", self.parent, self.number, xid.0)
     }
 }
 

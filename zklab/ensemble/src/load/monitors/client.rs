@@ -1,4 +1,4 @@
-//! The session of a monitor, with one request in flight. Records every answered request.
+//! The session of a monitor or a canary. Records its start, its expiry and every answered `call`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,29 +23,29 @@ use crate::relay::HexSessionId;
 
 /// Client that connects only when it is asked to.
 #[derive(Debug)]
-pub(super) struct MonitorClient {
-    pub(super) context: Arc<MonitorContext>,
+pub(in crate::load) struct MonitorClient {
+    pub(in crate::load) context: Arc<MonitorContext>,
     /// Purpose of the client.
     pub(super) role: ClientRole,
     /// Index of the server on which the client starts.
     pub(super) home: usize,
     /// Index of the current server, or of the next one to try.
-    pub(super) server: usize,
+    pub(in crate::load) server: usize,
     /// The record of the current session, once there is one.
-    pub(super) record: SessionIndex,
+    pub(in crate::load) record: SessionIndex,
     /// The timeout that the server granted.
     pub(super) granted: Duration,
     /// The session whose lock the client watches on its current connection.
     pub(super) watched: Option<HexSessionId>,
     /// The timeout that the client asks for.
-    pub(super) requested: Duration,
-    session: SessionState,
+    pub(in crate::load) requested: Duration,
+    pub(in crate::load) session: SessionState,
     connection: Option<Connection>,
     last_xid: i32,
 }
 
 impl MonitorClient {
-    pub(super) fn new(
+    pub(in crate::load) fn new(
         context: &Arc<MonitorContext>,
         role: ClientRole,
         home: usize,
@@ -66,8 +66,18 @@ impl MonitorClient {
         }
     }
 
-    /// Resumes the session on the current server, or opens one if there is none.
+    /// Opens the connection for [`Self::call`], which has one request in flight.
     pub(super) async fn connect(&mut self) -> Result<(), SessionError> {
+        self.connection = Some(self.open(CONNECT_TIMEOUT).await?);
+        self.watched = None;
+        Ok(())
+    }
+
+    /// Resumes the session on the current server, or opens one if there is none.
+    pub(in crate::load) async fn open(
+        &mut self,
+        limit: Duration,
+    ) -> Result<Connection, SessionError> {
         let is_new = self.session_id().is_none();
         let asked_us = now_us();
         let opened = Connection::open(
@@ -75,11 +85,12 @@ impl MonitorClient {
             &ConnectionSettings::default(),
             &mut self.session,
             self.requested,
-            CONNECT_TIMEOUT,
+            limit,
         )
         .await;
         if matches!(opened, Err(SessionError::Expired)) && !is_new {
-            self.on_expired();
+            self.context.recorder.mark_expired(self.record, now_us());
+            self.forget_session();
         }
         let connection = opened?;
 
@@ -89,9 +100,7 @@ impl MonitorClient {
             self.granted = connection.negotiated_timeout;
             self.record = recorder.open(id, self.role, self.requested, self.granted, asked_us);
         }
-        self.connection = Some(connection);
-        self.watched = None;
-        Ok(())
+        Ok(connection)
     }
 
     pub(super) fn disconnect(&mut self) {
@@ -106,9 +115,8 @@ impl MonitorClient {
         expected: Option<ErrorCode>,
     ) -> Result<Response, SessionError> {
         let mut connection = self.connection.take().ok_or(SessionError::Silent)?;
-        self.last_xid = self.last_xid % i32::MAX + 1;
         let (xid, opcode) = match request {
-            Some(request) => (Xid(self.last_xid), request.opcode()),
+            Some(request) => (self.next_xid(), request.opcode()),
             None => (xid::PING, OpCode::Ping),
         };
 
@@ -158,34 +166,33 @@ impl MonitorClient {
     }
 
     /// Closes the session. If the request is lost, the session expires instead.
-    pub(super) async fn close(self) {
-        if let Some(mut connection) = self.connection {
-            let xid = Xid(self.last_xid % i32::MAX + 1);
-            let close = connection.call(xid, OpCode::CloseSession, |_| ());
+    pub(super) async fn close(mut self) {
+        if let Some(mut connection) = self.connection.take() {
+            let close = connection.call(self.next_xid(), OpCode::CloseSession, |_| ());
             let _ = timeout(CONNECT_TIMEOUT, close).await;
         }
     }
 
     /// Leaves the session to its expiry, so that the next connection opens a new one.
-    pub(super) fn forget_session(&mut self) {
+    pub(in crate::load) fn forget_session(&mut self) {
         self.disconnect();
         self.session = SessionState::default();
     }
 
-    fn on_expired(&mut self) {
-        self.context.recorder.mark_expired(self.record, now_us());
-        self.forget_session();
+    pub(in crate::load) fn next_xid(&mut self) -> Xid {
+        self.last_xid = self.last_xid % i32::MAX + 1;
+        Xid(self.last_xid)
     }
 
     pub(super) fn is_connected(&self) -> bool {
         self.connection.is_some()
     }
 
-    pub(super) fn session_id(&self) -> Option<SessionId> {
+    pub(in crate::load) fn session_id(&self) -> Option<SessionId> {
         Some(self.session.id).filter(|id| *id != SessionId::NONE)
     }
 
-    pub(super) fn node(&self) -> NodeId {
+    pub(in crate::load) fn node(&self) -> NodeId {
         self.context.servers[self.server].0
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
-use self::client::MonitorClient;
+pub(super) use self::client::MonitorClient;
 use super::LoadHandle;
 use super::client::CONNECT_TIMEOUT;
 use super::session_log::{ClientRole, SessionRecorder};
@@ -40,13 +40,13 @@ pub struct MonitorConfig {
     pub holder_timeout: Option<Duration>,
 }
 
-/// State that all monitors share.
+/// State that all monitors, or all canaries, share.
 #[derive(Debug)]
-struct MonitorContext {
-    servers: Vec<(NodeId, SocketAddr)>,
-    recorder: SessionRecorder,
+pub(super) struct MonitorContext {
+    pub(super) servers: Vec<(NodeId, SocketAddr)>,
+    pub(super) recorder: SessionRecorder,
     /// No writer or holder writes or opens a session after this workload has stopped.
-    workload: LoadHandle,
+    pub(super) workload: LoadHandle,
     /// The writers queue for its ticks, so that the others take the turns of one that waits.
     write_turns: Mutex<Interval>,
     /// When each server last acknowledged a write, on the monotonic clock.
@@ -54,6 +54,22 @@ struct MonitorContext {
 }
 
 impl MonitorContext {
+    pub(super) fn new(
+        servers: Vec<(NodeId, SocketAddr)>,
+        workload: &LoadHandle,
+        recorder: &SessionRecorder,
+    ) -> Arc<Self> {
+        let mut turns = interval(WRITE_INTERVAL);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Arc::new(Self {
+            last_acks_us: servers.iter().map(|_| AtomicU64::new(0)).collect(),
+            servers,
+            recorder: recorder.clone(),
+            workload: workload.clone(),
+            write_turns: Mutex::new(turns),
+        })
+    }
+
     fn last_ack_us(&self) -> u64 {
         let times = self
             .last_acks_us
@@ -81,15 +97,7 @@ impl Monitors {
         recorder: &SessionRecorder,
     ) -> Self {
         let count = config.servers.len();
-        let mut turns = interval(WRITE_INTERVAL);
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let context = Arc::new(MonitorContext {
-            servers: config.servers,
-            recorder: recorder.clone(),
-            workload: workload.clone(),
-            write_turns: Mutex::new(turns),
-            last_acks_us: (0..count).map(|_| AtomicU64::new(0)).collect(),
-        });
+        let context = MonitorContext::new(config.servers, workload, recorder);
 
         let starting = watch::Sender::new(());
         let token = || Some(starting.subscribe());
