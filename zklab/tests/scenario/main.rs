@@ -134,6 +134,18 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
     assert_not_failed(&replay);
     assert_eq!(std::fs::read(run_dir.join("scenario.toml")).unwrap(), plan);
     assert!(lab.labs().is_empty(), "{:?}", lab.labs());
+
+    // Deleting the last tables is an edit, but losing the end of the file is damage.
+    let plan = String::from_utf8(plan).unwrap();
+    let cut = &plan[..plan.find("expect = ").unwrap()];
+    let is_kept = |line: &&str| !line.starts_with("expect = ") && !line.starts_with("check = ");
+    let edited: String = plan.split_inclusive('\n').filter(is_kept).collect();
+    for (text, is_damaged) in [(cut, true), (&edited, false)] {
+        std::fs::write(run_dir.join("scenario.toml"), text).unwrap();
+        let result = lab.run(&["check", "runs/last", "--verdict"]);
+        assert_not_failed(&result);
+        assert_eq!(result.1.contains("cut short"), is_damaged, "{}", result.1);
+    }
 }
 
 /// Invalid scenario lines, each with the expected error message.

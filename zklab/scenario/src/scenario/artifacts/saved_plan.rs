@@ -15,6 +15,9 @@ use crate::scenario::spec::lab::is_directory;
 use crate::scenario::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
 use crate::supervisor::import::ImportSource;
 
+/// Last line of `scenario.toml`. Without it, deleting the last tables would look like a cut.
+const END_MARK: &str = "# Keep this last line: it shows that the file is complete.\n";
+
 impl RunDir {
     /// Writes `scenario.toml`, and copies the files that the plan names.
     ///
@@ -45,7 +48,7 @@ impl RunDir {
         }
         self.save_step_files(&mut saved)?;
 
-        self.write("scenario.toml", &saved.to_toml())
+        self.write("scenario.toml", &(saved.to_toml() + END_MARK))
     }
 
     /// Returns true if a run directory has copies of files that its scenario names.
