@@ -529,10 +529,7 @@ pub(super) fn run_queue(
         prefer_replay(case, &mut record, options)?;
         if record.unfinished {
             summary.unfinished += 1;
-            progress.line(
-                out,
-                &format!("  UNFINISHED {}  {}", record.label(), record.message),
-            );
+            progress.suspend_while(|| report::unfinished_case(out, &record));
             inspect(&queued);
             apply_keep_policy(case, &record, options);
             continue;

@@ -113,7 +113,8 @@ fn run(defect: &str, case: &Value) -> (Value, String) {
         assert_damage_is_named(&lab, &record, defect);
 
         let message = record["message"].as_str().unwrap();
-        if !message.contains("host stall") && !message.contains("waited for a CPU") {
+        let excuses = ["host stall", "waited for a CPU", "a slow host"];
+        if !excuses.iter().any(|excuse| message.contains(excuse)) {
             return (record, text);
         }
     }
@@ -243,7 +244,11 @@ fn interrupt_keeps_a_failure() {
             std::thread::sleep(Duration::from_millis(10));
         }
         kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM).unwrap();
-        expect_exit(130, defect, &child.wait_with_output().unwrap());
+        let text = expect_exit(130, defect, &child.wait_with_output().unwrap());
+        assert!(
+            text.contains("not checked: the run was cut short"),
+            "{text}"
+        );
         let junit = std::fs::read_to_string(lab.dir.path().join("j.xml")).unwrap();
         assert!(
             junit.contains(element) && junit.contains("before 2 of its cases"),

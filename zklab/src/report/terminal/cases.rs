@@ -127,6 +127,13 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
     print_omissions(out, record);
 }
 
+/// Prints a case that was cut short without a failure, and the checks that it did not reach.
+pub(crate) fn unfinished_case(out: &Printer, record: &RunRecord) {
+    let label = record.label();
+    out.line(&format!("  UNFINISHED {label}  {}", record.message));
+    print_omissions(out, record);
+}
+
 fn print_omissions(out: &Printer, record: &RunRecord) {
     if let Some(text) = Omission::describe_beyond(&record.omissions, &record.message) {
         out.sentence(&format!("       {text}"), 9);

@@ -20,6 +20,9 @@ use crate::scenario::spec::action;
 use crate::scenario::spec::checks::AVAILABILITY;
 use crate::scenario::spec::expect::ExpectationResult;
 
+/// Advice for a check that the host's lost time has kept from deciding.
+const USE_QUIETER_HOST: &str = "use a quieter host";
+
 /// What the parts of the check examine.
 pub(super) struct Observations<'a> {
     pub(super) run: &'a RunEvidence,
@@ -38,9 +41,35 @@ pub(super) fn check(seen: &Observations<'_>, findings: &mut Findings) {
         findings.add_omission(AVAILABILITY, omission);
     }
     findings.add_judgment("requests", check_requests(seen.run));
-    findings.add_judgment("writes", check_writes(seen));
-    findings.add_judgment("expiry", check_expiry(seen));
-    findings.add_judgment("interruptions", check_interruptions(seen));
+    add_timed_part("writes", check_writes, seen, findings);
+    add_timed_part("expiry", check_expiry, seen, findings);
+    add_timed_part("interruptions", check_interruptions, seen, findings);
+}
+
+/// Adds the result of a part that allows for the host's lost time, and names a failure that only
+/// this time excuses.
+fn add_timed_part(
+    name: &str,
+    part: fn(&Observations<'_>) -> Checked<Judgment>,
+    seen: &Observations<'_>,
+    findings: &mut Findings,
+) {
+    let result = part(seen);
+    let can_pass = match &result {
+        Ok(judgment) => matches!(judgment, Judgment::Held),
+        Err(omission) => !omission.is_required,
+    };
+    findings.add_judgment(name, result);
+
+    let rules = &seen.rules.without_lost_time();
+    if can_pass && let Ok(Judgment::Failed(excused)) = part(&Observations { rules, ..*seen }) {
+        let omission = Omission::inapplicable(describe_excused(&excused), USE_QUIETER_HOST);
+        findings.add_omission(name, omission.in_part());
+    }
+}
+
+fn describe_excused(result: &ExpectationResult) -> String {
+    format!("a slow host can explain \"{} {}\"", result.what, result.got)
 }
 
 /// Fails if the lab cannot tell when the servers had to respond.
@@ -265,6 +294,16 @@ fn check_sessions(seen: &Observations<'_>) -> Checked<Judgment> {
         return Ok(Judgment::Failed(violation));
     }
 
+    // The runner waits for a late write or release, but heals a server that still responds.
+    let rules = seen.rules.without_lost_time();
+    let strict = SessionModel::new(facts, events, &rules);
+    if let Some(late) = lives.iter().find_map(|life| strict.is_answered_late(life)) {
+        return Err(Omission::required(
+            describe_excused(&late),
+            USE_QUIETER_HOST,
+        ));
+    }
+
     if facts.setup.has_relay && !seen.clients.expired.is_empty() {
         let reason = "the relay can end the workload's sessions";
         return Err(Omission::inapplicable(reason, "run without it").in_part());
@@ -321,29 +360,19 @@ fn check_interruptions(seen: &Observations<'_>) -> Checked<Judgment> {
         .filter(|line| !line.do_.starts_with(action::WAIT));
     let steps_us = Vec::from_iter(steps.map(|line| line.t_us));
     interruptions.retain(|(at_us, _)| {
-        *at_us < clients.during.end && !rules.is_near_fault(*at_us, &steps_us)
+        *at_us < clients.during.end
+            && !rules.is_near_fault(*at_us, &steps_us)
+            && !rules.is_near_stall(*at_us)
     });
-    let (stalled, unexplained): (Vec<_>, Vec<_>) = interruptions
-        .iter()
-        .partition(|(at_us, _)| rules.is_near_stall(*at_us));
 
-    if let Some((at_us, text)) = unexplained.first() {
-        let count = unexplained.len();
-        let got = format!(
-            "{count} without a fault (first at {}: {text})",
-            seconds(*at_us)
-        );
-        return Ok(Judgment::Failed(missed(
-            "interruptions",
-            got,
-            "none".to_owned(),
-        )));
-    }
-    if let Some((_, text)) = stalled.first() {
-        let reason = format!("{text} after a host stall");
-        return Err(Omission::inapplicable(reason, "use a quieter host").in_part());
-    }
-    Ok(Judgment::Held)
+    let Some((at_us, text)) = interruptions.first() else {
+        return Ok(Judgment::Held);
+    };
+    let count = interruptions.len();
+    let time = seconds(*at_us);
+    let got = format!("{count} without a fault (first at {time}: {text})");
+    let result = missed("interruptions", got, "none".to_owned());
+    Ok(Judgment::Failed(result))
 }
 
 fn check_requests(run: &RunEvidence) -> Checked<Judgment> {

@@ -70,6 +70,15 @@ impl OutageRules {
         }
     }
 
+    /// Returns the rules for the same run on a host that took no time from it.
+    pub(super) fn without_lost_time(&self) -> Self {
+        Self {
+            periods: self.periods.clone(),
+            allowed: self.allowed,
+            lost: Vec::new(),
+        }
+    }
+
     /// Returns the time that the host took during a period.
     pub(super) fn lost_us(&self, during: &Range<u64>) -> u64 {
         let totals_us = self.lost.iter().map(|lost| lost.total_us(during));

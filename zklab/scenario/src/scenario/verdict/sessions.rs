@@ -291,7 +291,7 @@ impl<'a> SessionModel<'a> {
     }
 
     /// Statement 3. A server that is cut off notices that after `syncLimit`, at its next tick.
-    fn is_answered_late(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
+    pub(super) fn is_answered_late(&self, life: &SessionLife<'_>) -> Option<ExpectationResult> {
         let record = life.record;
         life.released_us.or(record.expired_us)?;
         let config = &self.config;

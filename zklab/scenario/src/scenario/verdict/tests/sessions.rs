@@ -132,6 +132,42 @@ fn cut_off_server_stops_answering_a_holder_that_has_lost_its_lock() {
 }
 
 #[test]
+fn late_response_never_passes_on_a_slow_host() {
+    on_both_sides(|prng, excess| {
+        let cut_us = prng.between(5 * S, 15 * S);
+        let released_us = cut_us + prng.between(S, 3 * S);
+        let wait_us = prng.between(1, 5 * S);
+        let exit_after = |late_us: u64| {
+            let last_us = released_us + 1_400_000 + late_us;
+            let mut run = run_with_lock(ClientRole::IdleHolder, last_us, 1, released_us);
+            run.set_links(cut_us, CUT, LINKS_OF_N3);
+            run.facts
+                .host
+                .cpu_waits_us
+                .push((released_us + wait_us, wait_us));
+            run.verdict("").exit
+        };
+
+        assert_eq!(exit_after(excess), if excess > 0 { 4 } else { 0 });
+        assert_eq!(exit_after(wait_us + excess), if excess > 0 { 3 } else { 4 });
+    });
+}
+
+#[test]
+fn pass_names_a_release_that_only_a_slow_host_excuses() {
+    on_both_sides(|prng, excess| {
+        let silent_us = prng.between(5 * S, 20 * S);
+        let listed_us = silent_us + 2_600_000 + excess;
+        let mut run = run_with_lock(ClientRole::CrashedHolder, silent_us, listed_us, END_US);
+        run.facts.host.stalls = LostTime::new([(listed_us, S)]);
+
+        let record = run.verdict("");
+        let is_named = record.message.contains("a slow host can explain \"expiry");
+        assert_eq!((record.exit, is_named), (0, excess > 0));
+    });
+}
+
+#[test]
 fn cut_off_server_stops_answering_any_client_whose_session_has_expired() {
     on_both_sides(|prng, excess| {
         let role = *prng.pick(&[ClientRole::Canary, ClientRole::Writer]);
