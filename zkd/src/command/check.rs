@@ -1,6 +1,7 @@
 //! `zkd check`: validates a configuration as `zkd serve` does and prints the effective settings. It
 //! also tests the server's credentials, and compares its flags with those of a running Apache server.
 
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,7 +15,7 @@ use super::{CommandError, print, print_stderr};
 pub(crate) struct CheckArgs {
     /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     pub(crate) file: Option<PathBuf>,
-    /// Also list the settings that have their defaults.
+    /// Also list the settings that have their defaults. Piped output always has them.
     #[arg(short, long)]
     verbose: bool,
 }
@@ -48,7 +49,8 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
     }
 
     let mut listing = with_ignored_first(&parsed.config.annotated_effective_text(&parsed.lines));
-    if !args.verbose {
+    // Scripts read effective values from the listing.
+    if !args.verbose && io::stdout().is_terminal() {
         listing = without_defaults(&listing);
     }
     Ok(print(&(listing + &report.summary), ExitStatus::Success))

@@ -5,6 +5,7 @@ mod history;
 mod restore;
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::RwLock;
@@ -50,10 +51,7 @@ fn check_prints_effective_config() {
             && effective.contains("\n\n# Used:\ndataDir=d\nclientPort=2181\n"),
         "{effective}"
     );
-    assert!(!effective.contains("\ntickTime=3000\n"), "{effective}");
-    let verbose = zkd(&["check", "--verbose", "zoo.cfg"], dir.path());
-    let verbose = text(&verbose.stdout);
-    assert!(verbose.contains("\ntickTime=3000\n"), "{verbose}");
+    assert!(effective.contains("\ntickTime=3000\n"), "{effective}");
     let warnings = text(&out.stderr);
     assert!(
         warnings.contains(
@@ -65,6 +63,38 @@ fn check_prints_effective_config() {
         !dir.path().join("d").exists(),
         "`zkd check` must not create files"
     );
+}
+
+#[test]
+fn check_on_a_terminal_lists_the_defaults_only_with_verbose() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("zoo.cfg"), "dataDir=d\nclientPort=2181\n").unwrap();
+    let _running = RUNNING_COMMANDS.read().unwrap();
+    for flag in [None, Some("--verbose")] {
+        let terminal = nix::pty::openpty(None, None).unwrap();
+        let mut child = Command::new(env!("CARGO_BIN_EXE_zkd"))
+            .args(["check", "zoo.cfg"])
+            .args(flag)
+            .current_dir(dir.path())
+            .stdout(terminal.slave)
+            .spawn()
+            .unwrap();
+
+        // Other tests' processes can inherit the terminal, so its end is no sign of completion.
+        let mut lines = BufReader::new(fs::File::from(terminal.master))
+            .lines()
+            .map(Result::unwrap);
+        let listing = Vec::from_iter(
+            lines
+                .by_ref()
+                .take_while(|line| !line.starts_with("# data state")),
+        );
+        assert!(child.wait().unwrap().success());
+        assert_eq!(
+            listing.contains(&"tickTime=3000".to_owned()),
+            flag.is_some()
+        );
+    }
 }
 
 #[test]
