@@ -1,7 +1,7 @@
 //! Selects the lab that a run targets: the one named on the command line, or else a new one.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,7 +80,13 @@ pub(super) fn delete_workload_znodes(case: &Case) {
     if let (Ok(addresses), Ok(runtime)) = (addresses, runtime) {
         runtime.block_on(async {
             let mut client = SubtreeClient::new(&addresses, &Arc::default(), Prng::new(0));
-            let _ = timeout(DELETE_TIMEOUT, client.delete(&root)).await;
+            if timeout(DELETE_TIMEOUT, client.delete(&root)).await != Ok(true) {
+                let lab = &guest.name;
+                let _ = writeln!(
+                    io::stderr(),
+                    "warning: znodes are left; run `zklab -L {lab} cli deleteall {root}`"
+                );
+            }
             client.close().await;
         });
     }

@@ -37,8 +37,9 @@ const ROOT_PREFIX: &str = "load-";
 const SEQUENTIAL: i32 = 2;
 /// Session timeout of a [`SubtreeClient`], which has no ephemerals.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of deletes per `multi`, chosen to stay below the servers' request size limit.
-const BATCH_SIZE: usize = 200;
+/// Number of deletes per `multi`, chosen to stay below the 4 KiB that the lab's clients may need
+/// of `jute.maxbuffer`.
+const BATCH_SIZE: usize = 50;
 
 /// Opens, authenticates and closes a session at one server. The error describes what failed.
 pub async fn probe_server(address: SocketAddr, access: &ConnectionSettings) -> Result<(), String> {
