@@ -413,7 +413,7 @@ pub(crate) fn evaluate_owner_limit(
 pub(crate) fn render_measured(us: u64) -> String {
     match us {
         ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
-        _ => Unit::Time.render(us / 1000 * 1000),
+        _ => Unit::Time.render((us as f64 / 1e3).round_ties_even() as u64 * 1000),
     }
 }
 

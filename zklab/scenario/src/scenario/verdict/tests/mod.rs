@@ -32,6 +32,14 @@ fn on_both_sides(test: impl Fn(&mut Prng, u64)) {
 }
 
 #[test]
+fn limit_and_account_round_a_time_alike() {
+    for us in (10_000..990_000).step_by(250) {
+        let in_account = crate::account::format_span(us).replace(' ', "");
+        assert_eq!(expect::render_measured(us), in_account);
+    }
+}
+
+#[test]
 fn write_pause_fails_beyond_the_allowance_of_any_tick_and_rate() {
     on_both_sides(|prng, excess| {
         let tick_us = prng.between(200, 2000) * 1000;
