@@ -114,6 +114,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
             ),
             9,
         ),
+        _ if record.unfinished => return unfinished_case(out, record),
         _ => return failed(out, record, &label, find, proof),
     }
 

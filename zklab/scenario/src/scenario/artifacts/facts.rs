@@ -94,6 +94,9 @@ pub(crate) struct RunSetup {
     pub(crate) skips_availability: bool,
     /// Whether the scenario uses the client relay, which can end the workload's sessions.
     pub(crate) has_relay: bool,
+    /// Whether a request fault is meant for the workload.
+    #[serde(default)]
+    pub(crate) has_workload_faults: bool,
     pub(crate) has_applications: bool,
     /// Whether a step ran a command of the user.
     pub(crate) has_step_commands: bool,

@@ -56,6 +56,7 @@ impl Omission {
             };
             let name = format!("{}{part}", omission.check);
             match groups.iter_mut().find(|(known, _)| *known == why) {
+                Some((_, names)) if names.contains(&name) => {}
                 Some((_, names)) => names.push(name),
                 None => groups.push((why, vec![name])),
             }

@@ -540,6 +540,7 @@ async fn execute(
     executor.limits = case.plan.expect.for_server(case.servers.has_apache());
     let addresses = relay::monitor_addresses(case, info).unwrap_or_default();
     executor.addresses = executor.lab.nodes.iter().copied().zip(addresses).collect();
+    executor.records().facts.setup.has_workload_faults = relay::has_workload_faults(case, info);
 
     round
         .limit(wait_for_first_writes(&executor.load, load.as_ref()))

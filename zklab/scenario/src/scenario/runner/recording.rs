@@ -56,6 +56,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         holder_obstacle: None,
         skips_availability: !plan.check.is_on(AVAILABILITY),
         has_relay: relay::is_needed(plan),
+        has_workload_faults: false,
         has_applications: !plan.own.apps.is_empty(),
         has_step_commands: plan.steps.iter().any(|step| step.exec_command().is_some()),
         has_test_command: case.subject.is_some(),

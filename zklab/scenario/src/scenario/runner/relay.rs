@@ -51,7 +51,7 @@ fn has_programs(case: &Case, info: &LabInfo) -> bool {
 }
 
 /// Returns true if a client fault of the plan is meant for the workload.
-fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
+pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
     let is_only_client = !has_programs(case, info);
     client_faults(&case.plan)
         .any(|fault| is_only_client || fault.app.as_deref() == Some(WORKLOAD_APP_NAME))

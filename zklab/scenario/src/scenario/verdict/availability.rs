@@ -4,7 +4,7 @@
 
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
-use super::consistency::cut_short;
+use super::consistency::{SEE_LOGS, cut_short};
 use super::evidence::RunEvidence;
 use super::findings::{Checked, Judgment};
 use super::links::LinkDemand;
@@ -153,7 +153,7 @@ fn check_writes(seen: &Observations<'_>) -> Checked<Judgment> {
     let facts = &seen.run.facts;
     require_known_faults(facts)?;
 
-    let pauses = clients.pauses_of_writers(facts).iter();
+    let pauses = clients.pauses_of_writers.iter();
     let long = pauses.filter(|pause| pause.end - pause.start > rules.allowed.failover_us);
     let common = Vec::from_iter(long.cloned().map(Silence::of_writers));
     let mut outages = Vec::from_iter(common.iter().flat_map(|pause| rules.outages_in(pause)));
@@ -267,7 +267,7 @@ fn check_expiry(seen: &Observations<'_>) -> Checked<Judgment> {
         None if facts.has_release_timed_out => "an abandoned lock was still unreleased".to_owned(),
         None => return judged,
     };
-    Err(Omission::required(reason, "see the server logs"))
+    Err(Omission::required(reason, SEE_LOGS))
 }
 
 fn check_sessions(seen: &Observations<'_>) -> Checked<Judgment> {
@@ -306,7 +306,7 @@ fn check_sessions(seen: &Observations<'_>) -> Checked<Judgment> {
 
     if facts.setup.has_relay && !seen.clients.expired.is_empty() {
         let reason = "the relay can end the workload's sessions";
-        return Err(Omission::inapplicable(reason, "run without it").in_part());
+        return Err(Omission::inapplicable(reason, "run without it and its faults").in_part());
     }
     require_released_lock(seen.run, &lives).map_err(Omission::in_part)?;
     Ok(Judgment::Held)

@@ -104,7 +104,10 @@ pub(super) struct ClientExperience {
     latencies_us: Vec<u64>,
     /// The times at which a write succeeded.
     pub(super) write_acks_us: Vec<u64>,
-    /// The write pauses of the workload and the writers together, in time order.
+    /// The write pauses of the workload and the writers together, if the run had writers. One of
+    /// them waits on each server, so no single server explains such a pause.
+    pub(super) pauses_of_writers: Vec<Range<u64>>,
+    /// The write pauses that the limits and the reports use, in time order.
     pub(super) write_pauses: Vec<Range<u64>>,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
@@ -162,25 +165,22 @@ impl ClientExperience {
             }
         }
 
+        let period = all.during.start + lab_start_us..all.during.end + lab_start_us;
+        let pauses_of = |waits: &WriteWaits| {
+            let pauses = waits.pauses_within(&period).into_iter();
+            Vec::from_iter(pauses.map(|pause| pause.start - lab_start_us..pause.end - lab_start_us))
+        };
+        all.write_pauses = pauses_of(&write_waits);
         if facts.setup.has_writers {
             add_writers(&mut write_waits, facts, &all.during, lab_start_us);
-        }
-        let on_history_clock = all.during.start + lab_start_us..all.during.end + lab_start_us;
-        for pause in write_waits.pauses_within(&on_history_clock) {
-            all.write_pauses
-                .push(pause.start - lab_start_us..pause.end - lab_start_us);
+            all.pauses_of_writers = pauses_of(&write_waits);
+
+            // The writers bypass the relay, so they would hide a pause that its faults cause.
+            if !facts.setup.has_workload_faults {
+                all.write_pauses.clone_from(&all.pauses_of_writers);
+            }
         }
         all
-    }
-
-    /// Returns the write pauses if the run had writers. One of them waits on each server, so no
-    /// single server explains such a pause.
-    pub(super) fn pauses_of_writers(&self, facts: &RunFacts) -> &[Range<u64>] {
-        if facts.setup.has_writers {
-            &self.write_pauses
-        } else {
-            &[]
-        }
     }
 
     fn add_op(&mut self, op: &OpLine<'_>, lab_start_us: u64) {

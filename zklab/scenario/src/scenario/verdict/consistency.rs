@@ -22,7 +22,7 @@ use crate::scenario::spec::expect::EnabledChecks;
 /// Name of the check that no acknowledged write of a canary was lost.
 pub(super) const CANARY_WRITES: &str = "canary-writes";
 /// Advice for a check whose data the run failed to collect.
-const SEE_LOGS: &str = "see the server logs";
+pub(super) const SEE_LOGS: &str = "see the server logs";
 
 /// Adds one result for each row of the table of checks, apart from `availability`.
 pub(super) fn check(run: &RunEvidence, enabled: &EnabledChecks, findings: &mut Findings) {
@@ -189,6 +189,9 @@ fn check_digest(facts: &RunFacts) -> Checked<CheckResult> {
 
 fn check_canary_writes(run: &RunEvidence) -> Checked<CheckResult> {
     let canaries = run.canaries.as_ref();
+    if canaries.is_none() && run.facts.cut_short_by.is_some() {
+        return Err(cut_short());
+    }
     let Some((canaries, lost)) = canaries.and_then(|all| Some((all, all.lost_writes?))) else {
         return Err(Omission::required(
             "the canaries' znodes were not listed",

@@ -53,7 +53,7 @@ impl RunFigures {
                     ..
                 }
         );
-        let quorum_wait_us = (clients.pauses_of_writers(facts).iter())
+        let quorum_wait_us = (clients.pauses_of_writers.iter())
             .filter(|_| sees_all_faults)
             .map(|pause| rules.longest_with_majority_us(pause))
             .max();

@@ -52,6 +52,7 @@ pub(super) fn check_final_steps(
             // The `digest` check reports that, as a violation or as a gap.
             Some(WaitEnd::TreesNotEqual) if limits.check.digest => continue,
             Some(WaitEnd::TreesNotEqual) => None,
+            None if facts.cut_short_by.is_some() => None,
             Some(WaitEnd::TimedOut(us)) => {
                 let why = format!("the run waited only {}", Unit::Time.render(us));
                 findings.add_omission(what, Omission::required(why, "replay the case"));

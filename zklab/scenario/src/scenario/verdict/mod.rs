@@ -127,10 +127,6 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     if expect.no_writes_max.is_some() && figures.measured.longest_write_pause_us.is_none() {
         let omission = Omission::required("no client wrote", "add writes to load.mix");
         findings.add_omission("no_writes_max", omission);
-    } else if expect.no_writes_max.is_some() && facts.setup.has_relay && facts.setup.has_writers {
-        let reason = "the lab's writers bypass the relay and its faults";
-        let omission = Omission::inapplicable(reason, "p99_max limits the workload's waits");
-        findings.add_omission("no_writes_max", omission.in_part());
     }
     limits::check_owners(&facts.owners, &expect, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);
@@ -138,9 +134,13 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
         .expects
         .extend(limits::implicit_expectations(facts));
     if facts.cut_short_by.is_some() {
-        findings
-            .expects
-            .retain(|result| limits::is_missed_for_good(result, facts));
+        for result in std::mem::take(&mut findings.expects) {
+            if limits::is_missed_for_good(&result, facts) {
+                findings.expects.push(result);
+            } else if !result.ok || !result.is_about_program() {
+                findings.add_omission(&result.what, consistency::cut_short());
+            }
+        }
     }
 
     // An outage explains the steps and the limits that it made fail, so it is named first.

@@ -124,9 +124,41 @@ fn what_the_relay_hides_is_named() {
         run.fault(S..END_US, "client", "");
         run.mark(50 * S, HistoryLine::Expired);
 
-        let record = run.verdict("expect.no_writes_max = '100s'");
-        assert_eq!(is_omitted(&record, "no_writes_max"), has_relay);
+        let record = run.verdict("");
         assert_eq!(record.message.contains("the relay can end"), has_relay);
+    }
+}
+
+#[test]
+fn writers_do_not_hide_the_pause_of_a_request_fault() {
+    on_both_sides(|prng, excess| {
+        let sent_us = prng.between(20 * S, 40 * S);
+        let mut run = RunBuilder::new(3, "");
+        run.write_except(S..S);
+        run.op(OpKind::Set, sent_us..sent_us + S + excess, NO_NODE);
+        run.assert_misses("expect.no_writes_max = '1s'", "", false);
+
+        run.facts.setup.has_workload_faults = true;
+        run.assert_misses("expect.no_writes_max = '1s'", "no_writes_max", excess > 0);
+    });
+}
+
+#[test]
+fn unfinished_case_names_each_undecided_limit() {
+    let mut run = RunBuilder::new(3, "");
+    run.facts.cut_short_by = Some(EarlyEnd::Interrupt);
+    run.facts.setup.canary_timeouts_us.push(S);
+    let record = run.verdict(
+        "expect = { ops_min = 99, epoch_bumps = 0 }\nfinal.then = ['all serve within 1s']",
+    );
+
+    assert!(record.unfinished, "{record:?}");
+    for name in ["ops_min", "epoch_bumps", "all serve", "canary-writes"] {
+        let omission = record
+            .omissions
+            .iter()
+            .find(|omission| omission.check == name);
+        assert_eq!(omission.expect(name).reason, "the run was cut short");
     }
 }
 
