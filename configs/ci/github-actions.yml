@@ -34,7 +34,7 @@ jobs:
       - name: Run the scenarios
         run: zklab run all --inconclusive-as pass --junit junit.xml
 
-      # Customize: install the dependencies of your tests.
+      # Customize: install the dependencies of your tests. To run only scenarios, delete this step and the next two.
       - name: Install what the tests need
         run: pip install -r requirements.txt pytest
 
