@@ -1,6 +1,7 @@
 //! Compares a run's figures with the limits of its scenario, and with what every run must achieve.
 
 use super::Findings;
+use super::consistency::cut_short;
 use super::takeovers::longest_takeover_us;
 use crate::fault::amount::Unit;
 use crate::scenario::artifacts::facts::{APPLICATION_PREFIX, OwnerFacts, RunFacts, WaitEnd};
@@ -48,11 +49,14 @@ pub(super) fn check_final_steps(
         let index = waits.iter().position(|wait| wait.what == what);
         let got_us = match index.map(|index| waits.remove(index).end) {
             Some(WaitEnd::Reached(us)) => Some(us),
+            _ if facts.cut_short_by.is_some() => {
+                findings.add_omission("final steps", cut_short());
+                continue;
+            }
             Some(WaitEnd::TimedOut(us)) if us >= limit_us => None,
             // The `digest` check reports that, as a violation or as a gap.
             Some(WaitEnd::TreesNotEqual) if limits.check.digest => continue,
             Some(WaitEnd::TreesNotEqual) => None,
-            None if facts.cut_short_by.is_some() => None,
             Some(WaitEnd::TimedOut(us)) => {
                 let why = format!("the run waited only {}", Unit::Time.render(us));
                 findings.add_omission(what, Omission::required(why, "replay the case"));
@@ -135,8 +139,23 @@ pub(super) fn implicit_expectations(facts: &RunFacts) -> Vec<ExpectationResult> 
     results
 }
 
-/// Returns true if a limit is missed in a way that the rest of an unfinished run could not change.
-pub(super) fn is_missed_for_good(result: &ExpectationResult, facts: &RunFacts) -> bool {
+/// Adds the results, except those that the rest of an unfinished run could have changed.
+pub(super) fn add_decided(
+    results: Vec<ExpectationResult>,
+    facts: &RunFacts,
+    findings: &mut Findings,
+) {
+    for result in results {
+        let has_succeeded = result.ok && result.is_about_program();
+        if facts.cut_short_by.is_none() || has_succeeded || is_missed_for_good(&result, facts) {
+            findings.expects.push(result);
+        } else {
+            findings.add_omission(&result.what, cut_short());
+        }
+    }
+}
+
+fn is_missed_for_good(result: &ExpectationResult, facts: &RunFacts) -> bool {
     !result.ok
         && match result.timing {
             Timing::Duration { got_us, .. } => got_us.is_some(),

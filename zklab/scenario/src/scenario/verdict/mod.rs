@@ -129,19 +129,9 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
         findings.add_omission("no_writes_max", omission);
     }
     limits::check_owners(&facts.owners, &expect, &mut findings);
+    limits::add_decided(std::mem::take(&mut findings.expects), facts, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);
-    findings
-        .expects
-        .extend(limits::implicit_expectations(facts));
-    if facts.cut_short_by.is_some() {
-        for result in std::mem::take(&mut findings.expects) {
-            if limits::is_missed_for_good(&result, facts) {
-                findings.expects.push(result);
-            } else if !result.ok || !result.is_about_program() {
-                findings.add_omission(&result.what, consistency::cut_short());
-            }
-        }
-    }
+    limits::add_decided(limits::implicit_expectations(facts), facts, &mut findings);
 
     // An outage explains the steps and the limits that it made fail, so it is named first.
     let of_limits = std::mem::take(&mut findings.expects);

@@ -153,13 +153,20 @@ fn unfinished_case_names_each_undecided_limit() {
     );
 
     assert!(record.unfinished, "{record:?}");
-    for name in ["ops_min", "epoch_bumps", "all serve", "canary-writes"] {
+    for name in ["ops_min", "epoch_bumps", "final steps", "canary-writes"] {
         let omission = record
             .omissions
             .iter()
             .find(|omission| omission.check == name);
         assert_eq!(omission.expect(name).reason, "the run was cut short");
     }
+
+    run.facts.convergence.waits.push(FinalWait {
+        what: "all serve".to_owned(),
+        end: WaitEnd::Reached(S),
+    });
+    let record = run.verdict("final.then = ['all serve within 1s']");
+    assert!(!is_omitted(&record, "final steps") && !is_omitted(&record, "all serve"));
 }
 
 #[test]
