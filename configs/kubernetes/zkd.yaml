@@ -247,4 +247,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
-# Checksum of the chart and of this file: a3b11c8ede93c712
+# Checksum of the chart and of this file: c47747d015a65ac6
