@@ -107,7 +107,7 @@ pub(super) struct ClientExperience {
     /// The write pauses of the workload and the writers together, if the run had writers. One of
     /// them waits on each server, so no single server explains such a pause.
     pub(super) pauses_of_writers: Vec<Range<u64>>,
-    /// The write pauses that the limits and the reports use, in time order.
+    /// The write pauses that the limits and the reports use, ordered by their start.
     pub(super) write_pauses: Vec<Range<u64>>,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
@@ -170,15 +170,16 @@ impl ClientExperience {
             let pauses = waits.pauses_within(&period).into_iter();
             Vec::from_iter(pauses.map(|pause| pause.start - lab_start_us..pause.end - lab_start_us))
         };
-        all.write_pauses = pauses_of(&write_waits);
+
+        // The writers bypass the relay, so they would hide a pause that its faults cause.
+        if !facts.setup.has_writers || facts.setup.has_workload_faults {
+            all.write_pauses = pauses_of(&write_waits);
+        }
         if facts.setup.has_writers {
             add_writers(&mut write_waits, facts, &all.during, lab_start_us);
             all.pauses_of_writers = pauses_of(&write_waits);
-
-            // The writers bypass the relay, so they would hide a pause that its faults cause.
-            if !facts.setup.has_workload_faults {
-                all.write_pauses.clone_from(&all.pauses_of_writers);
-            }
+            all.write_pauses.extend_from_slice(&all.pauses_of_writers);
+            all.write_pauses.sort_by_key(|pause| pause.start);
         }
         all
     }

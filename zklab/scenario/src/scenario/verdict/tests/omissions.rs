@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::event::HexZxid;
+use crate::load::monitors::WRITE_INTERVAL;
 use crate::load::session_log::{ClientRole, LockListing};
 use crate::scenario::artifacts::facts::WriterObstacle;
 
@@ -139,6 +140,18 @@ fn writers_do_not_hide_the_pause_of_a_request_fault() {
         run.assert_misses("expect.no_writes_max = '1s'", "", false);
 
         run.facts.setup.has_workload_faults = true;
+        run.assert_misses("expect.no_writes_max = '1s'", "no_writes_max", excess > 0);
+    });
+}
+
+#[test]
+fn request_fault_does_not_hide_the_pause_of_the_writers() {
+    on_both_sides(|prng, excess| {
+        let last_us = prng.between(20 * S, 40 * S);
+        let interval_us = WRITE_INTERVAL.as_micros() as u64;
+        let mut run = RunBuilder::new(3, "");
+        run.facts.setup.has_workload_faults = true;
+        run.write_except(last_us..last_us + interval_us + S + excess);
         run.assert_misses("expect.no_writes_max = '1s'", "no_writes_max", excess > 0);
     });
 }
