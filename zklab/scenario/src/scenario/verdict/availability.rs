@@ -142,10 +142,7 @@ fn require_undisturbed_clients(seen: &Observations<'_>) -> Checked<()> {
 }
 
 fn limited_by(key: &str) -> Omission {
-    Omission::inapplicable(
-        format!("{key} can reject the lab's clients"),
-        "raise or unset it",
-    )
+    Omission::inapplicable(format!("{key} can reject the lab's clients"), "unset it")
 }
 
 fn check_writes(seen: &Observations<'_>) -> Checked<Judgment> {
@@ -204,7 +201,7 @@ fn check_writes(seen: &Observations<'_>) -> Checked<Judgment> {
 
 fn without_writers(obstacle: &WriterObstacle) -> Omission {
     let (reason, advice) = match obstacle {
-        WriterObstacle::ReadOnlyMix => ("no client writes", "add writes to load.mix"),
+        WriterObstacle::ReadOnlyMix => ("the workload only reads", "add writes to load.mix"),
         WriterObstacle::LatencyLimit => (
             "the lab's writers would affect p99_max",
             "also set no_writes_max",
