@@ -66,6 +66,20 @@ fn find_missing_end(run: &RunEvidence, record: &RunRecord, scenario: &str) -> Op
     }
 }
 
+/// Returns a limit that a run without checksums missed, and with which it would now pass although
+/// that limit is unchanged. The end marks of such a run do not reveal every cut.
+pub(super) fn find_unexplained_pass(own: &RunRecord, again: &RunRecord) -> Option<String> {
+    if !own.files.is_empty() || again.verdict != Verdict::Pass {
+        return None;
+    }
+
+    let unchanged = own.expects.iter().find(|before| {
+        let mut results = again.expects.iter();
+        !before.ok && results.any(|now| now.what == before.what && now.wanted == before.wanted)
+    })?;
+    Some(unchanged.what.clone())
+}
+
 /// Describes how `limits` differ from those of the run, if they do and the run has recorded them.
 pub(super) fn describe_edits(run: &RunEvidence, limits: &ScenarioLimits) -> Option<String> {
     let saved = Some(run.facts.scenario.as_bytes()).filter(|text| !text.is_empty())?;

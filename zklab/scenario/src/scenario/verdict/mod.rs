@@ -66,7 +66,7 @@ pub fn recompute_verdict(dir: &Path) -> Result<RunRecord, LabError> {
             .is_some_and(|version| version == "0.7.0");
     if dir.join(facts::FILE).exists() || has_checks && is_recent {
         match integrity::read_intact(dir, &record) {
-            Ok(run) => judge(&run, &mut record)?,
+            Ok(run) => judge_again(&run, &mut record)?,
             Err(damage) => mark_damaged(&mut record, &damage),
         }
     } else if has_checks {
@@ -75,6 +75,22 @@ pub fn recompute_verdict(dir: &Path) -> Result<RunRecord, LabError> {
     }
     record.exit = record.verdict.exit().code();
     Ok(record)
+}
+
+/// Replaces the run's own verdict, unless a failure would disappear without an explanation.
+fn judge_again(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
+    let own = record.clone();
+    judge(run, record)?;
+
+    if let Some(limit) = integrity::find_unexplained_pass(&own, record) {
+        let note = format!(
+            "the files do not show the miss of {limit} and have no checksums, so this is the run's \
+             own verdict"
+        );
+        *record = own;
+        append_note(record, &note);
+    }
+    Ok(())
 }
 
 /// Keeps the run's own verdict, because damaged files could hide a failure or feign one.

@@ -131,6 +131,27 @@ fn damaged_file_is_named_and_never_passes() {
 }
 
 #[test]
+fn limit_that_a_run_without_checksums_missed_passes_only_after_an_edit() {
+    let dir = save(OUTCOMES[4].1, false);
+    let path = dir.path().join("events.ndjson");
+    let events = fs::read_to_string(&path).unwrap();
+    let rest = Vec::from_iter(events.lines().filter(|line| !line.contains("epoch.bumped")));
+    fs::write(&path, rest.join("\n") + "\n").unwrap();
+
+    let record = recompute_verdict(dir.path()).unwrap();
+    assert!(
+        record.exit == 3 && record.message.contains("the miss of epoch_bumps"),
+        "{record:?}"
+    );
+
+    for limit in ["epoch_bumps = '0..1'", "ops_min = 0"] {
+        let edited = SCENARIO.replace("epoch_bumps = 0", limit);
+        fs::write(dir.path().join("scenario.toml"), edited).unwrap();
+        assert_eq!(recompute_verdict(dir.path()).unwrap().exit, 0, "{limit}");
+    }
+}
+
+#[test]
 fn changed_byte_is_damage() {
     let dir = save(|_, _| {}, true);
     let path = dir.path().join("history.ndjson");
