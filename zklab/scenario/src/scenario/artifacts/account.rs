@@ -14,15 +14,15 @@ pub(crate) const RELOAD_NOTE: &str = "the final restart, which checks the stored
 /// A server's zxid at one time.
 pub(crate) type ZxidSample = (u64, NodeId, HexZxid);
 
-/// Processes the events before `end_us`. `samples` must be in time order.
+/// Processes the events before `end_us`. They and `samples` must be in time order.
 ///
 /// A run on a cluster, and one of release 0.7 or earlier, has no events for the servers' zxids
-/// after a heal, so its samples take their place.
+/// after a heal, or for its cut links. Its samples and its partitions take their place.
 pub(crate) fn replay(events: &[LabEvent], samples: &[ZxidSample], end_us: u64) -> AccountBuilder {
     let derived = if is_recorded_for_account(events) {
         Vec::new()
     } else {
-        zxid_events(events, samples)
+        [cut_link_events(events), zxid_events(events, samples)].concat()
     };
 
     let all = events.iter().chain(&derived);
@@ -33,17 +33,11 @@ fn is_recorded_for_account(events: &[LabEvent]) -> bool {
     (events.iter()).any(|event| matches!(event.kind, LabEventKind::LabStarted { .. }))
 }
 
-/// Adds the cut links to events that lack them, as far as their partitions show them. The events
-/// must be in time order.
-pub(crate) fn add_cut_links(events: &mut Vec<LabEvent>) {
-    if is_recorded_for_account(events) {
-        return;
-    }
-
+fn cut_link_events(events: &[LabEvent]) -> Vec<LabEvent> {
     // The links of each active partition, and whether it is switched on.
     let mut partitions: BTreeMap<&str, (&[String], bool)> = BTreeMap::new();
     let mut derived = Vec::new();
-    for event in events.iter() {
+    for event in events {
         match &event.kind {
             // A firewall lets the existing connections continue.
             LabEventKind::FaultOn(fault)
@@ -67,7 +61,7 @@ pub(crate) fn add_cut_links(events: &mut Vec<LabEvent>) {
             ..event.clone()
         });
     }
-    events.extend(derived);
+    derived
 }
 
 fn zxid_events(events: &[LabEvent], samples: &[ZxidSample]) -> Vec<LabEvent> {

@@ -581,8 +581,7 @@ impl RunData {
     fn replay_before(&self, end_us: u64) -> AccountBuilder {
         let events = self.events.iter();
         let events = events.filter_map(|event| LabEvent::deserialize(&event.rest).ok());
-        let mut events = Vec::from_iter(events);
-        account::add_cut_links(&mut events);
+        let events = Vec::from_iter(events);
 
         let samples = self.samples.iter().filter_map(|sample| {
             Some((

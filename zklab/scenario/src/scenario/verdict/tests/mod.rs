@@ -278,6 +278,17 @@ fn damage_fails_unless_the_user_could_have_caused_it() {
 }
 
 #[test]
+fn outage_of_an_older_run_starts_with_its_partition() {
+    let mut run = RunBuilder::new(3, "");
+    run.fault(10 * S..20 * S, "partition", "n1>n2 n2>n1 n1>n3 n3>n1");
+    run.elect(11 * S, 2, &[2, 3]);
+
+    let account = run.verdict("").account.unwrap();
+    let outages = Vec::from_iter(account.outages().map(|outage| outage.during(END_US)));
+    assert_eq!((outages.len(), outages[0].start), (1, 10 * S));
+}
+
+#[test]
 fn older_directory_opens() {
     for (limit, exit, text) in [
         ("70ms", 4, "availability not checked"),
