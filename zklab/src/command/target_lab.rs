@@ -3,10 +3,8 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::timeout;
 use zkd_proto::prng::Prng;
 
 use super::{Context, call_supervisor, hangup};
@@ -14,9 +12,6 @@ use crate::error::LabError;
 use crate::load::SubtreeClient;
 use crate::scenario::{Case, ExistingLab, Plan};
 use crate::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
-
-/// Timeout for deleting a workload's znodes.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
 ///
@@ -80,7 +75,7 @@ pub(super) fn delete_workload_znodes(case: &Case) {
     if let (Ok(addresses), Ok(runtime)) = (addresses, runtime) {
         runtime.block_on(async {
             let mut client = SubtreeClient::new(&addresses, &Arc::default(), Prng::new(0));
-            if timeout(DELETE_TIMEOUT, client.delete(&root)).await != Ok(true) {
+            if !client.delete(&root).await {
                 let lab = &guest.name;
                 let _ = writeln!(
                     io::stderr(),
