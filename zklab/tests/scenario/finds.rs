@@ -107,3 +107,17 @@ fn shrink_leaves_a_bug_report_even_if_it_is_interrupted() {
     );
     assert!(!read("scenario.toml").contains("pause") && !read("README.md").contains("SIGSTOP"));
 }
+
+#[test]
+fn shrink_does_not_exchange_one_failure_for_another() {
+    let fixture = LabFixture::new();
+    let scenario = FAILING.replace(r#"do = "pause n1", for = "10ms""#, r#"exec = "exit 3""#);
+    fixture.file("failing.toml", &scenario);
+    let (code, output) = fixture.run(&["run", "failing.toml"]);
+    assert_eq!(code, 7, "{output}");
+
+    let (code, output) = fixture.run(&["shrink", "runs/last", "--tries", "1"]);
+    let shrunk = std::fs::read_to_string(fixture.dir().join("runs/last/shrunk.toml")).unwrap();
+    assert!(code == 0 && output.contains("2 steps → 1"), "{output}");
+    assert!(shrunk.contains("exit 3"), "{shrunk}");
+}

@@ -194,11 +194,7 @@ impl<'a> Shrinker<'a> {
     }
 
     fn is_same_failure(&self, record: &RunRecord) -> bool {
-        let original = &self.original.record;
-        let mut failed = record.checks.iter().filter(|check| check.has_failed());
-        let has_same_harm = record.verdict == original.verdict
-            && (original.rule.as_ref()).is_none_or(|rule| failed.any(|check| check.rule == *rule));
-        has_same_harm
+        has_same_harm(&self.original.record, record)
             && (self.signature.as_ref()).is_none_or(|signature| {
                 page::analyze(record).signatures().first() == Some(signature)
             })
@@ -276,6 +272,25 @@ impl<'a> Shrinker<'a> {
         context.out.line(&format!("bug report: {report}"));
         Ok(())
     }
+}
+
+/// Returns true if an attempt has the original's verdict, and fails the check or the expectation
+/// that the original's result names first.
+fn has_same_harm(original: &RunRecord, attempt: &RunRecord) -> bool {
+    if attempt.verdict != original.verdict {
+        return false;
+    }
+    if let Some(rule) = &original.rule {
+        let mut checks = attempt.checks.iter();
+        return checks.any(|check| check.rule == *rule && check.has_failed());
+    }
+    if !matches!(original.verdict, Verdict::Missed | Verdict::Failed) {
+        return true;
+    }
+
+    let first = original.expects.iter().find(|result| !result.ok);
+    let mut missed = attempt.expects.iter().filter(|result| !result.ok);
+    first.is_none_or(|first| missed.any(|result| result.what == first.what))
 }
 
 /// Copies a run directory, without the files that `shrink` has created in it.
