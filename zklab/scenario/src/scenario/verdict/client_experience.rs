@@ -1,6 +1,7 @@
 //! What each client of the workload experienced: when it was served, when it waited, and when it
 //! lost its connection or its session. Times are in microseconds on the event timeline.
 
+use std::cmp::max_by_key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
 use std::ops::Range;
@@ -10,6 +11,7 @@ use zkd_proto::error::ErrorCode;
 
 use super::allowance::session_config;
 use super::errors::is_session_error;
+use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
 use crate::id::NodeId;
@@ -107,7 +109,7 @@ pub(super) struct ClientExperience {
     /// The write pauses of the workload and the writers together, if the run had writers. One of
     /// them waits on each server, so no single server explains such a pause.
     pub(super) pauses_of_writers: Vec<Range<u64>>,
-    /// The write pauses that the limits and the reports use, ordered by their start.
+    /// The write pauses that the limits and the reports use, in time order.
     pub(super) write_pauses: Vec<Range<u64>>,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
@@ -178,8 +180,7 @@ impl ClientExperience {
         if facts.setup.has_writers {
             add_writers(&mut write_waits, facts, &all.during, lab_start_us);
             all.pauses_of_writers = pauses_of(&write_waits);
-            all.write_pauses.extend_from_slice(&all.pauses_of_writers);
-            all.write_pauses.sort_by_key(|pause| pause.start);
+            all.write_pauses = longest_of_both(&all.write_pauses, &all.pauses_of_writers);
         }
         all
     }
@@ -363,6 +364,21 @@ fn add_writers(waits: &mut WriteWaits, facts: &RunFacts, during: &Range<u64>, la
     for gap in gaps(facts.sessions.write_acks_us(), during) {
         waits.add_wait(lab_start_us + gap.start + interval_us..lab_start_us + gap.end);
     }
+}
+
+/// Returns the pauses of both lists in time order. Of two that overlap, the longer remains.
+fn longest_of_both(first: &[Range<u64>], second: &[Range<u64>]) -> Vec<Range<u64>> {
+    let mut pauses = [first, second].concat();
+    pauses.sort_unstable_by_key(|pause| pause.start);
+
+    let mut longest: Vec<Range<u64>> = Vec::new();
+    for pause in pauses {
+        match longest.pop_if(|last| pause.start < last.end) {
+            Some(last) => longest.push(max_by_key(last, pause, length_us)),
+            None => longest.push(pause),
+        }
+    }
+    longest
 }
 
 /// Divides `during` at the given times.

@@ -153,6 +153,13 @@ fn request_fault_does_not_hide_the_pause_of_the_writers() {
         run.facts.setup.has_workload_faults = true;
         run.write_except(last_us..last_us + interval_us + S + excess);
         run.assert_misses("expect.no_writes_max = '1s'", "no_writes_max", excess > 0);
+
+        // A shorter wait of the workload at the end of the outage is a part of the same pause.
+        let elected_us = last_us + prng.between(S / 4, S / 2);
+        run.fault(last_us..END_US, "partition", "n1>n2 n2>n1 n1>n3 n3>n1");
+        run.elect(elected_us, 2, &[2, 3]);
+        run.op(OpKind::Set, elected_us - 9..elected_us + 9, NO_NODE);
+        run.assert_misses("expect.no_writes_max = '1s'", "no_writes_max", excess > 0);
     });
 }
 
