@@ -328,7 +328,9 @@ fn lab_can_be_recreated_right_after_supervisor_kill() {
 fn unknown_names_are_reported_with_suggestions() {
     let lab = LabFixture::new();
     let text = lab.expect(2, "status");
-    assert!(text.contains("no lab is running"), "{text}");
+    // The second hint appears if another user of this host has a lab.
+    let hints = ["no lab is running", "you have no running lab, but"];
+    assert!(hints.iter().any(|hint| text.contains(hint)), "{text}");
     lab.json("up life --nodes 1");
     let text = lab.expect(2, "-L live status");
     assert!(text.contains("did you mean life?"), "{text}");
