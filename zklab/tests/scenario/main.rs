@@ -140,12 +140,16 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
     let cut = &plan[..plan.find("expect = ").unwrap()];
     let is_kept = |line: &&str| !line.starts_with("expect = ") && !line.starts_with("check = ");
     let edited: String = plan.split_inclusive('\n').filter(is_kept).collect();
-    for (text, is_damaged) in [(cut, true), (&edited, false)] {
+    let verdict_with = |text: &str| {
         std::fs::write(run_dir.join("scenario.toml"), text).unwrap();
-        let result = lab.run(&["check", "runs/last", "--verdict"]);
-        assert_not_failed(&result);
-        assert_eq!(result.1.contains("cut short"), is_damaged, "{}", result.1);
-    }
+        lab.run(&["check", "runs/last", "--verdict"])
+    };
+    let (code, output) = verdict_with(cut);
+    assert!(code == 4 && output.contains("cut short"), "{output}");
+
+    let result = verdict_with(&edited);
+    assert_not_failed(&result);
+    assert!(!result.1.contains("cut short"), "{}", result.1);
 }
 
 /// Invalid scenario lines, each with the expected error message.
