@@ -29,6 +29,18 @@ load = { clients = 1, rate = 10, via = "own" }
 step = [{ do = "pause n1", for = "10ms" }, { exec = "false" }]
 "#;
 
+/// The last step fails. Without the first step, the second one fails instead.
+const OTHER_FAILURE: &str = r#"
+name = "failing"
+lab = { nodes = 1, net = "loopback" }
+load = { clients = 1, rate = 10, via = "own" }
+step = [
+  { exec = 'touch "$ZKLAB_CASE_DIR/flag"' },
+  { exec = 'test -e "$ZKLAB_CASE_DIR/flag"' },
+  { exec = 'test ! -e "$ZKLAB_CASE_DIR/flag"' },
+]
+"#;
+
 #[test]
 fn find_fails_unless_its_signature_is_accepted() {
     let fixture = LabFixture::new();
@@ -111,13 +123,15 @@ fn shrink_leaves_a_bug_report_even_if_it_is_interrupted() {
 #[test]
 fn shrink_does_not_exchange_one_failure_for_another() {
     let fixture = LabFixture::new();
-    let scenario = FAILING.replace(r#"do = "pause n1", for = "10ms""#, r#"exec = "exit 3""#);
-    fixture.file("failing.toml", &scenario);
+    fixture.file("failing.toml", OTHER_FAILURE);
     let (code, output) = fixture.run(&["run", "failing.toml"]);
     assert_eq!(code, 7, "{output}");
 
     let (code, output) = fixture.run(&["shrink", "runs/last", "--tries", "1"]);
     let shrunk = std::fs::read_to_string(fixture.dir().join("runs/last/shrunk.toml")).unwrap();
-    assert!(code == 0 && output.contains("2 steps → 1"), "{output}");
-    assert!(shrunk.contains("exit 3"), "{shrunk}");
+    assert!(code == 0 && output.contains("3 steps → 2"), "{output}");
+    assert!(
+        shrunk.contains("touch") && shrunk.contains("test !"),
+        "{shrunk}"
+    );
 }

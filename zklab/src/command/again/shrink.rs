@@ -3,6 +3,7 @@
 //! Invariant: that directory always holds the smallest run that has failed so far, so an
 //! interruption loses nothing.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -274,8 +275,8 @@ impl<'a> Shrinker<'a> {
     }
 }
 
-/// Returns true if an attempt has the original's verdict, and fails the check or the expectation
-/// that the original's result names first.
+/// Returns true if an attempt has the original's verdict, and fails its check or one of the
+/// expectations that it missed.
 fn has_same_harm(original: &RunRecord, attempt: &RunRecord) -> bool {
     if attempt.verdict != original.verdict {
         return false;
@@ -288,9 +289,13 @@ fn has_same_harm(original: &RunRecord, attempt: &RunRecord) -> bool {
         return true;
     }
 
-    let first = original.expects.iter().find(|result| !result.ok);
-    let mut missed = attempt.expects.iter().filter(|result| !result.ok);
-    first.is_none_or(|first| missed.any(|result| result.what == first.what))
+    let wanted = missed_names(original);
+    wanted.is_empty() || !wanted.is_disjoint(&missed_names(attempt))
+}
+
+fn missed_names(record: &RunRecord) -> BTreeSet<&str> {
+    let missed = record.expects.iter().filter(|result| !result.ok);
+    missed.map(|result| result.what.as_str()).collect()
 }
 
 /// Copies a run directory, without the files that `shrink` has created in it.
