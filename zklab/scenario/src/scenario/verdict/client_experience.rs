@@ -111,6 +111,8 @@ pub(super) struct ClientExperience {
     pub(super) pauses_of_writers: Vec<Range<u64>>,
     /// The write pauses that the limits and the reports use, in time order.
     pub(super) write_pauses: Vec<Range<u64>>,
+    /// The times between acknowledged writes, idle or not, if the run had writes but no writers.
+    pub(super) write_gaps: Vec<Range<u64>>,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
     /// The sessions that a server reported as expired, each with the time of its last write.
@@ -181,6 +183,9 @@ impl ClientExperience {
             add_writers(&mut write_waits, facts, &all.during, lab_start_us);
             all.pauses_of_writers = pauses_of(&write_waits);
             all.write_pauses = longest_of_both(&all.write_pauses, &all.pauses_of_writers);
+        } else if !all.write_pauses.is_empty() {
+            write_waits.add_wait(period.clone());
+            all.write_gaps = pauses_of(&write_waits);
         }
         all
     }

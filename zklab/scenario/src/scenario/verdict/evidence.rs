@@ -22,6 +22,9 @@ pub(super) struct RunEvidence {
     pub(super) schedule: Vec<ScheduleLine>,
     pub(super) samples: Vec<Sample>,
     pub(super) canaries: Option<Availability>,
+    /// The run is one of release 0.7 without writers. Its write pauses include idle time, which can
+    /// hide an outage.
+    pub(super) counts_idle_time: bool,
 }
 
 impl RunEvidence {
@@ -33,6 +36,7 @@ impl RunEvidence {
             dir: dir.to_owned(),
             facts: facts.ok_or_else(|| format!("{} is empty", facts::FILE))?,
             canaries: Availability::read(dir),
+            counts_idle_time: false,
             events: read_values(dir, "events.ndjson")?,
             schedule: read_values(dir, "schedule.ndjson")?,
             samples: read_values(dir, "samples.ndjson")?,

@@ -28,7 +28,11 @@ impl RunFigures {
         let canaries = run.canaries.as_ref();
         let summary = facts.load_summary();
         let to_us = |ms: f64| (ms * 1000.0).round() as u64;
-        let write_pauses = &clients.write_pauses;
+        let write_pauses = if run.counts_idle_time {
+            &clients.write_gaps
+        } else {
+            &clients.write_pauses
+        };
         let account = account_of(run, write_pauses);
 
         // The canaries' writes are not in the history, but end a pause too.
@@ -40,9 +44,8 @@ impl RunFigures {
         // The servers' status ends neither of these times while the clients still wait.
         let converging = account.healed_us.zip(account.caught_up_us);
         let converged_us = converging.map(|(healed_us, caught_up_us)| {
-            let open = write_pauses
-                .iter()
-                .find(|pause| pause.contains(&caught_up_us));
+            let mut pauses = clients.write_pauses.iter();
+            let open = pauses.find(|pause| pause.contains(&caught_up_us));
             open.map_or(caught_up_us, |pause| pause.end) - healed_us
         });
         let sees_all_faults = !matches!(

@@ -22,7 +22,9 @@ pub(super) fn read_intact(dir: &Path, record: &RunRecord) -> Result<RunEvidence,
         return Err(damage.join(", "));
     }
 
-    let run = RunEvidence::read(dir)?;
+    let mut run = RunEvidence::read(dir)?;
+    run.counts_idle_time = record.files.is_empty() && !run.facts.setup.has_writers;
+
     let scenario = fs::read(dir.join("scenario.toml")).unwrap_or_default();
     let incomplete = if record.files.is_empty() {
         find_missing_end(&run, record, &String::from_utf8_lossy(&scenario))

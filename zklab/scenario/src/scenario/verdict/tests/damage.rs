@@ -152,6 +152,30 @@ fn limit_that_a_run_without_checksums_missed_passes_only_after_an_edit() {
 }
 
 #[test]
+fn idle_time_is_a_write_pause_only_in_an_older_run_without_writers() {
+    let write_once: RunChange = |run, canaries| {
+        run.facts.setup.has_writers = false;
+        run.op(OpKind::Set, 40 * S - 1..40 * S, Outcome::Ok);
+        canaries.longest_gap_ms = 100_000.0;
+    };
+
+    for (has_checksums, limit, is_met) in [
+        (false, "59999ms", false),
+        (false, "60s", true),
+        (true, "1ms", true),
+    ] {
+        let dir = save(write_once, has_checksums);
+        let edited = SCENARIO.replace("2s", limit);
+        fs::write(dir.path().join("scenario.toml"), edited).unwrap();
+
+        let record = recompute_verdict(dir.path()).unwrap();
+        let mut results = record.expects.iter();
+        let result = results.find(|result| result.what == "no_writes_max");
+        assert_eq!(result.unwrap().ok, is_met, "{limit}: {record:?}");
+    }
+}
+
+#[test]
 fn changed_byte_is_damage() {
     let dir = save(|_, _| {}, true);
     let path = dir.path().join("history.ndjson");
