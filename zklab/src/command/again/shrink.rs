@@ -294,8 +294,8 @@ fn has_same_harm(original: &RunRecord, attempt: &RunRecord) -> bool {
 }
 
 fn missed_names(record: &RunRecord) -> BTreeSet<&str> {
-    let missed = record.expects.iter().filter(|result| !result.ok);
-    missed.map(|result| result.what.as_str()).collect()
+    let results = record.expects.iter();
+    results.filter_map(|result| result.miss_name()).collect()
 }
 
 /// Copies a run directory, without the files that `shrink` has created in it.

@@ -12,6 +12,7 @@ use super::reader::{Section, Value};
 use crate::check::Rule;
 use crate::error::LabError;
 use crate::fault::amount::{AmountDistribution, Unit};
+use crate::scenario::artifacts::facts::APPLICATION_PREFIX;
 
 /// The expectations of a scenario. Times are in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -335,6 +336,31 @@ impl ExpectationResult {
         self.what == Self::TEST_COMMAND
     }
 
+    /// Returns the name that identifies this miss in a smaller case. All applications share one,
+    /// because the replica that fails can vary between runs.
+    ///
+    /// Returns `None` for a met expectation, and for a count that is too low, which any case misses
+    /// if it is small enough.
+    pub fn miss_name(&self) -> Option<&str> {
+        if self.ok || self.is_below_minimum() {
+            return None;
+        }
+        if self.what.starts_with(APPLICATION_PREFIX) {
+            return Some(APPLICATION_PREFIX);
+        }
+        Some(&self.what)
+    }
+
+    /// Compares the texts, such as `0` and `1 to 3`, because a saved run has no [`Timing`].
+    fn is_below_minimum(&self) -> bool {
+        let range = self.wanted.trim_start_matches("at least ");
+        let minimum = range.split(" to ").next().unwrap_or(range);
+        match (self.got.parse::<u64>(), minimum.parse::<u64>()) {
+            (Ok(got), Ok(minimum)) => got < minimum,
+            _ => false,
+        }
+    }
+
     /// Describes the result, such as `epoch_bumps 2, expected 1`.
     pub(crate) fn describe(&self) -> String {
         format!("{} {}, expected {}", self.what, self.got, self.wanted)
@@ -467,4 +493,43 @@ fn evaluate_durations(expect: &Expectations, measured: &Measurements) -> Vec<Exp
         ),
     ];
     results.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::spec::limits::ScenarioLimits;
+
+    #[test]
+    fn only_a_count_above_its_limit_identifies_a_miss() {
+        for (limit, maximum) in [
+            ("epoch_bumps = 2", 2),
+            ("epoch_bumps = '2..10'", 10),
+            ("sessions_lost = 2", 2),
+            ("ops_min = 2", u64::MAX),
+        ] {
+            let text = format!("name = 'a'\nexpect.{limit}");
+            let limits = ScenarioLimits::parse("a.toml", text.as_bytes()).unwrap();
+            for count in 0..13 {
+                let measured = Measurements {
+                    epoch_bumps: count,
+                    sessions_lost: count,
+                    ops_ok: count,
+                    ..Measurements::default()
+                };
+                let result = evaluate(&limits.expect, &measured).remove(0);
+                assert_eq!(result.miss_name().is_some(), count > maximum, "{result:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn applications_share_a_miss_name_but_steps_do_not() {
+        let results = ["application a", "application b", "step 1", "step 2"].map(|name| {
+            ExpectationResult::for_program(Some(name.to_owned()), "exit code 1".to_owned(), false)
+        });
+        let names = results.each_ref().map(|result| result.miss_name().unwrap());
+        assert_eq!(names[0], names[1]);
+        assert_eq!(BTreeSet::from(names).len(), 3);
+    }
 }
