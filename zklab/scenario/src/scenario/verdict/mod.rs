@@ -46,6 +46,7 @@ use crate::observe::waterfall::join_names;
 
 const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a local run without \
                             no_writes_max and quorum_regained_within has none";
+const IDLE_TIME_NOTE: &str = "the write pause includes the time in which no client wrote";
 
 /// Computes the verdict of a saved run again, with the limits in its `scenario.toml`. Changes no file.
 ///
@@ -170,6 +171,9 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     findings.store_in(record);
     if misses_latency && facts.setup.has_writers {
         append_note(record, WRITERS_NOTE);
+    }
+    if run.counts_idle_time && !figures.write_pauses.is_empty() {
+        append_note(record, IDLE_TIME_NOTE);
     }
 
     record.load = figures.load_record(facts);

@@ -172,6 +172,7 @@ fn idle_time_is_a_write_pause_only_in_an_older_run_without_writers() {
         let mut results = record.expects.iter();
         let result = results.find(|result| result.what == "no_writes_max");
         assert_eq!(result.unwrap().ok, is_met, "{limit}: {record:?}");
+        assert_eq!(record.message.contains(IDLE_TIME_NOTE), !has_checksums);
     }
 }
 
