@@ -23,8 +23,6 @@ use crate::supervisor::lab_facts::LabFacts;
 
 /// Name of the file in the run directory.
 pub(crate) const FILE: &str = "facts.json";
-/// Prefix of an application's name in [`ProgramResult::step`].
-pub(crate) const APPLICATION_PREFIX: &str = "application ";
 
 /// Contents of `facts.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -14,9 +14,9 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::node::process::ExitReason;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::applications::ApplicationRecord;
-use crate::scenario::artifacts::facts::APPLICATION_PREFIX;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::plan::Plan;
+use crate::scenario::spec::expect::APPLICATION_PREFIX;
 use crate::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
 use crate::traffic::count_noun;
 

@@ -12,7 +12,6 @@ use super::reader::{Section, Value};
 use crate::check::Rule;
 use crate::error::LabError;
 use crate::fault::amount::{AmountDistribution, Unit};
-use crate::scenario::artifacts::facts::APPLICATION_PREFIX;
 
 /// The expectations of a scenario. Times are in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +42,8 @@ pub struct Expectations {
 pub const NO_OWNER_MAX: &str = "no_owner_max";
 /// Key of the limits on the time from a fault to the takeover, and the start of their results' names.
 pub const TAKEOVER_MAX: &str = "takeover_max";
+/// Prefix of an application's name in its `ProgramResult` and its [`ExpectationResult`].
+pub(crate) const APPLICATION_PREFIX: &str = "application ";
 
 const KEYS: [&str; 9] = [
     TAKEOVER_MAX,

@@ -4,10 +4,11 @@ use super::Findings;
 use super::consistency::cut_short;
 use super::takeovers::longest_takeover_us;
 use crate::fault::amount::Unit;
-use crate::scenario::artifacts::facts::{APPLICATION_PREFIX, OwnerFacts, RunFacts, WaitEnd};
+use crate::scenario::artifacts::facts::{OwnerFacts, RunFacts, WaitEnd};
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::spec::expect::{
-    self, ExpectationResult, Expectations, NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing,
+    self, APPLICATION_PREFIX, ExpectationResult, Expectations, NO_OWNER_MAX, Period, TAKEOVER_MAX,
+    Timing,
 };
 use crate::scenario::spec::limits::ScenarioLimits;
 
