@@ -546,7 +546,7 @@ impl RunData {
         let history = dir.join("history.ndjson");
         let mut load =
             LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
-        add_writers(&mut load, dir);
+        let has_writers = add_writers(&mut load, dir);
         let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
 
         if run.file == SWEEP_FILE_PLACEHOLDER {
@@ -568,7 +568,7 @@ impl RunData {
             notes,
         };
         if data.run.account.is_none() && !data.events.is_empty() {
-            data.run.account = Some(data.unsaved_account());
+            data.run.account = Some(data.unsaved_account(has_writers));
         }
         Ok(data)
     }
@@ -594,7 +594,7 @@ impl RunData {
     }
 
     /// Computes the account of a run that was cut short, or that an earlier release has recorded.
-    fn unsaved_account(&self) -> Account {
+    fn unsaved_account(&self, has_writers: bool) -> Account {
         let mut final_steps = self.deeds.iter().filter(|action| action.step == "final");
         let reload = final_steps.find(|action| action.what == account::RELOAD_ACTION);
         let reload_us = reload.map(|action| action.t_us);
@@ -608,6 +608,9 @@ impl RunData {
         account
             .notes
             .extend(reload_us.map(|_| account::RELOAD_NOTE.to_owned()));
+        if !has_writers && account.longest_write_pause_us.is_some() {
+            account.notes.push(account::IDLE_TIME_NOTE.to_owned());
+        }
 
         let scenario = self.scenario.parse::<toml::Table>().unwrap_or_default();
         let entries = scenario
@@ -656,7 +659,8 @@ impl RunData {
 }
 
 /// Makes the series show the write pauses that the verdict has measured, if the run had writers.
-fn add_writers(load: &mut LoadSeries, dir: &Path) {
+/// Returns whether it had.
+fn add_writers(load: &mut LoadSeries, dir: &Path) -> bool {
     let text = std::fs::read(dir.join(facts::FILE)).unwrap_or_default();
     if let Ok(facts) = serde_json::from_slice::<RunFacts>(&text)
         && let Some(stop_us) = facts.workload.stop_us
@@ -664,7 +668,9 @@ fn add_writers(load: &mut LoadSeries, dir: &Path) {
     {
         load.add_write_acks(facts.sessions.write_acks_us());
         load.limit_write_acks(facts.begin_us, stop_us);
+        return true;
     }
+    false
 }
 
 /// Reads `wire.ndjson`. The file is absent if the run passed or the lab did not decode packets.

@@ -36,6 +36,7 @@ use self::figures::RunFigures;
 use self::findings::{Findings, missed};
 use self::outages::OutageRules;
 use super::artifacts::RunDir;
+use super::artifacts::account::IDLE_TIME_NOTE;
 use super::artifacts::facts::{self, EarlyEnd, RunFacts};
 use super::artifacts::omission::Omission;
 use super::artifacts::record::{RunRecord, Verdict};
@@ -46,7 +47,6 @@ use crate::observe::waterfall::join_names;
 
 const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a local run without \
                             no_writes_max and quorum_regained_within has none";
-const IDLE_TIME_NOTE: &str = "the write pause includes the time in which no client wrote";
 
 /// Computes the verdict of a saved run again, with the limits in its `scenario.toml`. Changes no file.
 ///
@@ -172,7 +172,7 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     if misses_latency && facts.setup.has_writers {
         append_note(record, WRITERS_NOTE);
     }
-    if run.counts_idle_time && !figures.write_pauses.is_empty() {
+    if run.counts_idle_time && figures.measured.longest_write_pause_us.is_some() {
         append_note(record, IDLE_TIME_NOTE);
     }
 

@@ -5,6 +5,7 @@ use std::fs;
 use super::*;
 use crate::scenario::artifacts::availability::{self, Availability};
 use crate::scenario::artifacts::checksums;
+use crate::scenario::artifacts::read::RunData;
 use crate::scenario::artifacts::record::CheckResult;
 
 const SCENARIO: &str = "# Resolved with seed 1 from a.toml.\nname = \"a\"\n\
@@ -173,6 +174,29 @@ fn idle_time_is_a_write_pause_only_in_an_older_run_without_writers() {
         let result = results.find(|result| result.what == "no_writes_max");
         assert_eq!(result.unwrap().ok, is_met, "{limit}: {record:?}");
         assert_eq!(record.message.contains(IDLE_TIME_NOTE), !has_checksums);
+    }
+}
+
+#[test]
+fn report_of_an_older_run_mentions_idle_time_only_without_writers() {
+    let without_writers: RunChange = |run, _| {
+        run.facts.setup.has_writers = false;
+        run.op(OpKind::Set, 40 * S - 1..40 * S, Outcome::Ok);
+        run.op(OpKind::Set, 50 * S - 1..50 * S, Outcome::Ok);
+    };
+    let with_writers: RunChange = |run, _| run.write_except(S..4 * S);
+
+    for (change, has_note) in [(without_writers, true), (with_writers, false)] {
+        let dir = save(change, false);
+        let run_dir = RunDir::open(dir.path()).unwrap();
+        let mut record = run_dir.record().unwrap();
+        record.account = None;
+        run_dir.write_json("run.json", &record).unwrap();
+
+        let account = RunData::read(dir.path()).unwrap().run.account.unwrap();
+        assert!(account.longest_write_pause_us.is_some());
+        let mut notes = account.notes.iter();
+        assert_eq!(notes.any(|note| note == IDLE_TIME_NOTE), has_note);
     }
 }
 
