@@ -546,7 +546,7 @@ impl RunData {
         let history = dir.join("history.ndjson");
         let mut load =
             LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
-        let has_writers = add_writers(&mut load, dir);
+        let has_writer_acks = add_writers(&mut load, dir);
         let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
 
         if run.file == SWEEP_FILE_PLACEHOLDER {
@@ -568,7 +568,7 @@ impl RunData {
             notes,
         };
         if data.run.account.is_none() && !data.events.is_empty() {
-            data.run.account = Some(data.unsaved_account(has_writers));
+            data.run.account = Some(data.unsaved_account(has_writer_acks));
         }
         Ok(data)
     }
@@ -594,7 +594,7 @@ impl RunData {
     }
 
     /// Computes the account of a run that was cut short, or that an earlier release has recorded.
-    fn unsaved_account(&self, has_writers: bool) -> Account {
+    fn unsaved_account(&self, has_writer_acks: bool) -> Account {
         let mut final_steps = self.deeds.iter().filter(|action| action.step == "final");
         let reload = final_steps.find(|action| action.what == account::RELOAD_ACTION);
         let reload_us = reload.map(|action| action.t_us);
@@ -608,7 +608,7 @@ impl RunData {
         account
             .notes
             .extend(reload_us.map(|_| account::RELOAD_NOTE.to_owned()));
-        if !has_writers && account.longest_write_pause_us.is_some() {
+        if !has_writer_acks && account.longest_write_pause_us.is_some() {
             account.notes.push(account::IDLE_TIME_NOTE.to_owned());
         }
 
@@ -659,7 +659,7 @@ impl RunData {
 }
 
 /// Makes the series show the write pauses that the verdict has measured, if the run had writers.
-/// Returns whether it had.
+/// Returns whether it added their acknowledgements, for which it needs the run's facts.
 fn add_writers(load: &mut LoadSeries, dir: &Path) -> bool {
     let text = std::fs::read(dir.join(facts::FILE)).unwrap_or_default();
     if let Ok(facts) = serde_json::from_slice::<RunFacts>(&text)

@@ -18,6 +18,8 @@ use crate::scenario::spec::expect::Measurements;
 pub(super) struct RunFigures {
     pub(super) measured: Measurements,
     pub(super) write_pauses: Vec<Range<u64>>,
+    /// Whether the longest write pause includes time in which no client tried to write.
+    pub(super) pause_includes_idle_time: bool,
     pub(super) account: Account,
     pub(super) recovery: Recovery,
 }
@@ -40,6 +42,8 @@ impl RunFigures {
         let without_writers = canaries.filter(|_| !facts.setup.has_writers);
         let of_canaries = without_writers.map(|all| to_us(all.longest_gap_ms));
         let longest_pause_us = of_workload.into_iter().chain(of_canaries).min();
+        let pause_includes_idle_time =
+            longest_pause_us.is_some() && (run.counts_idle_time || longest_pause_us == of_canaries);
 
         // The servers' status ends neither of these times while the clients still wait.
         let converging = account.healed_us.zip(account.caught_up_us);
@@ -83,6 +87,7 @@ impl RunFigures {
         Self {
             measured,
             write_pauses: write_pauses.clone(),
+            pause_includes_idle_time,
             recovery: recovery(run, &account, converged_us),
             account,
         }

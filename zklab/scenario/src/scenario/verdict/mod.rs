@@ -172,7 +172,7 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     if misses_latency && facts.setup.has_writers {
         append_note(record, WRITERS_NOTE);
     }
-    if run.counts_idle_time && figures.measured.longest_write_pause_us.is_some() {
+    if figures.pause_includes_idle_time {
         append_note(record, IDLE_TIME_NOTE);
     }
 

@@ -178,6 +178,26 @@ fn idle_time_is_a_write_pause_only_in_an_older_run_without_writers() {
 }
 
 #[test]
+fn pause_that_only_the_canaries_measured_mentions_idle_time() {
+    let only_canaries: RunChange = |run, canaries| {
+        run.facts.setup.has_writers = false;
+        canaries.longest_gap_ms = 3000.0;
+    };
+    let with_writers: RunChange = |run, canaries| {
+        run.write_except(S..4 * S);
+        canaries.longest_gap_ms = 1.0;
+    };
+
+    for has_checksums in [false, true] {
+        for (change, has_note) in [(only_canaries, true), (with_writers, false)] {
+            let record = recompute_verdict(save(change, has_checksums).path()).unwrap();
+            assert_eq!(record.exit, 3, "{record:?}");
+            assert_eq!(record.message.contains(IDLE_TIME_NOTE), has_note);
+        }
+    }
+}
+
+#[test]
 fn report_of_an_older_run_mentions_idle_time_only_without_writers() {
     let without_writers: RunChange = |run, _| {
         run.facts.setup.has_writers = false;
