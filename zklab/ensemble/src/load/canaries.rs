@@ -31,7 +31,7 @@ use crate::id::NodeId;
 use crate::probe::session::SessionError;
 
 /// Interval between two writes of one canary, and the longest time between checks of its timers.
-const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+pub const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// Delay before each attempt to reconnect.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 

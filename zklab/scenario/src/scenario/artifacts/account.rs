@@ -10,7 +10,7 @@ use crate::id::NodeId;
 pub(crate) const RELOAD_ACTION: &str = "restart all hard";
 /// Note of an account that ends before that action.
 pub(crate) const RELOAD_NOTE: &str = "the final restart, which checks the stored data, is left out";
-/// Note for a write pause that was measured between the writes of clients that are sometimes idle.
+/// Note for a write pause that was measured as a gap between the workload's writes.
 pub(crate) const IDLE_TIME_NOTE: &str =
     "the write pause includes the time in which no client wrote";
 

@@ -7,6 +7,7 @@ use super::evidence::RunEvidence;
 use super::outages::OutageRules;
 use crate::account::{Account, length_us};
 use crate::clock::ms;
+use crate::load::canaries::WRITE_INTERVAL;
 use crate::scenario::artifacts::account;
 use crate::scenario::artifacts::coverage::RecoveryCoverage;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
@@ -18,8 +19,8 @@ use crate::scenario::spec::expect::Measurements;
 pub(super) struct RunFigures {
     pub(super) measured: Measurements,
     pub(super) write_pauses: Vec<Range<u64>>,
-    /// Whether the longest write pause includes time in which no client tried to write.
-    pub(super) pause_includes_idle_time: bool,
+    /// Says which idle time the longest write pause includes, if any.
+    pub(super) idle_time_note: Option<String>,
     pub(super) account: Account,
     pub(super) recovery: Recovery,
 }
@@ -35,15 +36,25 @@ impl RunFigures {
         } else {
             &clients.write_pauses
         };
-        let account = account_of(run, write_pauses);
+        let mut account = account_of(run, write_pauses);
 
         // The canaries' writes are not in the history, but end a pause too.
         let of_workload = account.longest_write_pause_us.as_ref().map(length_us);
         let without_writers = canaries.filter(|_| !facts.setup.has_writers);
         let of_canaries = without_writers.map(|all| to_us(all.longest_gap_ms));
         let longest_pause_us = of_workload.into_iter().chain(of_canaries).min();
-        let pause_includes_idle_time =
-            longest_pause_us.is_some() && (run.counts_idle_time || longest_pause_us == of_canaries);
+
+        let idle_time_note = if of_canaries.is_some() && longest_pause_us == of_canaries {
+            Some(format!(
+                "the write pause includes up to {} ms between two writes of a canary",
+                WRITE_INTERVAL.as_millis()
+            ))
+        } else if run.counts_idle_time && longest_pause_us.is_some() {
+            Some(account::IDLE_TIME_NOTE.to_owned())
+        } else {
+            None
+        };
+        account.notes.extend(idle_time_note.clone());
 
         // The servers' status ends neither of these times while the clients still wait.
         let converging = account.healed_us.zip(account.caught_up_us);
@@ -87,7 +98,7 @@ impl RunFigures {
         Self {
             measured,
             write_pauses: write_pauses.clone(),
-            pause_includes_idle_time,
+            idle_time_note,
             recovery: recovery(run, &account, converged_us),
             account,
         }

@@ -36,7 +36,6 @@ use self::figures::RunFigures;
 use self::findings::{Findings, missed};
 use self::outages::OutageRules;
 use super::artifacts::RunDir;
-use super::artifacts::account::IDLE_TIME_NOTE;
 use super::artifacts::facts::{self, EarlyEnd, RunFacts};
 use super::artifacts::omission::Omission;
 use super::artifacts::record::{RunRecord, Verdict};
@@ -172,8 +171,8 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     if misses_latency && facts.setup.has_writers {
         append_note(record, WRITERS_NOTE);
     }
-    if figures.pause_includes_idle_time {
-        append_note(record, IDLE_TIME_NOTE);
+    if let Some(note) = &figures.idle_time_note {
+        append_note(record, note);
     }
 
     record.load = figures.load_record(facts);

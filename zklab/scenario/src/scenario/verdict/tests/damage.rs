@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::*;
+use crate::scenario::artifacts::account::IDLE_TIME_NOTE;
 use crate::scenario::artifacts::availability::{self, Availability};
 use crate::scenario::artifacts::checksums;
 use crate::scenario::artifacts::read::RunData;
@@ -178,7 +179,8 @@ fn idle_time_is_a_write_pause_only_in_an_older_run_without_writers() {
 }
 
 #[test]
-fn pause_that_only_the_canaries_measured_mentions_idle_time() {
+fn pause_that_only_the_canaries_measured_mentions_their_interval() {
+    let is_note = |text: &String| text.contains("up to 200 ms between two writes of a canary");
     let only_canaries: RunChange = |run, canaries| {
         run.facts.setup.has_writers = false;
         canaries.longest_gap_ms = 3000.0;
@@ -192,7 +194,8 @@ fn pause_that_only_the_canaries_measured_mentions_idle_time() {
         for (change, has_note) in [(only_canaries, true), (with_writers, false)] {
             let record = recompute_verdict(save(change, has_checksums).path()).unwrap();
             assert_eq!(record.exit, 3, "{record:?}");
-            assert_eq!(record.message.contains(IDLE_TIME_NOTE), has_note);
+            assert_eq!(is_note(&record.message), has_note);
+            assert_eq!(record.account.unwrap().notes.iter().any(is_note), has_note);
         }
     }
 }
