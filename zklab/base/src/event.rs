@@ -8,6 +8,7 @@
 //! up to 53 bits.
 
 pub mod election;
+pub mod fault_class;
 pub mod fault_outcome;
 pub mod owner;
 
@@ -16,6 +17,7 @@ use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 use zkd_proto::ids::Zxid;
 
 use self::election::ElectionRecord;
+use self::fault_class::{FaultGroup, FaultImpact};
 use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
 use crate::id::{NodeId, VotingRole};
@@ -180,19 +182,19 @@ impl FaultKind {
     /// Returns true if the fault terminates a process. Such a fault ends when the node runs again.
     #[must_use]
     pub fn ends_processes(self) -> bool {
-        matches!(self, Self::Kill | Self::Stop | Self::Restart)
+        self.impact() == FaultImpact::Terminated
     }
 
     /// Returns true for network faults.
     #[must_use]
     pub fn is_of_network(self) -> bool {
-        matches!(self, Self::Partition | Self::Link | Self::Drop | Self::Hold)
+        self.group() == FaultGroup::Network
     }
 
     /// Returns true for process faults.
     #[must_use]
     pub fn is_of_process(self) -> bool {
-        self.ends_processes() || self == Self::Pause
+        self.group() == FaultGroup::Process
     }
 }
 

@@ -16,6 +16,7 @@ use clap_complete::env::{CompleteEnv, Shells};
 use crate::cli;
 use crate::ensemble::select::ROLES;
 use crate::error::{ErrorContext as _, LabError};
+use crate::event::fault_class::FaultGroup;
 use crate::report::Printer;
 use crate::supervisor::client::Connection;
 use crate::supervisor::lab_dir::RuntimeDir;
@@ -23,9 +24,6 @@ use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Environment variable that the shell sets when it requests completions.
 const COMPLETE_ENV: &str = "ZKLAB_COMPLETE";
-
-/// Fault groups that `heal` accepts in addition to fault ids.
-const FAULT_GROUPS: [&str; 5] = ["all", "net", "proc", "disk", "clock"];
 
 /// Handles a completion request from a shell. Returns `None` if this invocation is not one.
 pub(super) fn handle_request() -> Option<ExitCode> {
@@ -123,7 +121,10 @@ fn faults() -> Vec<String> {
     let status: Option<crate::ensemble::status::Status> = query_lab(&Request::Status);
     let ids = status.into_iter().flat_map(|status| status.faults);
     let ids = ids.map(|fault| fault.id);
-    ids.chain(FAULT_GROUPS.map(str::to_owned)).collect()
+    let groups = ["all"]
+        .into_iter()
+        .chain(FaultGroup::ALL.map(FaultGroup::name));
+    ids.chain(groups.map(str::to_owned)).collect()
 }
 
 /// Sends a request to the lab that the command line selects. Errors are ignored during completion.

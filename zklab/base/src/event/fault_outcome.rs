@@ -24,6 +24,8 @@ pub enum DiskEffect {
     PowerCut,
     /// A stored bit is flipped.
     BitFlip,
+    /// A file is damaged in another way, or all files are deleted.
+    Damage,
     /// System calls fail or, if neither flag is set, are only slow.
     FaultyIo {
         /// True if fsync returns an error.
@@ -45,6 +47,14 @@ impl FaultDetails {
 }
 
 impl DiskEffect {
+    /// Returns true if the fault has destroyed data that was durable.
+    pub fn is_damage(self) -> bool {
+        match self {
+            Self::BitFlip | Self::Damage => true,
+            Self::PowerCut | Self::FaultyIo { .. } => false,
+        }
+    }
+
     /// Returns the effect of a fault, or `None` if it is not a disk fault.
     pub fn of(fault: &FaultDetails) -> Option<Self> {
         match fault.outcome {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Request;
 use super::amount::Unit;
-use super::registry::{
+use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     us_to_ms_ceil, validate_node,
 };

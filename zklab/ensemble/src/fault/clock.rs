@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::action::{ActionReport, NodeAction, build_action_report, select_nodes};
 use super::description::describe;
-use super::registry::{
+use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };

@@ -13,7 +13,7 @@ use zkd_proto::prng::Prng;
 
 use super::action::{ActionReport, NodeAction, build_action_report, node_action, select_nodes};
 use super::amount::Unit;
-use super::registry::{
+use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };
@@ -67,6 +67,13 @@ pub struct DiskRequest {
     /// Heal the fault after this many milliseconds.
     #[serde(default)]
     pub for_ms: Option<u64>,
+}
+
+impl DiskRequest {
+    /// Returns true if the request injects a fault that stays active until it is healed.
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.slow_fsync_ms > 0 || self.fail_every > 0 || self.full
+    }
 }
 
 /// Options for simulating a power loss on killed nodes.

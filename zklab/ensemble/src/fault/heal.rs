@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::links::partition::LinkEnds;
 use super::links::selector::SelectorResolver;
 use super::network::{NetworkRequest, record_healed};
-use super::registry::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, TABLE, validate_nodes,
+use super::step_parser::{
+    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, validate_nodes,
 };
 use super::{FaultContext, Request, clock, disk, message, network, signal};
 use crate::account::Account;
@@ -21,6 +21,7 @@ use crate::ensemble::faults::Fault;
 use crate::ensemble::target::Target;
 use crate::error::{Exit, LabError, closest_match};
 use crate::event::FaultKind;
+use crate::event::fault_class::{FaultGroup, FaultImpact};
 use crate::id::NodeId;
 
 #[doc(hidden)]
@@ -96,18 +97,26 @@ pub enum HealScope {
 }
 
 impl HealScope {
+    fn of_group(group: FaultGroup) -> Self {
+        match group {
+            FaultGroup::Network => Self::Net,
+            FaultGroup::Process => Self::Proc,
+            FaultGroup::Disk => Self::Disk,
+            FaultGroup::Clock => Self::Clock,
+            FaultGroup::Client => Self::Client,
+        }
+    }
+
     fn includes(&self, lab: &Ensemble, fault: &Fault) -> bool {
         match self {
             Self::All => true,
-            Self::Net => fault.what.is_of_network(),
-            Self::Proc => fault.what.is_of_process(),
-            Self::Disk => fault.what == FaultKind::Disk,
-            Self::Clock => fault.what == FaultKind::Clock,
-            Self::Client => fault.what == FaultKind::Client,
+            Self::Net | Self::Proc | Self::Disk | Self::Clock | Self::Client => {
+                *self == Self::of_group(fault.what.group())
+            }
             Self::One(id) => fault.id == *id,
             Self::Core(nodes) => {
                 let is_inside = |id: &NodeId| nodes.contains(&id.index());
-                if matches!(fault.what, FaultKind::Drop | FaultKind::Hold) {
+                if fault.what.impact() == FaultImpact::MessagesWithheld {
                     return fault.links.iter().any(|link| {
                         let mut ends = link.split('>').filter_map(|id| id.parse().ok());
                         ends.all(|id| is_inside(&id))
@@ -144,19 +153,15 @@ pub async fn heal(
 
     let chosen = match target {
         None | Some("all") => HealScope::All,
-        Some("net") => {
-            network::emulator(ensemble)?;
-            HealScope::Net
-        }
-        Some("proc") => HealScope::Proc,
-        Some("disk") => HealScope::Disk,
-        Some("clock") => HealScope::Clock,
-        Some("client") => HealScope::Client,
+        Some(name) if let Some(group) = FaultGroup::from_name(name) => HealScope::of_group(group),
         Some(id) if ensemble.active_faults().iter().any(|fault| fault.id == id) => {
             HealScope::One(id.to_owned())
         }
         Some(id) => return Err(no_such_fault(ensemble, id)),
     };
+    if chosen == HealScope::Net {
+        network::emulator(ensemble)?;
+    }
     heal_scope(lab, &chosen, wait).await
 }
 
@@ -168,7 +173,8 @@ pub fn is_heal_target(word: &str) -> bool {
         Partition, Link, Kill, Pause, Stop, Restart, Hold, Disk, Clock, Client,
     ];
     let number = word.strip_prefix(kinds.map(FaultKind::id_prefix_letter));
-    ["all", "net", "proc", "disk", "clock", "client"].contains(&word)
+    word == "all"
+        || FaultGroup::from_name(word).is_some()
         || number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
@@ -182,7 +188,7 @@ fn no_such_fault(lab: &Ensemble, id: &str) -> LabError {
         .iter()
         .map(String::as_str)
         .chain(["all"])
-        .chain(TABLE.iter().filter_map(|row| row.sort));
+        .chain(FaultGroup::ALL.map(FaultGroup::name));
     let guess = closest_match(id, known)
         .filter(|_| id.len() > 2)
         .map(|word| format!("; did you mean {word}?"))
@@ -381,10 +387,10 @@ fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseErr
         ["step", _] => (Some(words.join(" ")), Vec::new()),
         [id] => (Some((*id).to_owned()), Vec::new()),
         _ => {
-            return Err(StepParseError::new(
-                "\"heal\" takes all, net, proc, disk, clock, client, a fault id, step ID, or \
-                 core n1,n2,n3",
-            ));
+            let groups = FaultGroup::listed_names();
+            return Err(StepParseError::new(format!(
+                "\"heal\" takes all, {groups}, a fault id, step ID, or core n1,n2,n3"
+            )));
         }
     };
 

@@ -4,9 +4,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::Request;
-use super::registry::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, take_server, validate_node,
+use super::step_parser::{
+    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, validate_node,
 };
+use super::syntax::take_server;
 use crate::node::{ServerKind, VotingRole};
 
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use super::description::describe;
 use super::heal::{self, HealReport, HealScope};
 use super::links::selector::{SelectorResolver, link_names};
 use super::network::emulator;
-use super::registry::{
+use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
     validate_nodes,
 };

@@ -2,7 +2,8 @@
 //!
 //! Each file defines the fault's request (shared by commands and scenario steps), its step syntax,
 //! how it is injected and healed, and one [`registry::FaultDescriptor`] for the table of all
-//! faults. `links` computes the state of each link from all active network faults.
+//! faults. `step_parser` has what their parsers share, and `request` the properties of requests.
+//! `links` computes the state of each link from all active network faults.
 
 pub mod action;
 pub mod amount;
@@ -20,7 +21,9 @@ pub mod owner;
 pub mod partition;
 pub mod process;
 pub mod registry;
+pub mod request;
 pub(crate) mod signal;
+mod step_parser;
 pub mod syntax;
 pub mod takeover;
 

@@ -19,7 +19,7 @@ use super::links::{
     ClientScope, LinkChange, LinkFaultSet, LinkProfile, LinkSettingsTrace, PartitionStyle, change,
 };
 use super::partition::PartitionRequest;
-use super::registry::{
+use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
     validate_node,
 };

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::registry::{StepOptions, StepParseError};
+use super::step_parser::{StepOptions, StepParseError};
 use crate::ensemble::select::SEPARATORS;
 use crate::error::{Exit, LabError};
 use crate::event::owner::ZnodeOwner;

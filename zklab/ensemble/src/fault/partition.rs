@@ -19,7 +19,7 @@ use super::network::{
     FaultDuration, FaultReport, NetworkRequest, emulator, endpoint_nodes, fault_report, inject,
     validate_links,
 };
-use super::registry::{
+use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
     validate_nodes,
 };

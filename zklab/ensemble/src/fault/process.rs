@@ -14,11 +14,12 @@ use super::action::{
 };
 use super::disk::PowerCutOptions;
 use super::network::FaultDuration;
-use super::registry::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, take_flag,
-    take_server, us_to_ms_ceil, validate_nodes_or_apps,
-};
 use super::signal::{self, Termination};
+use super::step_parser::{
+    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, take_flag,
+    us_to_ms_ceil, validate_nodes_or_apps,
+};
+use super::syntax::take_server;
 use super::syntax::{fatal_signal, take_last_value};
 use super::{FaultContext, HealTimer, Request};
 use crate::clock::{ms, now_us};

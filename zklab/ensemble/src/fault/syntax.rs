@@ -11,10 +11,11 @@ use super::client::ClientRequest;
 use super::links::change::LINK_SETTINGS;
 use super::network::NetworkRequest;
 use super::owner::OWNER;
-use super::registry::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
+use super::step_parser::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
 use super::{Request, partition};
 use crate::ensemble::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
 use crate::error::{LabError, closest_match};
+use crate::node::ServerKind;
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as
 /// `zklab leader` must not cut a link.
@@ -326,6 +327,13 @@ fn invalid_option(verb: &str, word: &str, known: &[(&str, bool)]) -> StepParseEr
         _ if names.contains(&name) => missing_value(word),
         _ => StepParseError::unknown_token("option of a step", name, &names),
     }
+}
+
+/// Removes `server VALUE` from the end of a step, and locates that server.
+pub(super) fn take_server(words: &mut Vec<&str>) -> Result<Option<ServerKind>, StepParseError> {
+    let wanted = take_last_value(words, "server");
+    let server = wanted.map(|wanted| ServerKind::find(Some(&word_to_path(wanted))));
+    server.transpose().map_err(StepParseError::from_lab_error)
 }
 
 /// Removes a keyword and its value from the end of a step, and returns the value.

@@ -78,7 +78,7 @@ pub(super) async fn inject_disk_fault(
     request: &DiskRequest,
 ) -> Result<ActionReport, LabError> {
     let inject = disk::inject_disk_fault(&lab.ensemble, request);
-    if request.full || request.slow_fsync_ms > 0 || request.fail_every > 0 {
+    if request.is_lasting() {
         return with_interception(lab, &request.nodes, inject).await;
     }
     inject.await

@@ -154,7 +154,7 @@ impl ElectionState {
             LabEventKind::NodeAdded { .. } => Some(Action::LosesData),
             LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault) => {
                 match DiskEffect::of(fault)? {
-                    DiskEffect::BitFlip => Some(Action::LosesData),
+                    DiskEffect::BitFlip | DiskEffect::Damage => Some(Action::LosesData),
                     DiskEffect::PowerCut => {
                         let has_effect = is_on && fault.has_lost_data();
                         has_effect.then(|| Action::LosesPower(fault.fault.clone()))

@@ -3,13 +3,11 @@
 
 use super::outcomes::LabOutcomes;
 use crate::event::FaultKind;
-use crate::fault::client::ClientRequest;
 use crate::fault::description::action_of;
 use crate::fault::label::replace_names;
 use crate::fault::owner::OWNER;
 use crate::fault::partition::is_list_of_groups;
 use crate::id::NodeId;
-use crate::relay::spec::ClientAction;
 use crate::supervisor::command_log::{CommandsReport, LoggedAction};
 use crate::supervisor::protocol::{Fault, NetworkRequest};
 
@@ -44,10 +42,10 @@ impl<'a> TargetWriter<'a> {
         }
 
         // `owner PATH` waits for a live owner, and a request fault has its own option of that name.
-        let accepts_owner = !is_undo(action) && !matches!(request, Fault::Client(_));
+        let accepts_owner = !action.request.is_undo() && !matches!(request, Fault::Client(_));
         let owners = self.outcomes.owners_at(action.begin_us);
         let mut owned_path = None;
-        for selector in selectors_of(&mut request) {
+        for selector in request.selectors_mut() {
             *selector = replace_names(selector, |name| {
                 if !self.is_app(name) {
                     return self.rewrite_nodes(index, name);
@@ -125,7 +123,7 @@ impl<'a> TargetWriter<'a> {
     /// Returns the role by which a run can find a node, or the empty string if there is none.
     fn role_of(&self, index: usize, node: NodeId) -> &'static str {
         let action = &self.report.actions[index];
-        if is_undo(action) || !action.roles.serving.contains(&node) {
+        if action.request.is_undo() || !action.roles.serving.contains(&node) {
             ""
         } else if action.roles.leader != Some(node) {
             "follower"
@@ -167,19 +165,6 @@ impl<'a> TargetWriter<'a> {
     }
 }
 
-/// Returns true for an action that ends a fault of its targets, whatever their roles are.
-fn is_undo(action: &LoggedAction) -> bool {
-    match &action.request {
-        Fault::Start { .. } | Fault::Resume { .. } => true,
-        Fault::Network(request) => matches!(
-            request,
-            NetworkRequest::LinkReset { .. } | NetworkRequest::Heal { .. }
-        ),
-        Fault::Clock(clock) => clock.reset,
-        _ => false,
-    }
-}
-
 /// Returns the nodes that a partition has cut off, if the lab has chosen them.
 fn chosen_side(action: &LoggedAction) -> Option<&[NodeId]> {
     let Fault::Network(NetworkRequest::Partition(partition)) = &action.request else {
@@ -205,58 +190,13 @@ fn selected_nodes(action: &LoggedAction, selector: &str) -> Vec<NodeId> {
 
 fn all_selected_nodes(action: &LoggedAction) -> Vec<NodeId> {
     let mut nodes = chosen_side(action).unwrap_or_default().to_vec();
-    for selector in selectors_of(&mut action.request.clone()) {
+    for selector in action.request.clone().selectors_mut() {
         replace_names(selector, |name| {
             nodes.extend(selected_nodes(action, name));
             None
         });
     }
     nodes
-}
-
-/// Returns the parts of a request that select nodes, links or applications.
-fn selectors_of(request: &mut Fault) -> Vec<&mut String> {
-    let selectors: &mut [String] = match request {
-        Fault::Start { nodes }
-        | Fault::Stop { nodes, .. }
-        | Fault::Restart { nodes, .. }
-        | Fault::Kill { nodes, .. }
-        | Fault::Pause { nodes, .. }
-        | Fault::Resume { nodes } => nodes,
-        Fault::Disk(disk) => &mut disk.nodes,
-        Fault::Clock(clock) => &mut clock.nodes,
-        Fault::Rm { node } => std::slice::from_mut(node),
-        Fault::Network(
-            NetworkRequest::LinkSet { links, .. }
-            | NetworkRequest::LinkReset { links }
-            | NetworkRequest::LinkShow { links },
-        ) => links,
-        Fault::Network(NetworkRequest::Heal { core, .. }) => core,
-        Fault::Network(NetworkRequest::Partition(partition)) => {
-            let has_kind = !is_list_of_groups(&partition.words);
-            partition
-                .words
-                .get_mut(usize::from(has_kind)..)
-                .unwrap_or_default()
-        }
-        Fault::Withhold(rule) => {
-            return rule
-                .message
-                .from
-                .iter_mut()
-                .chain(&mut rule.message.to)
-                .collect();
-        }
-        Fault::Client(ClientRequest::Inject { fault, .. }) => {
-            let mut selectors = Vec::from_iter(&mut fault.app);
-            if let ClientAction::Route { to } = &mut fault.action {
-                selectors.push(to);
-            }
-            return selectors;
-        }
-        Fault::Client(_) | Fault::Add(_) => &mut [],
-    };
-    selectors.iter_mut().collect()
 }
 
 /// Adds the path to an action that names `owner`: after that word, or after the link that has it.

@@ -12,6 +12,7 @@ use crate::event::{LabEvent, LabEventKind};
 use crate::fault::client::ClientRequest;
 use crate::fault::message::matched_fault_id;
 use crate::fault::registry::{ParsedStep, is_option_keyword};
+use crate::fault::request::EffectCondition;
 use crate::fault::syntax::has_wait;
 use crate::id::NodeId;
 use crate::relay::RuleStatus;
@@ -207,22 +208,21 @@ impl StepSummary {
             .chain(report.apps.iter().map(|act| act.name.clone()))
             .collect();
 
-        let if_running = |ids| match report.nodes.iter().find_map(|act| act.pid) {
-            Some(_) => ObservedEffect::Certain,
-            None => ObservedEffect::IfStarted(ids, parsed.lasts_us),
-        };
-        let effect = match &parsed.request {
-            Fault::Kill { .. } | Fault::Stop { .. } | Fault::Pause { .. }
-                if report.unaffected.len() == texts.len() =>
-            {
+        let is_running = report.nodes.iter().any(|act| act.pid.is_some());
+        let effect = match parsed.request.effect_condition() {
+            EffectCondition::TargetChanges if report.unaffected.len() == texts.len() => {
                 ObservedEffect::None(texts.join(", "))
             }
-            Fault::Disk(disk) if disk.slow_fsync_ms > 0 => if_running(ids),
-            Fault::Disk(disk) if disk.bitflip.is_none() && !disk.write_back => {
-                ObservedEffect::IfDiskError(ids)
+            EffectCondition::ServerRuns if !is_running => {
+                ObservedEffect::IfStarted(ids, parsed.lasts_us)
             }
-            Fault::Clock(clock) if !clock.reset => if_running(ids),
-            _ => ObservedEffect::Certain,
+            EffectCondition::DiskCallFails => ObservedEffect::IfDiskError(ids),
+            EffectCondition::TrafficMatches => {
+                ObservedEffect::None("its report does not show what it matched".to_owned())
+            }
+            EffectCondition::Always
+            | EffectCondition::TargetChanges
+            | EffectCondition::ServerRuns => ObservedEffect::Certain,
         };
 
         Self {

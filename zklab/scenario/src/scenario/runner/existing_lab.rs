@@ -9,6 +9,7 @@ use crate::disk::InterceptMode;
 use crate::ensemble::select;
 use crate::ensemble::status::{FaultStatus, NodeState, Status};
 use crate::error::{Exit, LabError};
+use crate::event::fault_class::FaultGroup;
 use crate::event::{FaultKind, LabEvent, LabEventKind};
 use crate::fault::amount::AmountDistribution;
 use crate::id::{NodeId, VotingRole};
@@ -317,16 +318,12 @@ pub(crate) fn heal_request(id: &str) -> Request {
 }
 
 /// Returns the test for the kinds of faults that `heal` selects, or `None` if it names one fault.
-pub(super) fn heal_kind_filter(what: Option<&str>) -> Option<fn(FaultKind) -> bool> {
-    Some(match what {
-        None | Some("all") => |_| true,
-        Some("net") => FaultKind::is_of_network,
-        Some("proc") => FaultKind::is_of_process,
-        Some("disk") => |kind| kind == FaultKind::Disk,
-        Some("clock") => |kind| kind == FaultKind::Clock,
-        Some("client") => |kind| kind == FaultKind::Client,
-        Some(_) => return None,
-    })
+pub(super) fn heal_kind_filter(what: Option<&str>) -> Option<impl Fn(FaultKind) -> bool> {
+    let group = match what {
+        None | Some("all") => None,
+        Some(name) => Some(FaultGroup::from_name(name)?),
+    };
+    Some(move |kind: FaultKind| group.is_none_or(|group| kind.group() == group))
 }
 
 /// Returns the nodes that a fault keeps from serving, or will once they notice it.

@@ -5,6 +5,7 @@
 use super::reader::{Section, SourceFile, Value};
 use super::{UnresolvedStep, action, error_at, paths};
 use crate::error::LabError;
+use crate::event::fault_class::FaultGroup;
 use crate::fault::Request;
 use crate::fault::heal::is_heal_target;
 use crate::fault::network::NetworkRequest;
@@ -141,9 +142,10 @@ pub(super) fn check_heals(source: &SourceFile, steps: &[UnresolvedStep]) -> Resu
             {
                 let hint = match ids.contains(&target) {
                     true => format!("to heal the fault of that step, write `heal step {target}`"),
-                    false => "use all, net, proc, disk, clock, client, a fault id such as f1, or \
-                        step ID"
-                        .to_owned(),
+                    false => format!(
+                        "use all, {}, a fault id such as f1, or step ID",
+                        FaultGroup::listed_names()
+                    ),
                 };
                 return Err(error(format!("unknown fault {target:?}")).hint(hint));
             }

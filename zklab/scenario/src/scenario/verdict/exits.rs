@@ -46,7 +46,7 @@ impl<'e> NodeHistory<'e> {
         }
         match &event.kind {
             LabEventKind::FaultOn(fault) => match DiskEffect::of(fault) {
-                Some(DiskEffect::BitFlip) => self.is_corrupted = true,
+                Some(DiskEffect::BitFlip | DiskEffect::Damage) => self.is_corrupted = true,
                 Some(DiskEffect::FaultyIo { .. }) => _ = self.disk_faults.insert(&fault.id, None),
                 Some(DiskEffect::PowerCut) | None => {}
             },

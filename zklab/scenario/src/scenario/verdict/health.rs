@@ -9,8 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::exits;
 use super::links::{LinkCondition, LinkDemand, UnsoundLinks};
+use crate::event::fault_class::FaultImpact;
+use crate::event::fault_outcome::DiskEffect;
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use crate::id::{NodeId, VotingRole};
 use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
@@ -44,7 +45,8 @@ struct FaultState<'a> {
     /// The nodes whose addresses the workload has.
     initial: Vec<NodeId>,
     links: UnsoundLinks,
-    corrupted: Vec<NodeId>,
+    /// The nodes whose files a fault has damaged so far. A server may notice that at any start.
+    corrupted: BTreeSet<NodeId>,
     down: BTreeSet<NodeId>,
     faults: BTreeMap<&'a str, &'a FaultDetails>,
     leader: Option<NodeId>,
@@ -63,7 +65,7 @@ pub(super) fn periods(facts: &RunFacts, events: &[LabEvent]) -> Vec<HealthPeriod
         members: facts.setup.nodes.iter().map(membership_of).collect(),
         initial: facts.setup.nodes.clone(),
         links: UnsoundLinks::new(),
-        corrupted: exits::corrupted_nodes(events),
+        corrupted: BTreeSet::new(),
         down: BTreeSet::new(),
         faults: BTreeMap::new(),
         leader: None,
@@ -106,7 +108,12 @@ impl<'a> FaultState<'a> {
     /// Applies an event, and returns false if it is irrelevant.
     fn observe(&mut self, event: &'a LabEvent) -> bool {
         match (&event.kind, event.node) {
-            (LabEventKind::FaultOn(fault), _) => _ = self.faults.insert(&fault.id, fault),
+            (LabEventKind::FaultOn(fault), _) => {
+                if DiskEffect::of(fault).is_some_and(DiskEffect::is_damage) {
+                    self.corrupted.extend(&fault.nodes);
+                }
+                self.faults.insert(&fault.id, fault);
+            }
             (LabEventKind::FaultOff(fault), _) => _ = self.faults.remove(&*fault.id),
             (LabEventKind::NodeAdded { membership }, Some(id)) => {
                 self.members.insert(id, *membership);
@@ -160,7 +167,7 @@ impl<'a> FaultState<'a> {
     /// Returns true if both links between two servers are sound, and no fault withholds a message.
     fn are_linked(&self, first: NodeId, second: NodeId) -> bool {
         let withholds = |fault: &&FaultDetails| {
-            matches!(fault.what, FaultKind::Drop | FaultKind::Hold)
+            fault.what.impact() == FaultImpact::MessagesWithheld
                 && (fault.links.contains(&format!("{first}>{second}"))
                     || fault.links.contains(&format!("{second}>{first}")))
         };
@@ -172,7 +179,7 @@ impl<'a> FaultState<'a> {
     /// search prefers the leader. It is greedy: a majority that it misses only demands less.
     fn find_majority(&self) -> Vec<NodeId> {
         let all = || self.members.keys().copied();
-        let is_local = |kind| matches!(kind, FaultKind::Disk | FaultKind::Clock);
+        let is_local = |kind: FaultKind| kind.impact() == FaultImpact::Degraded;
         let mut sound = Vec::from_iter(all().filter(|id| {
             self.is_running(*id) && !self.has_fault(*id, is_local) && !self.corrupted.contains(id)
         }));
@@ -223,7 +230,7 @@ impl<'a> FaultState<'a> {
             && self
                 .faults
                 .values()
-                .all(|fault| fault.what != FaultKind::Client);
+                .all(|fault| fault.what.impact() != FaultImpact::ClientsDisturbed);
 
         Health {
             must_serve: is_reachable && has_usable_leader,
@@ -240,6 +247,7 @@ impl<'a> FaultState<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::fault_outcome::FaultOutcome;
     use crate::scenario::verdict::tests::run_builder::RunBuilder;
 
     /// Returns the health of `count` voters with the leader n1, after faults on nodes or links.
@@ -275,6 +283,25 @@ mod tests {
             assert_eq!(must_serve("disk", &nodes), spares_leader);
             assert_eq!(must_serve("link", &links), spares_leader || count == 1);
         }
+    }
+
+    #[test]
+    fn damaged_server_is_no_part_of_a_majority_from_its_damage_on() {
+        let mut run = RunBuilder::new(3, "");
+        run.fault(1_000..u64::MAX, "kill", "n2");
+        run.fault(2_000..2_001, "disk", "n3");
+        for event in &mut run.events {
+            if let LabEventKind::FaultOn(fault) = &mut event.kind
+                && fault.what == FaultKind::Disk
+            {
+                fault.outcome = Some(FaultOutcome::Disk(DiskEffect::Damage));
+            }
+        }
+
+        let periods = periods(&run.facts, &run.events);
+        let healthy = Vec::from_iter(periods.iter().map(|period| period.health.healthy.len()));
+        assert_eq!(healthy, [3, 2, 0]);
+        assert!(!periods[2].health.must_serve);
     }
 
     #[test]
