@@ -18,7 +18,7 @@ use crate::fault::syntax::{PARTITION_VERBS, options_of, to_command};
 
 /// Actions, each with options that can be combined freely. Capital letters stand for values.
 #[rustfmt::skip]
-const FORMS: [(&str, &str); 28] = [
+const FORMS: [(&str, &str); 34] = [
     ("kill N", "lose-unsynced, as host, restart-after T"),
     ("kill N --lose-unsynced", "torn, for T"),
     ("kill N N", "signal ABRT, for T"),
@@ -42,6 +42,12 @@ const FORMS: [(&str, &str); 28] = [
     ("hold ACK", "from N, to N, nth C, count C, zxid 0x100000003, for T"),
     ("disk N --fail-fsync eio", "slow-fsync T, every C, full, for T"),
     ("disk N --bitflip log", ""),
+    ("disk N --zero-block older-log", ""),
+    ("disk N --truncate any", ""),
+    ("disk N --remove current-epoch", ""),
+    ("disk N --older-copy floor", ""),
+    ("disk N --unreadable sync-marker", ""),
+    ("disk N --wipe", ""),
     ("disk N --write-back", ""),
     ("clock N --freeze", "jump -90s, for T"),
     ("clock N --rate 1.25", "jump T, for T"),

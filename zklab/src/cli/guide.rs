@@ -46,6 +46,8 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("drop", &["drop PROPOSAL --from leader --to any-follower", "link set n1 --loss 5%"]),
     ("hold", &["hold COMMIT --to any-follower --for 5s"]),
     ("disk fsync slow-disk disk-full io", &["disk n2 --slow-fsync 50ms", "disk n2 --full --for 10s"]),
+    ("wipe erase", &["disk n2 --wipe"]),
+    ("damage bitflip truncate", &["disk n2 --truncate log", "disk n2 --bitflip any"]),
     ("clock skew clock-skew time", &["clock n2 --jump +1h", "clock leader --rate 1.5 --for 10s"]),
     ("heal reset restore recover repair clear undo reconnect unpartition unthrottle network-connect toxic-remove toxic-delete qdisc-del network-heal network-reset", &["heal", "heal net"]),
     ("drop-request", &["drop-request setData /config"]),

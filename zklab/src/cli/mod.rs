@@ -147,7 +147,7 @@ pub enum Command {
     Kill(KillArgs),
     /// Compare the data trees of all nodes at the same zxid
     Digest(DigestArgs),
-    /// Inject disk faults: slow or failing fsync, full disk, bit flip
+    /// Inject disk faults: slow or failing fsync, full disk, damage
     Disk(DiskArgs),
     /// Skew the wall clocks of nodes
     Clock(ClockArgs),

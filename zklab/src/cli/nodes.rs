@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 
 use super::value::duration;
 use crate::clock_skew::parse_jump;
+use crate::disk::damage::{DamageKind, DataFile, FileDamage};
 use crate::supervisor::protocol::FailureMode;
 
 /// Arguments of `zklab kill-leader`.
@@ -119,8 +120,12 @@ pub struct KillArgs {
     pub wait: bool,
 }
 
+/// Heading of the options of `zklab disk` that change files.
+const DAMAGE_HEADING: &str = "Damage to a node that is down";
+
 /// Arguments of `zklab disk`.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("instant").conflicts_with_all(["slow_fsync", "fail_fsync", "full", "for_"]))]
 #[command(mut_arg("owner", |arg| arg.hide(true)))]
 pub struct DiskArgs {
     /// The nodes whose disks are affected.
@@ -135,12 +140,8 @@ pub struct DiskArgs {
     /// Simulate a full disk
     #[arg(long)]
     pub full: bool,
-    /// Flip one bit in the newest transaction log or snapshot of a node that is down
-    #[arg(long, value_name = "FILE", value_parser = ["log", "snapshot"])]
-    #[arg(conflicts_with_all = ["slow_fsync", "fail_fsync", "full", "for_"])]
-    pub bitflip: Option<String>,
     /// Make all written data durable, as Linux does after 35 s
-    #[arg(long, conflicts_with_all = ["slow_fsync", "fail_fsync", "full", "bitflip", "for_"])]
+    #[arg(long, group = "instant")]
     pub(crate) write_back: bool,
     /// With --fail-fsync: fail only every Nth fsync
     #[arg(long, default_value_t = 1, value_name = "N", requires = "fail_fsync")]
@@ -149,6 +150,51 @@ pub struct DiskArgs {
     /// Heal the fault after this time
     #[arg(long = "for", value_parser = duration, value_name = "DURATION")]
     pub for_: Option<Duration>,
+    /// Flip one bit in a file of this kind. The options below take the same kinds
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING)]
+    pub bitflip: Option<String>,
+    /// Fill one block of 4 KiB with zeros
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    pub(crate) zero_block: Option<String>,
+    /// Cut off the end of the file
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    pub(crate) truncate: Option<String>,
+    /// Delete the file
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    pub(crate) remove: Option<String>,
+    /// Replace the file by an earlier version of it
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    pub(crate) older_copy: Option<String>,
+    /// Make reads of one block fail with EIO, until the server overwrites it
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    pub(crate) unreadable: Option<String>,
+    /// Delete everything in the data directory except myid
+    #[arg(long, group = "instant", help_heading = DAMAGE_HEADING)]
+    pub(crate) wipe: bool,
+}
+
+impl DiskArgs {
+    /// Returns the damage to one file that the options select, if any.
+    pub(crate) fn file_damage(&self) -> Option<FileDamage> {
+        DamageKind::ALL.into_iter().find_map(|kind| {
+            let name = match kind {
+                DamageKind::Bitflip => &self.bitflip,
+                DamageKind::ZeroBlock => &self.zero_block,
+                DamageKind::Truncate => &self.truncate,
+                DamageKind::Remove => &self.remove,
+                DamageKind::OlderCopy => &self.older_copy,
+                DamageKind::Unreadable => &self.unreadable,
+            };
+            let file = DataFile::from_name(name.as_deref()?)?;
+            Some(FileDamage { kind, file })
+        })
+    }
 }
 
 /// Arguments of `zklab clock`.

@@ -74,11 +74,13 @@ pub(super) fn stop(context: &Context, args: StopArgs) -> Result<Exit, LabError> 
 pub(super) fn disk(context: &Context, args: DiskArgs) -> Result<Exit, LabError> {
     let request = Request::Fault(Fault::Disk(DiskRequest {
         write_back: args.write_back,
+        damage: args.file_damage(),
+        wipe: args.wipe,
         nodes: context.targets(args.nodes)?,
         slow_fsync_ms: args.slow_fsync.map_or(0, millis),
         fail_every: args.fail_fsync.map_or(0, |_| args.every),
         full: args.full,
-        bitflip: args.bitflip.and_then(|file| file.parse().ok()),
+        bitflip: None,
         for_ms: args.for_.map(millis),
     }));
     execute(context, &request)

@@ -115,6 +115,61 @@ fn bit_flip_never_causes_a_diverged_tree() {
 }
 
 #[test]
+fn damage_is_reported_as_it_was_done() {
+    let lab = LabFixture::new();
+    let data = lab.dir.path().join("data");
+    let file = |name: &str| data.join("n2/data/version-2").join(name);
+    lab.expect(
+        0,
+        &format!("up --nodes 3 --net loopback --data {}", data.display()),
+    );
+    lab.expect(0, "cli create /a x");
+    lab.expect(0, "stop all");
+    lab.expect(0, "start all");
+    lab.expect(0, "kill n2");
+
+    // A node that is running protects the other selected nodes too.
+    let output = lab.expect(2, "disk n2 n3 --remove log");
+    assert!(output.contains("n3 is running"), "{output}");
+    let output = lab.expect(2, "disk n2 --older-copy snapshot");
+    assert!(output.contains("nothing was damaged"), "{output}");
+    assert!(!lab.expect(0, "events").contains("disk n2"));
+
+    let epoch = std::fs::read_to_string(file("currentEpoch")).unwrap();
+    let output = lab.expect(0, "disk n2 --older-copy current-epoch");
+    assert!(output.contains("replaced currentEpoch"), "{output}");
+    assert!(std::fs::read_to_string(file("currentEpoch")).unwrap() < epoch);
+
+    lab.expect(0, "disk n2 --remove accepted-epoch");
+    assert!(!file("acceptedEpoch").exists());
+    assert!(lab.expect(0, "events").contains("removed acceptedEpoch"));
+
+    lab.expect(0, "disk n2 --wipe");
+    assert!(!file("").exists());
+    lab.expect(2, "disk n2 --wipe");
+    lab.expect(0, "start n2");
+    assert!(lab.expect(0, "cli n2 get /a").contains('x'));
+}
+
+#[test]
+fn unreadable_block_fails_the_reads_of_the_server() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --net loopback");
+    lab.expect(0, "cli create /a x");
+    lab.expect(0, "kill n1");
+    let output = lab.expect(0, "disk n1 --unreadable log");
+    assert!(output.contains("in log.1 unreadable (EIO)"), "{output}");
+
+    // A standalone server has no other copy of its data.
+    let started = lab.command("start n1").output().unwrap();
+    assert!(!started.status.success(), "{started:?}");
+    assert!(lab.expect(0, "events --kind disk.error").contains("EIO"));
+
+    lab.expect(0, "disk n1 --wipe");
+    lab.expect(0, "start n1");
+}
+
+#[test]
 fn invalid_clock_and_disk_faults_are_rejected() {
     let lab = LabFixture::new();
     lab.expect(0, "up --nodes 1 --net loopback --disk-faults");
@@ -127,6 +182,8 @@ fn invalid_clock_and_disk_faults_are_rejected() {
         "clock n1 --reset --jump +1h",
         "disk n1 --bitflip logs",
         "disk n1 --bitflip log --full",
+        "disk n1 --truncate log --wipe",
+        "disk n1 --wipe --for 1s",
     ] {
         lab.expect(2, args);
     }

@@ -1,14 +1,15 @@
-//! Simulates bit rot by flipping one bit in a data file.
+//! The released interface for flipping a bit in a log or snapshot, which `damage` implements.
 
 use std::fmt;
-use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
+
+use super::damage::{DamageKind, DataFile, FileDamage};
+use super::older_copies::OlderCopies;
 
 /// Kind of file in which to flip a bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,11 +25,16 @@ impl FlipTarget {
     /// Names of the targets on the command line and in scenarios.
     pub const NAMES: [&str; 2] = ["log", "snapshot"];
 
-    fn matches_name(self, name: &str) -> bool {
-        name.starts_with(match self {
-            Self::Log => "log.",
-            Self::Snapshot => "snapshot.",
-        })
+    /// Returns the damage that flips a bit in this file.
+    pub(crate) fn damage(self) -> FileDamage {
+        let file = match self {
+            Self::Log => DataFile::Log,
+            Self::Snapshot => DataFile::Snapshot,
+        };
+        FileDamage {
+            kind: DamageKind::Bitflip,
+            file,
+        }
     }
 }
 
@@ -75,67 +81,18 @@ impl FlipTarget {
     /// # Errors
     /// Fails if a file cannot be read or written.
     pub fn flip_bit(self, root: &Path, prng: &mut Prng) -> io::Result<Option<FlippedBit>> {
-        let mut files = Vec::new();
-        self.collect_files(root, &mut files)?;
-        // The newest file has the greatest zxid, which follows the dot in hexadecimal.
-        files.sort_by_key(|(zxid, _)| *zxid);
-
-        for (_, path) in files.into_iter().rev() {
-            let contents = fs::read(&path)?;
-            let Some(last) = contents.iter().rposition(|byte| *byte != 0) else {
-                continue;
-            };
-
-            let of = last as u64 + 1;
-            let byte = prng.below(of);
-            let bit = prng.below(8) as u8;
-            let flipped = contents[byte as usize] ^ 1 << bit;
-
-            let file = File::options().write(true).open(&path)?;
-            file.write_all_at(&[flipped], byte)?;
-            file.sync_all()?;
-            return Ok(Some(FlippedBit {
-                file: path,
-                byte,
-                of,
-                bit,
-            }));
-        }
-        Ok(None)
-    }
-
-    /// Returns true if [`Self::flip_bit`] would find a file to change below `root`.
-    pub(crate) fn has_file(self, root: &Path) -> io::Result<bool> {
-        let mut files = Vec::new();
-        self.collect_files(root, &mut files)?;
-        for (_, path) in files {
-            if fs::read(path)?.iter().any(|byte| *byte != 0) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    fn collect_files(self, dir: &Path, into: &mut Vec<(u64, PathBuf)>) -> io::Result<()> {
-        for entry in fs::read_dir(dir)? {
-            let path = entry?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            if path.is_dir() {
-                self.collect_files(&path, into)?;
-            } else if self.matches_name(&name) {
-                let zxid = name
-                    .split('.')
-                    .nth(1)
-                    .and_then(|hex| u64::from_str_radix(hex, 16).ok());
-                into.extend(zxid.map(|zxid| (zxid, path.clone())));
-            }
-        }
-        Ok(())
+        let Some(plan) = self.damage().plan(root, &OlderCopies::default(), prng)? else {
+            return Ok(None);
+        };
+        plan.apply(None)?;
+        Ok(plan.flipped_bit())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -1,5 +1,5 @@
 //! Handles a server's intercepted calls: performs fsyncs on its behalf, and allows or rejects
-//! writes.
+//! reads and writes.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,7 +18,9 @@ use nix::unistd::{Whence, lseek, syncfs};
 use super::NodeDisk;
 use super::durable_state::SyncCapture;
 use crate::clock_skew::TimedWaitHandler;
-use crate::syscall::seccomp::{self, PendingSyscall, Syscall, WriteCall, WriteLength, WriteOffset};
+use crate::syscall::seccomp::{
+    self, PendingSyscall, ReadCall, Syscall, WriteCall, WriteLength, WriteOffset,
+};
 use crate::syscall::{
     WaitOutcome, fd_path, handle_calls_until_exit, mapped_file, read_path, read_u64,
     wait_for_intercepted_call,
@@ -73,6 +75,7 @@ impl NodeDisk {
                 Syscall::Write(write) if !write.through => {
                     self.handle_write(listener, pending, write)
                 }
+                Syscall::Read(read) => self.handle_read(listener, pending, read),
                 // The fsync thread exits once the sender is dropped.
                 _ => drop(sender.send(pending)),
             });
@@ -90,20 +93,50 @@ impl NodeDisk {
         }
     }
 
+    /// Lets the kernel execute a read, or fails it with EIO if it reaches a bad block.
+    fn handle_read(&self, listener: &OwnedFd, pending: PendingSyscall, call: ReadCall) {
+        // A read whose source cannot be determined is allowed.
+        let result = if self.is_unreadable(pending, call).unwrap_or(false) {
+            let error = self.inject_error(Errno::EIO);
+            seccomp::complete_without_executing(listener, pending, Err(error))
+        } else {
+            seccomp::let_kernel_execute(listener, pending)
+        };
+        // Ignore errors: a caller that was killed needs no response.
+        let _ = result;
+    }
+
+    fn is_unreadable(&self, pending: PendingSyscall, call: ReadCall) -> io::Result<bool> {
+        let file = fs::metadata(fd_path(pending.thread, call.fd))?;
+        if !self.inner().bad_blocks.has_file(&file) {
+            return Ok(false);
+        }
+
+        let begin = match call.offset {
+            Some(offset) => offset,
+            None => FdInfo::read(pending.thread, call.fd)?.position,
+        };
+        let end = begin.saturating_add(total_length(pending.thread, call.length)?);
+        Ok(self.inner().bad_blocks.is_unreadable(&file, &(begin..end)))
+    }
+
     /// Lets the kernel execute a write, or fails it with ENOSPC if the disk is full.
     fn handle_write(&self, listener: &OwnedFd, pending: PendingSyscall, call: WriteCall) {
-        let (full, has_lost) = {
+        let (full, may_repair) = {
             let inner = self.inner();
-            (inner.faults.full, inner.durable.has_lost_data())
+            let may_repair = inner.durable.has_lost_data() || !inner.bad_blocks.is_empty();
+            (inner.faults.full, may_repair)
         };
         let mut rejected = false;
         // A write whose target cannot be determined is allowed.
-        if (full || has_lost)
+        if (full || may_repair)
             && let Ok(Some((file, range))) = self.write_target(pending, call)
         {
             rejected = full && needs_allocation(&file, &range).unwrap_or(false);
             if !rejected && let Ok(metadata) = file.metadata() {
-                self.inner().durable.record_write(metadata.ino(), &range);
+                let mut inner = self.inner();
+                inner.durable.record_write(metadata.ino(), &range);
+                inner.bad_blocks.record_write(&metadata, &range);
             }
         }
         let result = if rejected {
@@ -254,7 +287,10 @@ impl NodeDisk {
                 let path = mapped_file(pending.thread, at)?;
                 (File::open(&path)?, path)
             }
-            Syscall::Write(_) | Syscall::OpenThrough { .. } | Syscall::Wait(_) => {
+            Syscall::Read(_)
+            | Syscall::Write(_)
+            | Syscall::OpenThrough { .. }
+            | Syscall::Wait(_) => {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
         };
@@ -307,14 +343,19 @@ impl NodeDisk {
             WriteOffset::Here => current_offset(&file, pending.thread, write.fd)?,
             WriteOffset::Pointed(at) => read_u64(pending.thread, at)?,
         };
-        let length = match write.length {
-            WriteLength::Bytes(length) => length,
-            // Each `iovec` is an 8-byte address followed by an 8-byte length.
-            WriteLength::Parts { at, count } => (0..count.min(IOVECS_MAX))
-                .map(|part| read_u64(pending.thread, at + 16 * part + 8))
-                .sum::<io::Result<u64>>()?,
-        };
+        let length = total_length(pending.thread, write.length)?;
         Ok(Some((file, begin..begin.saturating_add(length))))
+    }
+}
+
+/// Returns the number of bytes that a read or write transfers at most.
+fn total_length(thread: u32, length: WriteLength) -> io::Result<u64> {
+    match length {
+        WriteLength::Bytes(length) => Ok(length),
+        // Each `iovec` is an 8-byte address followed by an 8-byte length.
+        WriteLength::Parts { at, count } => (0..count.min(IOVECS_MAX))
+            .map(|part| read_u64(thread, at + 16 * part + 8))
+            .sum(),
     }
 }
 
@@ -345,16 +386,31 @@ fn needs_allocation(file: &File, range: &Range<u64>) -> io::Result<bool> {
 /// Returns the offset of the next write on `fd`: the file position, or the end of the file with
 /// `O_APPEND`.
 fn current_offset(file: &File, thread: u32, fd: RawFd) -> io::Result<u64> {
-    let info = fs::read_to_string(format!("/proc/{thread}/fdinfo/{fd}"))?;
-    let number = |key: &str, radix| {
-        let text = info.lines().find_map(|line| line.strip_prefix(key))?;
-        u64::from_str_radix(text.trim(), radix).ok()
-    };
-    let appends = number("flags:", 8).is_some_and(|flags| flags & libc::O_APPEND as u64 != 0);
-    if appends {
+    let info = FdInfo::read(thread, fd)?;
+    if info.appends {
         return Ok(file.metadata()?.len());
     }
-    number("pos:", 10).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    Ok(info.position)
+}
+
+/// State of another process's file descriptor.
+struct FdInfo {
+    position: u64,
+    appends: bool,
+}
+
+impl FdInfo {
+    fn read(thread: u32, fd: RawFd) -> io::Result<Self> {
+        let info = fs::read_to_string(format!("/proc/{thread}/fdinfo/{fd}"))?;
+        let number = |key: &str, radix| {
+            let text = info.lines().find_map(|line| line.strip_prefix(key))?;
+            u64::from_str_radix(text.trim(), radix).ok()
+        };
+        Ok(Self {
+            position: number("pos:", 10).ok_or(io::ErrorKind::InvalidData)?,
+            appends: number("flags:", 8).is_some_and(|flags| flags & libc::O_APPEND as u64 != 0),
+        })
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Disk faults: power loss, slow or failing fsyncs, and full disks.
+//! Disk faults: power loss, slow or failing fsyncs, full disks, and damaged files.
 //!
 //! A killed process loses no writes, because they are in the page cache. Only a power loss shows
 //! whether a server fsyncs before it acknowledges. In labs with disk faults, the kernel therefore
@@ -7,15 +7,20 @@
 //! is transparent to the server and slows down nothing else. `durable_state` tracks what is
 //! durable, `interceptor` handles the calls, and `syscall` receives them.
 
+mod bad_blocks;
 mod bit_flip;
+pub mod damage;
+mod data_files;
 mod durable_state;
 pub mod free_space;
 mod interceptor;
+pub(crate) mod older_copies;
 mod power_loss;
 
 use std::fmt;
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::JoinHandle;
@@ -27,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use zkd_proto::prng::Prng;
 
+use self::bad_blocks::BadBlocks;
 pub use self::bit_flip::{FlipTarget, FlippedBit};
 use self::durable_state::{DurableState, WRITE_BACK_DELAY};
 pub use self::power_loss::PowerLossReport;
@@ -95,9 +101,10 @@ pub struct NodeDisk {
 struct DiskState {
     durable: DurableState,
     faults: DiskFaultConfig,
+    bad_blocks: BadBlocks,
     /// Number of fsyncs since the faults were last set.
     fsync_count: u64,
-    /// A fault has made an fsync or write of the current process fail.
+    /// A fault has made an fsync, read or write of the current process fail.
     has_injected_io_failure: bool,
     /// The observer has received an error of the current process and the current faults.
     has_reported_error: bool,
@@ -124,6 +131,7 @@ impl NodeDisk {
             inner: Mutex::new(DiskState {
                 durable: DurableState::new(root)?,
                 faults: DiskFaultConfig::default(),
+                bad_blocks: BadBlocks::default(),
                 fsync_count: 0,
                 has_injected_io_failure: false,
                 has_reported_error: false,
@@ -134,7 +142,7 @@ impl NodeDisk {
         }))
     }
 
-    /// Makes `command` pass its fsyncs (and writes, if needed) to a new thread, which exits with
+    /// Makes `command` pass its fsyncs (and reads and writes, if needed) to a new thread, which exits with
     /// the process.
     ///
     /// # Errors
@@ -146,17 +154,22 @@ impl NodeDisk {
     ) -> io::Result<()> {
         self.join_interceptor_thread();
 
-        let writes = {
+        let options = {
             let mut inner = self.inner();
             inner.has_injected_io_failure = false;
             inner.has_reported_error = false;
             inner.durable.apply_dsync_writes()?;
-            // Intercept writes to notice when the server rewrites data that a failed fsync lost.
-            self.mode == InterceptMode::Writes || inner.durable.has_lost_data()
-        };
-        let options = FilterOptions {
-            syncs: true,
-            writes,
+            inner.bad_blocks.remove_deleted();
+
+            // Writes show when the server rewrites a bad block, or data that a failed fsync lost.
+            let reads = !inner.bad_blocks.is_empty();
+            FilterOptions {
+                syncs: true,
+                writes: self.mode == InterceptMode::Writes
+                    || reads
+                    || inner.durable.has_lost_data(),
+                reads,
+            }
         };
         let socket = seccomp::install_filter_before_exec(command, options)?;
 
@@ -169,7 +182,7 @@ impl NodeDisk {
             .spawn(move || {
                 if let Ok(listener) = seccomp::receive_listener(&socket) {
                     drop(socket);
-                    disk.handle_intercepted_calls(&listener, writes, &waits);
+                    disk.handle_intercepted_calls(&listener, options.writes, &waits);
                 }
             })?;
         *self
@@ -177,6 +190,11 @@ impl NodeDisk {
             .lock()
             .expect("the interceptor lock is not poisoned") = Some(thread);
         Ok(())
+    }
+
+    /// Makes reads of a byte range fail with EIO, from the server's next start on.
+    fn add_bad_block(&self, path: &Path, range: Range<u64>) -> io::Result<()> {
+        self.inner().bad_blocks.add(path, range)
     }
 
     /// Replaces the active disk faults.
@@ -205,7 +223,7 @@ impl NodeDisk {
         error as i32
     }
 
-    /// Returns true if a fault has made an fsync or write of the last process fail.
+    /// Returns true if a fault has made an fsync, read or write of the last process fail.
     #[must_use]
     pub fn has_injected_io_failure(&self) -> bool {
         self.inner().has_injected_io_failure

@@ -44,6 +44,7 @@ use self::members::LabNodes;
 use self::target::Target;
 use crate::clock::now_us;
 use crate::clock_skew::{self, Skew, TimedWaitHandler};
+use crate::disk::older_copies::OlderCopies;
 use crate::disk::{InterceptMode, NodeDisk};
 use crate::error::{ErrorContext, LabError};
 use crate::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
@@ -61,6 +62,8 @@ pub use crate::compat::in_ensemble::*;
 const DESCENDANT_EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval between checks for whether a start script's remaining processes have exited.
 const DESCENDANT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval at which the small files of a running server are copied.
+const OLDER_COPY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum time to wait for a process to exit after SIGKILL.
 const REAP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -174,6 +177,8 @@ pub struct Ensemble {
     is_closing: AtomicBool,
     /// The disks whose system calls are intercepted, by node.
     disks: Mutex<BTreeMap<NodeId, Arc<NodeDisk>>>,
+    /// Earlier contents of the nodes' small files, which a disk fault can put back.
+    pub(crate) older_copies: OlderCopies,
     /// Whether a disk fault has turned interception on in a lab that started without it.
     pub(crate) has_added_interception: AtomicBool,
     /// Per-node tracking of waits with a wall-clock deadline. Used only with `follows_clocks`.
@@ -236,6 +241,7 @@ impl Ensemble {
             terminating_targets: watch::Sender::default(),
             is_closing: AtomicBool::new(false),
             disks: Mutex::default(),
+            older_copies: OlderCopies::default(),
             timed_waits: Mutex::default(),
             clock_skews: Mutex::default(),
         })
@@ -339,6 +345,7 @@ impl Ensemble {
         if let Some(disk) = &disk {
             self.record_disk_errors(id, disk);
         }
+        self.older_copies.record(&node.data_dir());
         let waits = self.timed_waits(id);
         let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
@@ -372,8 +379,27 @@ impl Ensemble {
         if feed.is_none() {
             tokio::spawn(Arc::clone(self).poll_until_exit(id, handle));
         }
+        if !self.spec.is_measured {
+            tokio::spawn(Arc::clone(self).record_older_copies(id, handle, node.data_dir()));
+        }
         tokio::spawn(Arc::clone(self).monitor_server(id, handle, spawned.child, feed));
         Ok(())
+    }
+
+    /// Copies the small files in `root` periodically, until the node's process exits.
+    async fn record_older_copies(
+        self: Arc<Self>,
+        id: NodeId,
+        handle: ProcessHandle,
+        root: PathBuf,
+    ) {
+        loop {
+            tokio::time::sleep(OLDER_COPY_INTERVAL).await;
+            if self.reported_state(id).process != Some(handle) {
+                return;
+            }
+            self.older_copies.record(&root);
+        }
     }
 
     fn record_disk_errors(self: &Arc<Self>, id: NodeId, disk: &NodeDisk) {

@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use super::amount::Unit;
 use super::client::ClientRequest;
 use super::clock::ClockRequest;
+use super::damage::Damage;
 use super::disk::DiskRequest;
 use super::links::change::{LINK_SETTINGS, SettingKind, format_rate, parse_probability};
 use super::message::DropOrHoldRequest;
@@ -19,7 +20,6 @@ use super::process::FailureMode;
 use super::syntax::PARTITION_VERBS;
 use super::{ClientScope, LinkChange, PartitionStyle, Request};
 use crate::clock_skew::format_signed;
-use crate::disk::FlipTarget;
 use crate::node::{ServerKind, VotingRole};
 
 /// Builder of an action's text.
@@ -255,21 +255,21 @@ fn message_action(request: &DropOrHoldRequest) -> ActionText {
 }
 
 fn disk_action(request: &DiskRequest) -> ActionText {
-    let file = request.bitflip.map(|file| match file {
-        FlipTarget::Log => "log",
-        FlipTarget::Snapshot => "snapshot",
-    });
-    ActionText::new("disk", &request.nodes)
-        .millis(
-            "slow-fsync",
-            Some(request.slow_fsync_ms).filter(|ms| *ms > 0),
-        )
-        .option("fail-fsync", (request.fail_every > 0).then_some("eio"))
-        .option("every", Some(request.fail_every).filter(|count| *count > 1))
-        .flag("full", request.full)
-        .option("bitflip", file)
-        .flag("write-back", request.write_back)
-        .millis("for", request.for_ms)
+    let text = ActionText::new("disk", &request.nodes);
+    let text = match request.requested_damage() {
+        Some(Damage::File(damage)) => text.word(damage.kind.name()).word(damage.file.name()),
+        Some(Damage::Wipe) => text.word("wipe"),
+        None => text,
+    };
+    text.millis(
+        "slow-fsync",
+        Some(request.slow_fsync_ms).filter(|ms| *ms > 0),
+    )
+    .option("fail-fsync", (request.fail_every > 0).then_some("eio"))
+    .option("every", Some(request.fail_every).filter(|count| *count > 1))
+    .flag("full", request.full)
+    .flag("write-back", request.write_back)
+    .millis("for", request.for_ms)
 }
 
 fn clock_action(request: &ClockRequest) -> ActionText {

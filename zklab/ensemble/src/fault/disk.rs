@@ -1,7 +1,7 @@
-//! Disk faults: power loss, slow or failing fsync, full disks and bit flips.
+//! Disk faults: power loss, slow or failing fsync, and full disks. Their request and step also
+//! select the faults of `damage`.
 //!
-//! Bit flips require the node to be down. The others require a lab that intercepts disk I/O (`up
-//! --disk-faults` or `--disk-writes`).
+//! They require a lab that intercepts disk I/O (`up --disk-faults` or `--disk-writes`).
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
-use zkd_proto::prng::Prng;
 
 use super::action::{ActionReport, NodeAction, build_action_report, node_action, select_nodes};
 use super::amount::Unit;
+use super::damage::Damage;
 use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };
 use super::{HealTimer, Request, description};
 use crate::clock::now_us;
+use crate::disk::damage::{DamageKind, DataFile, FileDamage};
 use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk, PowerLossReport};
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::FaultEffect;
@@ -35,7 +36,7 @@ pub use crate::compat::in_fault_disk::*;
 /// Entry of the disk fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["disk"],
-    how: &["slow-fsync", "fail-fsync", "full", "bitflip", "write-back"],
+    how: &STEP_KEYWORDS,
     random: Some("disk"),
     sort: Some("disk"),
     // Only slow fsyncs: a failed one stops the server, and nothing would restart it during the run.
@@ -58,9 +59,15 @@ pub struct DiskRequest {
     /// Simulate a full disk.
     #[serde(default)]
     pub full: bool,
-    /// Flip one bit in a file of this type. The node must be down. This fault is instantaneous.
+    /// Flip one bit in a file of this type. This is the released form of `damage`.
     #[serde(default)]
     pub bitflip: Option<FlipTarget>,
+    /// Damage one file. The node must be down. This fault is instantaneous.
+    #[serde(default)]
+    pub damage: Option<FileDamage>,
+    /// Delete all data. The node must be down. This fault is instantaneous.
+    #[serde(default)]
+    pub wipe: bool,
     /// Instead of injecting a fault, make all written data durable.
     #[serde(default)]
     pub write_back: bool,
@@ -73,6 +80,29 @@ impl DiskRequest {
     /// Returns true if the request injects a fault that stays active until it is healed.
     pub(crate) fn is_lasting(&self) -> bool {
         self.slow_fsync_ms > 0 || self.fail_every > 0 || self.full
+    }
+
+    /// Returns the damage that the request does to a node that is down, if any.
+    pub(crate) fn requested_damage(&self) -> Option<Damage> {
+        let file_damage = self.damage.or(self.bitflip.map(FlipTarget::damage));
+        file_damage
+            .map(Damage::File)
+            .or(self.wipe.then_some(Damage::Wipe))
+    }
+
+    /// Returns the system calls that the lab must intercept for this request.
+    pub(crate) fn intercept_mode(&self) -> InterceptMode {
+        if self.full {
+            InterceptMode::Writes
+        } else if self.is_lasting()
+            || self
+                .requested_damage()
+                .is_some_and(Damage::needs_interception)
+        {
+            InterceptMode::Syncs
+        } else {
+            InterceptMode::No
+        }
     }
 }
 
@@ -142,61 +172,6 @@ fn require_interception(lab: &Ensemble, mode: InterceptMode) -> Result<(), LabEr
     .hint(format!("start the lab with `zklab up {option}`")))
 }
 
-/// Flips a bit in one file of each selected node. The nodes must be down.
-async fn flip_bits(
-    lab: &Arc<Ensemble>,
-    request: &DiskRequest,
-    flip: FlipTarget,
-) -> Result<ActionReport, LabError> {
-    let (nodes, _) = select_nodes(lab, &request.nodes).await?;
-    if let Some(id) = nodes
-        .iter()
-        .find(|id| lab.reported_state(**id).process.is_some())
-    {
-        return Err(LabError::usage(format!(
-            "{id} is running; a bit can be flipped only while the node is down"
-        ))
-        .hint(format!(
-            "run `zklab kill {id}` first, and `zklab start {id}` afterwards"
-        )));
-    }
-
-    // Check every node first, so that a missing file leaves all nodes unchanged.
-    let no_file = |id: NodeId| LabError::usage(format!("{id} has no non-empty file of this type"));
-    for id in &nodes {
-        let has_file = flip.has_file(&lab.node(*id).data_dir());
-        if !has_file.doing(|| format!("cannot read the files of {id}"))? {
-            return Err(no_file(*id).hint("no bit was flipped"));
-        }
-    }
-
-    let mut actions = Vec::new();
-    for id in nodes {
-        let context = || format!("cannot change the files of {id}");
-        let seed = lab.next_fault_seed_for_node(lab.fault_seed(), id);
-        let root = lab.node(id).data_dir();
-        let flipped = flip.flip_bit(&root, &mut Prng::new(seed)).doing(context)?;
-        let flipped = flipped.ok_or_else(|| no_file(id))?;
-        if let Some(disk) = lab.disk(id)? {
-            disk.mark_all_durable().doing(context)?;
-        }
-
-        let fault = lab.new_fault(
-            FaultKind::Disk,
-            format!("{}: {flipped}", describe(request, id)),
-        );
-        lab.record_instant_fault(now_us(), &fault.on_disk(id, DiskEffect::BitFlip));
-        actions.push(NodeAction {
-            id,
-            text: flipped.to_string(),
-            ms: None,
-            leader: false,
-            pid: None,
-        });
-    }
-    Ok(build_action_report(lab, "disk", actions))
-}
-
 /// Makes the data that the selected nodes have written durable, as the kernel does after a while.
 async fn write_back(lab: &Ensemble, selectors: &[String]) -> Result<ActionReport, LabError> {
     let (nodes, _) = select_nodes(lab, selectors).await?;
@@ -226,8 +201,11 @@ pub async fn inject_disk_fault(
     lab: &Arc<Ensemble>,
     request: &DiskRequest,
 ) -> Result<ActionReport, LabError> {
-    if let Some(flip) = request.bitflip {
-        return flip_bits(lab, request, flip).await;
+    require_interception(lab, request.intercept_mode())?;
+
+    if let Some(damage) = request.requested_damage() {
+        let (nodes, _) = select_nodes(lab, &request.nodes).await?;
+        return damage.inject(lab, &nodes, |id| describe(request, id));
     }
     if request.write_back {
         return write_back(lab, &request.nodes).await;
@@ -240,17 +218,10 @@ pub async fn inject_disk_fault(
     };
     if config == DiskFaultConfig::default() {
         return Err(LabError::usage("no disk fault was specified").hint(
-            "use --slow-fsync 50ms, --fail-fsync eio --every 25, --full, or --bitflip log; `zklab \
-             heal disk` removes the fault",
+            "use --slow-fsync 50ms, --fail-fsync eio --every 25 or --full, which `zklab heal disk` \
+             removes; or, on a node that is down, --truncate log or --wipe",
         ));
     }
-
-    let mode = if request.full {
-        InterceptMode::Writes
-    } else {
-        InterceptMode::Syncs
-    };
-    require_interception(lab, mode)?;
 
     let text = brief(config);
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
@@ -365,12 +336,18 @@ pub fn heal_disk_faults(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
 }
 
 /// Keywords that follow the nodes in a `disk` step.
-const STEP_KEYWORDS: [&str; 6] = [
+const STEP_KEYWORDS: [&str; 12] = [
     "slow-fsync",
     "fail-fsync",
     "every",
     "full",
     "bitflip",
+    "zero-block",
+    "truncate",
+    "remove",
+    "older-copy",
+    "unreadable",
+    "wipe",
     "write-back",
 ];
 /// Examples of `disk` steps.
@@ -389,7 +366,8 @@ fn parse_step(
     let mut fails = false;
     let mut every = 1;
     let mut full = false;
-    let mut bitflip = None;
+    let mut damages = Vec::new();
+    let wipe = settings == ["wipe"];
     let write_back = settings == ["write-back"];
     while let Some((key, after)) = settings.split_first() {
         let amount = |unit: Unit, text: &str| unit.parse(text).map_err(StepParseError::new);
@@ -399,19 +377,19 @@ fn parse_step(
                 full = true;
                 settings = after;
             }
-            ("write-back", []) if write_back => {}
+            ("write-back" | "wipe", _) if write_back || wipe => {}
+            ("write-back" | "wipe", _) => return Err(invalid_combination()),
             ("slow-fsync", [text, ..]) => slow_us = amount(Unit::Time, text)?,
             ("fail-fsync", ["eio", ..]) => fails = true,
             ("fail-fsync", [other, ..]) => {
                 return Err(StepParseError::unknown_token("error", other, &["eio"]));
             }
             ("every", [text, ..]) => every = amount(Unit::Count, text)?.max(1),
-            ("bitflip", [text, ..]) => {
-                let known = FlipTarget::NAMES;
-                let flip = text
-                    .parse()
-                    .map_err(|()| StepParseError::unknown_token("file", text, &known))?;
-                bitflip = Some(flip);
+            (key, [text, ..]) if let Some(kind) = DamageKind::from_name(key) => {
+                let known = DataFile::ALL.map(DataFile::name);
+                let file = DataFile::from_name(text)
+                    .ok_or_else(|| StepParseError::unknown_token("file", text, &known))?;
+                damages.push(FileDamage { kind, file });
             }
             (key, []) if STEP_KEYWORDS.contains(&key) => return Err(missing_value(key)),
             (other, _) => {
@@ -425,37 +403,39 @@ fn parse_step(
     }
 
     let is_lasting = slow_us > 0 || fails || full;
-    if nodes.is_empty() || is_lasting == (bitflip.is_some() || write_back) {
-        let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or \
-            bitflip or write-back alone";
-        return Err(StepParseError::new(cause).hint(STEP_HINT));
+    let choices = damages.len() + usize::from(is_lasting) + usize::from(write_back || wipe);
+    if nodes.is_empty() || choices != 1 {
+        return Err(invalid_combination());
     }
     if every > 1 && !fails {
         return Err(StepParseError::new("\"every\" needs fail-fsync").hint(STEP_HINT));
     }
 
-    let request = Request::Disk(DiskRequest {
+    let request = DiskRequest {
         nodes: validate_nodes(nodes, node_count)?,
         slow_fsync_ms: us_to_ms_ceil(slow_us),
         fail_every: if fails { every } else { 0 },
         full,
-        bitflip,
+        bitflip: None,
+        damage: damages.pop(),
+        wipe,
         write_back,
         for_ms: options.for_us.map(us_to_ms_ceil),
-    });
-    let disks = match (full, is_lasting) {
-        (true, _) => InterceptMode::Writes,
-        (false, true) => InterceptMode::Syncs,
-        (false, false) => InterceptMode::No,
     };
     Ok(ParsedStep {
-        request,
         needs: RequiredLabFeatures {
-            disks,
+            disks: request.intercept_mode(),
             ..RequiredLabFeatures::default()
         },
+        request: Request::Disk(request),
         lasts_us: options.for_us.unwrap_or(0),
     })
+}
+
+fn invalid_combination() -> StepParseError {
+    let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or one kind \
+        of damage, wipe or write-back alone";
+    StepParseError::new(cause).hint(STEP_HINT)
 }
 
 #[cfg(test)]
@@ -492,6 +472,8 @@ mod tests {
                 fail_every,
                 full,
                 bitflip: None,
+                damage: None,
+                wipe: false,
                 for_ms: None,
             };
             assert_eq!(effect(describe(&request, node)), expected);

@@ -9,6 +9,7 @@ pub mod action;
 pub mod amount;
 pub mod client;
 pub mod clock;
+pub(crate) mod damage;
 pub mod description;
 pub mod disk;
 pub mod heal;

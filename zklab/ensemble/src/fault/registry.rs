@@ -240,7 +240,7 @@ mod tests {
         let Request::Disk(disk) = parsed.request else {
             panic!()
         };
-        assert!(disk.full && disk.slow_fsync_ms == 50 && disk.bitflip.is_none());
+        assert!(disk.full && disk.slow_fsync_ms == 50 && disk.damage.is_none());
         let parsed = parse("disk n2 bitflip snapshot", &none, 3).unwrap();
         assert_eq!(parsed.needs, RequiredLabFeatures::default());
         let parsed = parse("clock leader n3 jump -1h rate 1.5 for 2s", &none, 3).unwrap();
@@ -279,6 +279,16 @@ mod tests {
                 "disk n2 full bitflip log",
                 "a disk fault needs a node and either",
             ),
+            (
+                "disk n2 remove log truncate log",
+                "a disk fault needs a node and either",
+            ),
+            (
+                "disk n2 remove log wipe",
+                "a disk fault needs a node and either",
+            ),
+            ("disk n2 wipe for 1s", "does not accept \"for\""),
+            ("disk n2 truncate", "\"truncate\" has no value"),
             ("disk n2 every", "\"every\" has no value"),
         ] {
             assert!(cause(text).contains(expected), "{text}: {}", cause(text));

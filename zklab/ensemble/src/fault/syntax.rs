@@ -45,7 +45,8 @@ const OPTIONS: [(&str, &str); 18] = [
     ),
     (
         "disk",
-        "slow-fsync= fail-fsync= every= full bitflip= write-back for=",
+        "slow-fsync= fail-fsync= every= full bitflip= zero-block= truncate= remove= older-copy= \
+         unreadable= wipe write-back for=",
     ),
     ("clock", "jump= rate= freeze reset for="),
     ("add", "observer server= timeout="),

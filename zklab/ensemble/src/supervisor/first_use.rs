@@ -78,10 +78,16 @@ pub(super) async fn inject_disk_fault(
     request: &DiskRequest,
 ) -> Result<ActionReport, LabError> {
     let inject = disk::inject_disk_fault(&lab.ensemble, request);
-    if request.is_lasting() {
-        return with_interception(lab, &request.nodes, inject).await;
+    if request.intercept_mode() == InterceptMode::No {
+        return inject.await;
     }
-    inject.await
+
+    // Damage that is impossible must not cause a restart.
+    if let Some(damage) = request.requested_damage() {
+        let (nodes, _) = select_nodes(&lab.ensemble, &request.nodes).await?;
+        damage.check(&lab.ensemble, &nodes)?;
+    }
+    with_interception(lab, &request.nodes, inject).await
 }
 
 /// Runs an action on the selected nodes that needs their disk calls to be intercepted.

@@ -63,6 +63,8 @@ pub enum Syscall {
     },
     /// Any system call that writes to a file descriptor.
     Write(WriteCall),
+    /// `read`, `pread` or one of their vectored forms.
+    Read(ReadCall),
     /// A wait with an absolute wall-clock deadline.
     Wait(TimedWait),
 }
@@ -90,6 +92,17 @@ pub struct WriteCall {
     pub through: bool,
 }
 
+/// Arguments of a read system call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadCall {
+    /// Source file descriptor.
+    pub fd: RawFd,
+    /// File offset of the read, or `None` for the current file position.
+    pub offset: Option<u64>,
+    /// Number of bytes to read.
+    pub length: WriteLength,
+}
+
 /// Source of the file offset of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOffset {
@@ -101,7 +114,7 @@ pub enum WriteOffset {
     Pointed(u64),
 }
 
-/// Source of the length of a write.
+/// Source of the length of a write or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteLength {
     /// An explicit number of bytes.
@@ -128,6 +141,13 @@ impl Syscall {
                 place,
                 length,
                 through: false,
+            })
+        };
+        let read = |offset, length| {
+            Self::Read(ReadCall {
+                fd: fd(first),
+                offset,
+                length,
             })
         };
         let parts = WriteLength::Parts {
@@ -165,6 +185,12 @@ impl Syscall {
                 dir: libc::AT_FDCWD,
                 path: first,
             },
+            libc::SYS_read => read(None, WriteLength::Bytes(third)),
+            libc::SYS_readv => read(None, parts),
+            libc::SYS_pread64 => read(Some(fourth), WriteLength::Bytes(third)),
+            libc::SYS_preadv | libc::SYS_preadv2 => {
+                read((fourth != u64::MAX).then_some(fourth), parts)
+            }
             libc::SYS_pwrite64 => write(first, WriteOffset::At(fourth), WriteLength::Bytes(third)),
             libc::SYS_pwritev => write(first, WriteOffset::At(fourth), parts),
             libc::SYS_pwritev2 => Self::Write(WriteCall {
@@ -195,6 +221,8 @@ pub struct FilterOptions {
     pub syncs: bool,
     /// Intercept writes too. Has no effect unless `syncs` is set.
     pub writes: bool,
+    /// Intercept reads too. Has no effect unless `syncs` is set.
+    pub reads: bool,
 }
 
 /// Makes `command` install the seccomp filter before exec. Returns a socket on which the child
@@ -270,6 +298,15 @@ fn build_filter(options: FilterOptions) -> Vec<libc::sock_filter> {
             libc::SYS_sendfile,
             libc::SYS_copy_file_range,
             libc::SYS_splice,
+        ]);
+    }
+    if options.reads {
+        always.extend([
+            libc::SYS_read,
+            libc::SYS_readv,
+            libc::SYS_pread64,
+            libc::SYS_preadv,
+            libc::SYS_preadv2,
         ]);
     }
     for call in always {

@@ -4,6 +4,7 @@
 //! others inject overlapping random faults. Nothing here depends on the kind of server.
 
 mod cases;
+mod damage;
 mod episode;
 mod script;
 
@@ -107,6 +108,9 @@ pub struct ChaosRounds {
     /// The cases of each episode of a round, in order.
     decks: Vec<CaseDeck>,
     drawn_rounds: u64,
+    /// Source of the damage to files, or `None` if the rounds have none. It is separate from
+    /// `prng`, so that a released seed keeps its other faults.
+    damage_prng: Option<Prng>,
     /// The user's `tickTime`, in microseconds.
     tick_us: Option<u64>,
 }
@@ -150,7 +154,12 @@ impl ChaosRounds {
         let episodes = (observers > 0).then_some(Episode::Observers).into_iter();
         let episodes = episodes.chain([Episode::First, Episode::Second]);
         let deck = |episode| CaseDeck::new(episode, |kind| spec.allows(kind), evidence);
+
+        // Apache ZooKeeper does not claim to survive damaged files.
+        let has_damage =
+            have_feeds && spec.nodes >= 3 && spec.allows("disk") && spec.allows("proc");
         Ok(Self {
+            damage_prng: has_damage.then(|| Prng::new(!seed)),
             decks: episodes.map(deck).collect(),
             spec,
             observers,
@@ -305,13 +314,18 @@ impl ChaosRounds {
             script.run("start all");
         }
 
-        // This group comes last, so that the steps of a released seed keep their ids and times.
+        // The next groups come last, so that the steps of a released seed keep their ids and times.
         if spec.allows("net") && spec.nodes >= 3 {
             script.begin_group("locks");
             script.sleep_until(spec.round_us);
             script.run("heal");
             script.await_writes(20);
             self.isolate_lock_holders(&mut script);
+        }
+
+        if let Some(prng) = &mut self.damage_prng {
+            script.begin_group("damage");
+            damage::write_worst_start_order(&mut script, spec.nodes, prng);
         }
 
         let mut scenario = Scenario {
@@ -327,7 +341,11 @@ impl ChaosRounds {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+    use crate::disk::damage::DamageKind;
+    use crate::fault::{Request, registry};
     use crate::scenario::Plan;
     use crate::scenario::plan::PlannedStep;
     use crate::scenario::spec::condition::WhenCondition;
@@ -430,7 +448,7 @@ mod tests {
                 text += &format!("{:?}", (load, &plan.heal, &plan.own.settings.config));
                 for step in &plan.steps {
                     // These steps run after all released ones.
-                    if step.id.starts_with("locks-") {
+                    if step.id.starts_with("locks-") || step.id.starts_with("damage-") {
                         continue;
                     }
                     text += &format!("{:?}", (step.text(), step.at_us, &step.after, &step.when));
@@ -444,6 +462,27 @@ mod tests {
             [checksum(3, 1), checksum(3, 2), checksum(5, 1)],
             [3_026_759_945, 2_090_104_913, 556_314_114]
         );
+    }
+
+    #[test]
+    fn damage_hits_one_minority_of_a_round_and_never_wipes() {
+        let mut kinds = BTreeSet::new();
+        for nodes in 1..=7 {
+            for plan in plans(nodes, 0, &[], nodes.into()) {
+                let mut hit = Vec::new();
+                for step in &plan.steps {
+                    let parsed = registry::parse(&step.do_, &step.options, nodes);
+                    if let Ok(Request::Disk(disk)) = parsed.map(|parsed| parsed.request) {
+                        assert!(!disk.wipe);
+                        kinds.extend(disk.damage.map(|damage| damage.kind.name()));
+                        hit.extend(disk.damage.map(|_| disk.nodes).unwrap_or_default());
+                    }
+                }
+                assert!(hit.len() * 2 < nodes.into(), "{hit:?}");
+                assert!(hit.iter().all(|name| name.parse::<NodeId>().is_ok()));
+            }
+        }
+        assert_eq!(kinds.len(), DamageKind::ALL.len());
     }
 
     #[test]

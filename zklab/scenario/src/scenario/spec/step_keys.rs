@@ -202,7 +202,8 @@ mod tests {
         (
             "",
             "start n1; start web; resume n1; restart n1; restart web; restart all rolling; \
-             link reset; disk n1 bitflip log; disk n1 write-back; clock n1 reset; disconnect; \
+             link reset; disk n1 bitflip log; disk n1 unreadable any; disk n1 wipe; \
+             disk n1 write-back; clock n1 reset; disconnect; \
              expire app web; add; add observer; rm n1; wait",
         ),
         (
