@@ -14,12 +14,10 @@ use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
 
 pub use super::data_files::DataFile;
-use super::data_files::{self, BLOCK_BYTES, ZERO_BLOCK};
+use super::data_files::{self, BLOCK_BYTES, LOG_HEADER_BYTES, ZERO_BLOCK};
 use super::older_copies::OlderCopies;
 use super::{FlippedBit, NodeDisk};
 
-/// Length of a transaction log's header: magic number, version and database id.
-const LOG_HEADER_BYTES: usize = 16;
 /// Length of the checksum that precedes the length of each record in a transaction log.
 const RECORD_CHECKSUM_BYTES: usize = 8;
 /// The byte that ends each record in a transaction log.

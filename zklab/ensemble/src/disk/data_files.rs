@@ -1,7 +1,7 @@
 //! Finds the files of a server's data directory by their kind.
 
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 /// Prefix of the directories into which zkd moves the files that it no longer uses.
 const DISCARDED_PREFIX: &str = "discarded.";
 
+/// Length of a transaction log's header: magic number, version and database id.
+pub(super) const LOG_HEADER_BYTES: usize = 16;
 /// Size of a disk block, in bytes.
 pub(super) const BLOCK_BYTES: usize = 4096;
 /// A block that was never written.
@@ -135,12 +137,19 @@ fn numbered(paths: &[PathBuf], prefix: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Returns true if a file is empty or only preallocated. A file that cannot be read is not blank,
-/// so that its error is reported when it is damaged.
+/// Returns true if a file has only zeros, apart from a log's header. A file that cannot be read is
+/// not blank, so that its error is reported when it is damaged.
 fn is_blank(path: &Path) -> bool {
     let Ok(mut file) = fs::File::open(path) else {
         return false;
     };
+    let is_log = path
+        .file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with("log."));
+    if is_log && file.seek(SeekFrom::Start(LOG_HEADER_BYTES as u64)).is_err() {
+        return false;
+    }
+
     let mut block = ZERO_BLOCK;
     loop {
         match file.read(&mut block) {

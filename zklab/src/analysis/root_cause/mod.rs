@@ -259,7 +259,7 @@ impl RootCause {
                 if let Some((text, last, epoch)) = outcome.loss {
                     result.lost.get_or_insert((last, Zxid(epoch << 32)));
                     if outcome.first.is_none() {
-                        let why = "but no recorded event shows which voter had lost it";
+                        let why = rules::describe_unexplained_loss(&outcome.damaged_nodes);
                         result.evidence_end.get_or_insert(format!("{text}, {why}"));
                     }
                 }

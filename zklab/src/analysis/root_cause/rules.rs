@@ -48,6 +48,8 @@ pub(super) struct TxnOutcome {
     /// The first election that lost the transaction after its commit: a description, the winner's
     /// last zxid, and its epoch.
     pub(super) loss: Option<(String, Zxid, i64)>,
+    /// The nodes whose data the lab has damaged or replaced. No finding blames them.
+    pub(super) damaged_nodes: BTreeSet<String>,
 }
 
 /// How a server came to have the transaction.
@@ -177,16 +179,26 @@ pub(super) fn follow(evidence: &Evidence<'_>, txn: Zxid, acked_us: Option<u64>) 
         walk.on_end();
     }
 
-    let is_damaged = |node: &str| {
-        let mut steps = evidence.protocol.steps.iter();
-        steps.any(|step| step.node == node && step.action == Action::LosesData)
-    };
+    let steps = evidence.protocol.steps.iter();
+    let damages = steps.filter(|step| step.action == Action::LosesData);
+    let damaged_nodes = BTreeSet::from_iter(damages.map(|step| step.node.clone()));
     let findings = walk.findings.into_iter();
     let first = findings.min_by_key(|finding| finding.at_us);
     TxnOutcome {
-        first: first.filter(|finding| !is_damaged(&finding.node)),
+        first: first.filter(|finding| !damaged_nodes.contains(&finding.node)),
         loss: walk.loss,
+        damaged_nodes,
     }
+}
+
+/// Returns the end of the sentence about a loss for which no server is to blame.
+pub(super) fn describe_unexplained_loss(damaged_nodes: &BTreeSet<String>) -> String {
+    if damaged_nodes.is_empty() {
+        return "but no recorded event shows which voter had lost it".to_owned();
+    }
+
+    let names = Vec::from_iter(damaged_nodes.iter().map(String::as_str)).join(", ");
+    format!("in a run in which the lab damaged or replaced the data of {names}")
 }
 
 impl ServerState {

@@ -390,6 +390,11 @@ fn election_that_loses_a_commit_is_blamed_only_with_evidence() {
     assert_eq!(voted(1), "unknown");
     let ignores = run("n1 leads 2 1.5 1; n2 joins 1.9; n2 TRUNC 1.5");
     assert_eq!(ignores.verdict(), "n1 discarded-commit/ACKEPOCH");
+    let damaged = run("n2 bit-flip; n1 leads 2 1.5 1; n2 joins 1.5; n2 DIFF 1.5").text();
+    assert!(
+        damaged.contains("the lab damaged or replaced the data of n2"),
+        "{damaged}"
+    );
     let mut unseen = run("n1 leads 2 1.5 1; n2 joins 1.5; n2 DIFF 1.5");
     unseen.run_dir.scope.as_mut().unwrap().gaps_us = vec![14_000_000];
     assert!(

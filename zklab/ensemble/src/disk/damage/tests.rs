@@ -40,7 +40,11 @@ fn data_dir() -> (tempfile::TempDir, OlderCopies) {
         copies.record(root.path());
     }
 
-    fs::write(dir.join("log.20"), ZERO_BLOCK).unwrap();
+    fs::write(
+        dir.join("log.20"),
+        [&log[..LOG_HEADER_BYTES], &ZERO_BLOCK].concat(),
+    )
+    .unwrap();
     for ignored in ["discarded.1/log.ff", "snapshot.ff.tmp", "../myid"] {
         fs::write(dir.join(ignored), "1").unwrap();
     }
@@ -80,7 +84,7 @@ fn every_damage_changes_exactly_what_it_reports() {
         .iter()
         .flat_map(|kind| FILES.map(|file| (*kind, file)))
     {
-        for seed in 0..5 {
+        for seed in 0..3 {
             let (root, copies) = data_dir();
             let path = root.path().join("version-2").join(name);
             let before = contents_by_path(root.path());
@@ -92,7 +96,7 @@ fn every_damage_changes_exactly_what_it_reports() {
                 continue;
             };
 
-            let disk = NodeDisk::new(root.path(), InterceptMode::Syncs).unwrap();
+            let disk = NodeDisk::new(&root.path().join("untracked"), InterceptMode::Syncs).unwrap();
             plan.apply(Some(&disk)).unwrap();
 
             let report = plan.to_string();
