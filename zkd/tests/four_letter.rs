@@ -192,6 +192,7 @@ fn servers() -> Vec<(&'static str, Config, Status)> {
     let mut leader = serving(ServerMode::Leader);
     leader.leader = Some(LeaderStatus {
         learners: 3,
+        followers: 2,
         synced_followers: 2,
         synced_observers: 1,
         uptime_ms: 8325,

@@ -62,8 +62,10 @@ pub(super) fn leader_status(leader: &Leader) -> LeaderStatus {
             })
             .count()
     };
+    let followers = (learners.iter()).filter(|learner| learner.kind == LearnerKind::Participant);
     LeaderStatus {
         learners: learners.len(),
+        followers: followers.count(),
         synced_followers: synced(LearnerKind::Participant, true)
             + synced(LearnerKind::Participant, false),
         synced_non_voting_followers: synced(LearnerKind::Participant, false),

@@ -58,6 +58,8 @@ pub struct PeerStatus {
 pub struct LeaderStatus {
     /// Number of connected learners.
     pub learners: usize,
+    /// Number of connected learners that are not observers.
+    pub followers: usize,
     /// Number of voting followers that are up to date.
     pub synced_followers: usize,
     /// Number of observers that are up to date.

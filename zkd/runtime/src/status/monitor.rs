@@ -306,8 +306,8 @@ fn peer_state(mode: ServerMode, peer: &PeerStatus) -> String {
 
 pub(super) fn emit_leader_metrics(emit: &mut impl FnMut(&str, Number), leader: &LeaderStatus) {
     emit("learners", integer(leader.learners));
-    // `followers` was the name of `learners` until 3.5, and older dashboards still query it.
-    emit("followers", integer(leader.learners));
+    // Apache had `followers` until 3.5. Collectors subtract `synced_followers` from it.
+    emit("followers", integer(leader.followers));
     emit("synced_followers", integer(leader.synced_followers));
     emit("synced_observers", integer(leader.synced_observers));
     let others = leader.synced_non_voting_followers;
