@@ -1,12 +1,12 @@
 //! Tests which addresses a server listens on, and how it reports peers that it cannot reach.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 
 use zkd::event::PeerEvent;
 
 use crate::client::Client;
-use crate::harness::{Address, Ensemble, Node, QUORUM_PORT};
+use crate::harness::{Address, ELECTION_PORT, Ensemble, Node, QUORUM_PORT};
 
 /// Returns the IPv4 loopback address and, if the host supports it, the IPv6 one.
 fn loopbacks(port: u16) -> Vec<SocketAddr> {
@@ -118,4 +118,25 @@ fn unreachable_peers_are_logged_with_the_reason() {
         assert!(line.contains("WARN") && line.contains(other), "{line}");
         assert!(line.contains("refused"), "{line}");
     }
+}
+
+#[test]
+fn a_peer_that_closes_each_connection_is_logged_as_unreachable() {
+    let mut ensemble = Ensemble::new(3, "");
+    let host = ensemble.nodes[0].address.host.clone();
+    let proxy = TcpListener::bind((host, ELECTION_PORT)).unwrap();
+    std::thread::spawn(move || {
+        for mut stream in proxy.incoming().flatten() {
+            let _ = stream.read(&mut [0; 1024]);
+        }
+    });
+
+    let node = &mut ensemble.nodes[2];
+    node.spawn();
+    let line = node.await_log("end without a notification");
+    assert!(
+        line.contains("WARN") && line.contains("Cannot open channel to 1 "),
+        "{line}"
+    );
+    assert!(node.log().matches("election connection closed").count() <= 1);
 }

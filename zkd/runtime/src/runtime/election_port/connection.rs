@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use zkd_proto::log::{info, warn};
+use zkd_proto::log::{debug, info, warn};
 
 use super::super::net::{ReadHalf, WriteHalf};
 use super::{ElectionEvent, PortState, REPLACED_DRAIN_TIMEOUT, Stream};
@@ -81,6 +81,17 @@ pub(super) async fn serve_connection(
         let _ = tokio::time::timeout(REPLACED_DRAIN_TIMEOUT, output.send(&frame)).await;
     } else if let CloseReason::InvalidLength(_) = reason {
         warn!(%sid, reason = %reason, "Connection broken: closed an election connection after a protocol error");
+    } else if matches!(reason, CloseReason::Closed | CloseReason::Io(_))
+        && was_current
+        && shared.is_failing(sid)
+    {
+        debug!(%sid, reason = %reason, "election connection closed without a notification");
+        let reason = format!(
+            "connections to {} are accepted, but end without a notification; if a proxy listens \
+             there, check the server behind it",
+            peer.ip()
+        );
+        shared.warn_unreachable(sid, reason);
     } else {
         info!(%sid, reason = %reason, "election connection closed");
     }

@@ -408,7 +408,6 @@ impl PortState {
         if let Some(linked) = &peer.pending_dial {
             linked.notify_one();
         }
-        peer.unreachable = None;
 
         let signals = Arc::<ConnectionSignals>::default();
         let serving = serve_connection(Arc::clone(shared), sid, Arc::clone(&signals), stream);

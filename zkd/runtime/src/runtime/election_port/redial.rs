@@ -40,7 +40,14 @@ impl PortState {
     pub(super) fn reset_back_off(&self, sid: ServerId) {
         if let Some(peer) = self.peers.lock().by_id.get_mut(&sid) {
             peer.failures = 0;
+            peer.unreachable = None;
         }
+    }
+
+    /// Returns true if `sid` has sent no notification since a dial or a connection last failed.
+    pub(super) fn is_failing(&self, sid: ServerId) -> bool {
+        let peers = self.peers.lock();
+        peers.by_id.get(&sid).is_some_and(|peer| peer.failures > 0)
     }
 }
 
