@@ -5,6 +5,7 @@
 //! as in `log::warn!(%peer, …)`. Audit lines are the exception: they wait for the reader,
 //! because none may be lost.
 
+mod log_file;
 mod panic_hook;
 mod rate_limit;
 mod stderr;
@@ -83,6 +84,9 @@ impl LoggingGuard {
                 thread::sleep(SUPPRESSED_REPORT_INTERVAL);
                 log_suppressed(&limiter, false);
                 log_dropped(&stderr);
+                if let Some(failure) = stderr.take_reopen_failure() {
+                    log::warn!(target: TARGET, "{failure}");
+                }
             }
         });
         if let Err(error) = started {

@@ -18,6 +18,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{SFlag, fstat};
 use parking_lot::Mutex;
 
+use super::log_file::LogFile;
+
 /// Maximum size of an atomic pipe write (`PIPE_BUF`). A writable pipe accepts this much without
 /// blocking.
 const ATOMIC_PIPE_WRITE_MAX: usize = 4096;
@@ -34,6 +36,8 @@ struct WriterState {
     /// The stderr pipe, reopened in non-blocking mode. Setting `O_NONBLOCK` on the inherited
     /// descriptor would affect every process that shares it.
     nonblocking_pipe: Option<File>,
+    /// The file to which stderr is redirected.
+    file: Option<LogFile>,
     /// True while the reader is stalled. Writes then fail at once instead of waiting.
     is_reader_stalled: bool,
     /// True if the last line was truncated, so a newline must precede the next one.
@@ -55,6 +59,7 @@ impl NonBlockingStderr {
             nonblocking_pipe: is_pipe
                 .then(|| options.open("/proc/self/fd/2").ok())
                 .flatten(),
+            file: LogFile::of_stderr(),
             ..WriterState::default()
         }))
     }
@@ -74,9 +79,15 @@ impl NonBlockingStderr {
         }
     }
 
+    /// Returns a message if the log file was rotated and could not be reopened, once per failure.
+    pub(super) fn take_reopen_failure(&self) -> Option<String> {
+        self.0.lock().file.as_mut()?.take_failure()
+    }
+
     /// Writes a line, or as much of it as fits.
     pub(super) fn write_line(&self, line: &[u8]) {
         let state = &mut *self.0.lock();
+        state.follow_rotation();
         if state.is_last_line_truncated {
             if !state.try_write_chunk(b"\n") {
                 state.dropped += 1;
@@ -100,6 +111,7 @@ pub(super) struct AuditWriter(pub(super) Arc<NonBlockingStderr>);
 impl Write for AuditWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut state = self.0.0.lock();
+        state.follow_rotation();
         if std::mem::take(&mut state.is_last_line_truncated) {
             state.write_blocking(b"\n")?;
         }
@@ -113,6 +125,12 @@ impl Write for AuditWriter {
 }
 
 impl WriterState {
+    fn follow_rotation(&mut self) {
+        if let Some(file) = &mut self.file {
+            file.reopen_if_rotated();
+        }
+    }
+
     /// Writes all of `bytes`. Fails only if the stream is closed or broken.
     fn write_blocking(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
