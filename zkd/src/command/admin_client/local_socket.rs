@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixStream};
 
@@ -83,7 +83,7 @@ fn connect_path(path: &str) -> io::Result<UnixStream> {
 
 /// Returns the names that the socket of a server with this client port may have on this host.
 fn socket_names((host, port): &(String, u16)) -> Vec<String> {
-    let addresses = (host.as_str(), *port).to_socket_addrs();
+    let addresses = zkd::runtime::look_up(host, *port);
     // Only an address of this host can be bound. For any other, the wildcard socket belongs to a
     // different server.
     let is_own = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();

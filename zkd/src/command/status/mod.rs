@@ -10,7 +10,7 @@ mod srvr;
 mod target;
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -171,7 +171,7 @@ fn query_host(
 ) {
     // The receiver is gone if another address has already succeeded.
     let send = |answer| drop(results.send(answer));
-    let found = match (host, port).to_socket_addrs() {
+    let found = match zkd::runtime::look_up(host, port).map_err(io::Error::from) {
         Ok(found) => found,
         Err(error) => {
             let name = target::format_address(host, port);

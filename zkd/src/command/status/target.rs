@@ -46,6 +46,7 @@ impl Target {
     }
 
     pub(super) fn from_config(config: &Config) -> Result<Self, String> {
+        zkd::runtime::set_ipv4_only(config.is_ipv4_only);
         if let Some((host, port)) = config.client_address() {
             return Ok(Self::new(host.unwrap_or_default(), port));
         }

@@ -15,13 +15,14 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use zkd_proto::log;
 
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
 use super::socket_directory::SocketDirectory;
 use crate::config::Config;
+use crate::runtime::os::ip_family;
 use crate::status::admin::bare_response;
 
 /// Maximum length of a request in bytes.
@@ -86,7 +87,10 @@ async fn listen(
     let mut names = Vec::new();
     for (host, port) in ports {
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let addresses = tokio::net::lookup_host((host, *port)).await;
+        let host = host.to_owned();
+        let port = *port;
+        let addresses =
+            spawn_blocking(move || ip_family::look_up(&host, port).unwrap_or_default()).await;
         names.extend(addresses.into_iter().flatten().map(local_socket_name));
     }
     names.sort();

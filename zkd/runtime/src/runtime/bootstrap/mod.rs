@@ -86,7 +86,7 @@ pub fn serve_in_kubernetes(
 }
 
 fn new_runtime(config: &Config) -> Result<Runtime, ServeError> {
-    super::net::set_ipv4_only(config.is_ipv4_only);
+    super::os::ip_family::set_ipv4_only(config.is_ipv4_only);
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

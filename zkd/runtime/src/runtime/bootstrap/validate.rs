@@ -20,6 +20,7 @@ use crate::runtime::driver::root_acl;
 use crate::runtime::error::ServeError;
 use crate::runtime::kerberos;
 use crate::runtime::net::endpoints::own_address_warning;
+use crate::runtime::os::ip_family;
 use crate::runtime::tls::{TlsReport, check_tls, own_certificate_errors};
 use crate::storage::{RealDisk, StorageError};
 
@@ -47,6 +48,7 @@ pub(crate) struct ValidatedConfig {
 /// # Errors
 /// The error that `serve` would return.
 pub fn validate(config: &Config) -> Result<ValidationReport, ServeError> {
+    ip_family::set_ipv4_only(config.is_ipv4_only);
     let ValidatedConfig {
         config,
         members,

@@ -18,6 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::{DialedConnection, HostPort};
 use crate::config::bracket_host;
+use crate::runtime::os::ip_family;
 use crate::runtime::resolver::{Resolver, with_port};
 
 /// Delay before the next address is tried in parallel. It exceeds the round-trip time within a
@@ -342,7 +343,7 @@ where
 }
 
 async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let address = super::ip_family::permitted(address)?;
+    let address = ip_family::permitted(address)?;
     TcpStream::connect(super::lab_proxy::connect_address(address)?).await
 }
 

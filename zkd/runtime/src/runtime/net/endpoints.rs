@@ -1,10 +1,11 @@
 //! Derives endpoints from the member list, and binds the ports on which learners are accepted.
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{BindError, HostPort, ReservedPort, with_wildcard_hosts};
 use crate::config::{Config, ServerAddress, ServerSpec};
+use crate::runtime::os::ip_family;
 
 /// Listen backlog of the quorum port and of `observerMasterPort`.
 const BACKLOG: i32 = 1024;
@@ -74,7 +75,9 @@ pub(in crate::runtime) fn own_address_warning(config: &Config) -> Option<String>
 fn check_own_address(config: &Config, local: &[IpAddr]) -> Option<String> {
     let resolve = |server: &ServerSpec| -> Vec<IpAddr> {
         let endpoints = of_server(server, |at| at.election_port);
-        let found = endpoints.iter().flat_map(ToSocketAddrs::to_socket_addrs);
+        let found = endpoints
+            .iter()
+            .flat_map(|(host, port)| ip_family::look_up(host, *port));
         found.flatten().map(|address| address.ip()).collect()
     };
     let is_local = |ip: &IpAddr| ip.is_loopback() || ip.is_unspecified() || local.contains(ip);

@@ -20,6 +20,7 @@ use zkd_proto::log::{info, warn};
 use super::HostPort;
 use super::missing_addresses::MissingAddresses;
 use crate::config::bracket_host;
+use crate::runtime::os::ip_family;
 use crate::runtime::resolver::{Resolver, with_port};
 
 /// Delay between attempts to bind a port that is still in use, or an address that is missing.
@@ -428,7 +429,7 @@ fn bind(address: SocketAddr, backlog: Option<i32>) -> io::Result<Socket> {
 }
 
 fn bind_family(address: SocketAddr, v6_only: bool, backlog: Option<i32>) -> io::Result<Socket> {
-    let address = super::ip_family::permitted(address)?;
+    let address = ip_family::permitted(address)?;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
         // Set this explicitly, because the system default varies.

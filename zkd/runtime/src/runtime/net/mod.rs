@@ -11,7 +11,6 @@ pub(super) mod congestion;
 mod dial;
 pub(super) mod endpoints;
 mod framing;
-mod ip_family;
 mod lab_proxy;
 mod listen;
 mod missing_addresses;
@@ -28,7 +27,6 @@ use tokio::net::TcpStream;
 
 pub(super) use self::congestion::CongestionCheck;
 pub(super) use self::dial::{connect_any, is_lookup_failure};
-pub(super) use self::ip_family::set_ipv4_only;
 pub use self::listen::BindError;
 pub(super) use self::listen::{PortListener, ReservedPort};
 pub(super) use self::peer_handshake::{DialedConnection, PeerHandshake, log_rejected};

@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod compactor;
 pub(crate) mod fd_budget;
 pub(crate) mod ignored_signals;
+pub(crate) mod ip_family;
 pub(crate) mod malloc_trim;
 pub(crate) mod memory_budget;
 pub(crate) mod memory_limit;

@@ -21,7 +21,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType};
+use dns_lookup::LookupErrorKind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -163,12 +163,7 @@ fn literal(host: &str) -> Option<HostAddresses> {
 }
 
 fn system_addresses(host: &str) -> Result<HostAddresses, LookupError> {
-    let hints = AddrInfoHints {
-        socktype: SockType::Stream.into(),
-        ..AddrInfoHints::default()
-    };
-    let found = dns_lookup::getaddrinfo(Some(host), None, Some(hints))?;
-    Ok(found.flatten().map(|info| info.sockaddr).collect())
+    Ok(super::os::ip_family::look_up(host, 0)?)
 }
 
 impl From<dns_lookup::LookupError> for LookupError {

@@ -1,6 +1,6 @@
 //! Validation of all TLS files of a configuration, without side effects.
 
-use std::net::{Ipv4Addr, ToSocketAddrs};
+use std::net::Ipv4Addr;
 
 use super::certificate::{Certificate, CertificateRole};
 use super::rejection::ChainError;
@@ -8,6 +8,7 @@ use super::reload::FromFiles;
 use super::stores::NamedStore;
 use super::{ClientTrust, HostnameRules, OwnCertificate, ReloadableTrust, TlsContext};
 use crate::config::{Config, TlsSettings};
+use crate::runtime::os::ip_family;
 
 /// Summary of the key stores and trust stores that a server would load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,7 +84,7 @@ pub(in crate::runtime) fn own_certificate_errors(config: &Config) -> Vec<String>
     let addresses = own.iter().flat_map(|spec| &spec.addresses);
     for host in addresses.map(|address| &address.host) {
         if !rules.matches(leaf, host) {
-            let mut found = (host.as_str(), 0).to_socket_addrs().into_iter().flatten();
+            let mut found = ip_family::look_up(host, 0).into_iter().flatten();
             let address = found
                 .next()
                 .map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
