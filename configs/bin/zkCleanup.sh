@@ -4,6 +4,7 @@
 
 # shellcheck source=configs/bin/zkEnv.sh
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/zkEnv.sh"
+export ZKD_SCRIPT_RESULT
 
 usage() {
     echo "Usage: $0 [--config <conf-dir>] -n count"

@@ -4,7 +4,6 @@
 # shellcheck source=configs/bin/zkEnv.sh
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/zkEnv.sh"
 
-eval "$(operator_variables CLIENT_JVMFLAGS JVMFLAGS)"
 export CLIENT_JVMFLAGS JVMFLAGS
 "$ZKD" cli "$@"
 status=$?

@@ -4,19 +4,19 @@
 
 # shellcheck source=configs/bin/zkEnv.sh
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/zkEnv.sh"
+export ZKD_SCRIPT_RESULT
 
 STOP_TIMEOUT_SECONDS=60
 # The Debian package creates this file if it finds an earlier ZooKeeper installation.
 START_BLOCKER=/etc/zookeeper/zkd-start-blocked
 
-# Sets data_dir, client_port, client_address, client_tls and the umask from the configuration. With
+# Sets data_dir, client_port, client_address and client_tls from the configuration. With
 # --for-start, fails unless the server would accept the configuration and the files that it names.
 load_settings() {
-    local settings name value umask
+    local settings name value
     settings=$("$ZKD" script-settings "$@" "${config[@]}") || return
     data_dir='' client_port='' client_address='' client_tls=''
     while IFS='=' read -r name value; do printf -v "$name" %s "$value"; done <<<"$settings"
-    [ -z "$umask" ] || umask "$umask"
 }
 
 # read_key KEY FILE: prints the last value of a key, without validating the file.
@@ -35,7 +35,7 @@ load_unvalidated_settings() {
 find_pid_file() {
     [[ $data_dir == /* || -z $data_dir ]] ||
         echo "warning: dataDir=$data_dir is relative, so each working directory has other data; use an absolute path" >&2
-    [ -n "$ZOOPIDFILE" ] || { [ -n "$data_dir" ] && ZOOPIDFILE=$data_dir/zookeeper_server.pid; }
+    [ -n "${ZOOPIDFILE:-}" ] || { [ -n "$data_dir" ] && ZOOPIDFILE=$data_dir/zookeeper_server.pid; }
 }
 
 # An exited process stays a zombie in a container whose first process does not reap orphans.
@@ -77,13 +77,14 @@ fail() {
 
 # Fails if the server must not start. Otherwise exports the defaults of the container image.
 prepare_start() {
+    [ -z "${has_unknown_variables:-}" ] || return
     if [ -e $START_BLOCKER ] && [ "$ZOOCFG" -ef /etc/zookeeper/conf/zoo.cfg ]; then
         cat $START_BLOCKER >&2
         return 1
     fi
     # zkd ignores the variable if there is a zoo.cfg. All other flags override this flag.
     if [ "${ZOO_ADMINSERVER_ENABLED:-}" = true ] && [ -e "$ZOOCFG" ] && [ -z "$(read_key admin.enableServer "$ZOOCFG")" ]; then
-        export JAVA_TOOL_OPTIONS="-Dzookeeper.admin.enableServer=true ${JAVA_TOOL_OPTIONS:-}"
+        export ZKD_DEFAULT_JVMFLAGS=-Dzookeeper.admin.enableServer=true
     fi
 }
 
@@ -111,7 +112,7 @@ start() {
         fail 'FAILED TO WRITE PID'
     fi
     mkdir -p "$ZOO_LOG_DIR"
-    # Appending keeps the evidence of a crash, and lets logrotate truncate the file.
+    # Appending keeps the evidence of a crash.
     local old_size
     old_size=$(stat -Lc %s "$server_log" 2>/dev/null)
     nohup "$ZKD" serve "${config[@]}" >>"$server_log" 2>&1 </dev/null &
@@ -178,7 +179,7 @@ status() {
 case ${2:-} in
     '') ;;
     */*) ZOOCFG=$2 ;;
-    *) ZOOCFG=$ZOOCFGDIR/$2 ;;
+    *) ZOOCFG=$config_dir/$2 ;;
 esac
 select_config
 server_log=$ZOO_LOG_DIR/zookeeper-$USER-server-$HOSTNAME.out

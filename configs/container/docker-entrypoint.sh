@@ -6,10 +6,10 @@
 # generated file would receive each reconfigured member list and lose it with the container.
 set -eu
 
-# other_volume NAME: prints data_dir or data_log_dir if zkd has chosen another image's volume. The
+# other_volume NAME: prints data_dir or data_log_dir of $settings if it is another image's volume. The
 # paths are fixed, because root must not change the owner of any path that zoo.cfg names.
 other_volume() {
-    zkd script-settings 2>/dev/null | sed -n "s/^$1=//p" |
+    printf '%s\n' "$settings" | sed -n "s/^$1=//p" |
         grep -xE '/bitnami/zookeeper/data|/var/lib/zookeeper/(data|log)' || true
 }
 
@@ -17,6 +17,7 @@ other_volume() {
 case "$(id -u) ${1##*/}" in
     '0 zkd' | '0 zkServer.sh')
         user=$(id -u zookeeper) group=$(id -g zookeeper) groups=--init-groups
+        settings=$(zkd script-settings 2>/dev/null) || true
         data=$(other_volume data_dir) log=$(other_volume data_log_dir)
         # The data of another image keeps its owner, so that the other image can open it again.
         if [ -n "$data" ] && owner=$({ stat -c %u:%g "$data/version-2" || stat -c %u:%g "$data"; } 2>/dev/null); then
@@ -38,6 +39,13 @@ case "$(id -u) ${1##*/}" in
 esac
 
 if [ "${1##*/}" = zkServer.sh ]; then
+    # One evaluation of the operator's scripts serves these checks and the start.
+    # shellcheck disable=SC2016
+    evaluate='. "$(dirname "$(realpath "$(command -v "$0")")")/zkEnv.sh" && echo "$assignments"'
+    ZKD_SCRIPT_ASSIGNMENTS=$(bash -c "$evaluate" "$@" 2>/dev/null) || true
+    ZKD_SCRIPT_RESULT=$(eval "$ZKD_SCRIPT_ASSIGNMENTS" 2>/dev/null && printf %s "${ZKD_SCRIPT_RESULT:-}")
+    export ZKD_SCRIPT_ASSIGNMENTS ZKD_SCRIPT_RESULT
+    settings=$(zkd script-settings 2>/dev/null) || true
     is_valid=yes
     zkd script-settings --for-start >/dev/null 2>&1 || is_valid=
     # An invalid id is not stored, so that correcting the variable is enough. zkd reports it.

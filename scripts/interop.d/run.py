@@ -25,6 +25,7 @@ import test_sessions  # noqa: E402,F401
 import test_failover  # noqa: E402,F401
 import test_zkcli  # noqa: E402,F401
 import test_scripts  # noqa: E402,F401
+import test_start_scripts  # noqa: E402,F401
 import test_kazoo  # noqa: E402,F401
 import test_bench  # noqa: E402,F401
 import test_curator  # noqa: E402,F401

@@ -191,7 +191,7 @@ def test_every_variable_of_apaches_scripts_has_a_row(case):
     zk = Installation(case)
     # One of the variables forbids creating this directory.
     (zk.data / "version-2").mkdir()
-    lines = [f"export {name}=-server\n" for name in sorted(names | {"UNLISTED"})]
+    lines = [f"export {name}=-Xss{size}m\n" for size, name in enumerate(sorted(names | {"UNLISTED"}))]
     (zk.root / "conf/java.env").write_text("".join(lines))
     done = subprocess.run([case.run.zkd, "check", zk.root / "conf/zoo.cfg"], check=True, capture_output=True, text=True, timeout=60)
     same("variables without a row", re.findall(r"ignoring (\w+): zkd does not know", done.stderr), ["UNLISTED"])

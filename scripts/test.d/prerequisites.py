@@ -120,6 +120,7 @@ PREREQUISITES = {
         programs("krb5kdc", "kadmin.local"),
         unpacked=("krb5-kdc", "krb5-admin-server"),
     ),
+    "logrotate": Prerequisite("logrotate", succeeds("logrotate --version"), ("libpopt0",), ("logrotate",)),
     # Debian 13 has a package for promtool alone.
     "promtool": Prerequisite("promtool", programs("promtool"), unpacked=("promtool|prometheus",)),
 }
@@ -127,7 +128,7 @@ PREREQUISITES = {
 # The prerequisites of scripts that also run on their own.
 GROUPS = {
     "interop": "python-packages jdk apache apache-admin apache-3.10 clients kerberos kdc python-kerberos strace openssl "
-    "zookeeper-scripts",
+    "zookeeper-scripts logrotate",
     "examples": "python-packages jdk clients",
     "configs": "python-3.11 jdk apache-admin ip openssl",
 }

@@ -23,11 +23,11 @@ use nix::unistd::{User, getuid};
 pub use self::client::{ClientConfigError, ClientOptions, load_client_login};
 use self::container::{ContainerServer, ContainerVariables};
 pub use self::running_server::compare_with_running_apache;
-pub use self::scripts::script_assignments;
+pub use self::scripts::evaluate_scripts;
 use crate::client::SaslCredentials;
 use crate::config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
-    ParsedConfig, Property, ServerLaunch, SourceLocation, client_flags, jvm_flags, launch_warnings,
+    ParsedConfig, Property, ServerLaunch, SourceLocation, client_flags, jvm_flags,
     system_properties,
 };
 
@@ -154,6 +154,15 @@ pub fn load_client_jaas(
     Jaas::parse_expanded(&read(file)?, &name, &properties, &[section])
 }
 
+/// Returns the values that the operator's scripts in `ZOOCFGDIR` give the variables `names`, as
+/// assignments for a shell.
+///
+/// # Errors
+/// If a name is invalid or a script cannot be evaluated.
+pub fn script_assignments(names: &[&str], variables: EnvLookup<'_>) -> Result<String, ConfigError> {
+    evaluate_scripts(names, Path::new(""), &["start".to_owned()], variables)
+}
+
 /// Loads `file`, or else the configuration of this container's server. The path of the image's
 /// `zoo.cfg` also stands for the latter if that file is missing, because the image writes none.
 fn load_for_tool(
@@ -167,7 +176,9 @@ fn load_for_tool(
     let Some(server) = server.flatten() else {
         return load_with(file, options, ContainerVariables::new(variables, None));
     };
-    let variables = ContainerVariables::new(variables, Some(&server));
+    // The scripts run again, because they may extend the flags of the server's environment.
+    let own = |name: &str| variables(name).filter(|_| name != scripts::RESULT_VARIABLE);
+    let variables = ContainerVariables::new(&own, Some(&server));
     let mut parsed = load_with(server.file.as_deref(), options, variables)?;
     for dir in [&mut parsed.config.data_dir, &mut parsed.config.data_log_dir] {
         *dir = server.working_dir.join(&dir);
@@ -221,10 +232,7 @@ fn load_launch(
     mode: LoadMode,
     variables: EnvLookup<'_>,
 ) -> Result<ServerLaunch, ConfigError> {
-    let file = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
-    let directory = file.as_deref().and_then(Path::parent);
-    let directory = directory.map(Path::to_string_lossy);
-    scripts::load_server_launch(directory.as_deref(), variables).or_else(|error| {
+    scripts::load_server_launch(file, variables).or_else(|error| {
         Ok(ServerLaunch {
             flags: jvm_flags(variables),
             warnings: downgrade_to_warnings(error, mode)?,
@@ -291,19 +299,15 @@ fn load_file(
 
 /// Loads the files that `zoo.cfg` points to. `properties` are those that a JAAS file can refer to.
 fn load_referenced_files(
-    parsed: ParsedConfig,
+    mut parsed: ParsedConfig,
     launch: ServerLaunch,
     properties: &BTreeMap<String, String>,
     options: &LoadOptions<'_>,
 ) -> Result<ParsedConfig, ConfigError> {
+    let jaas = jaas_text(&parsed.config);
+    launch.add_to(&mut parsed, properties, &jaas);
     let mut config = parsed.config;
-    config.process = launch.process;
-    let mut warnings = [
-        launch.warnings,
-        launch_warnings(&launch.inputs),
-        parsed.warnings,
-    ]
-    .concat();
+    let mut warnings = parsed.warnings;
 
     if let Some(dynamic) = config.dynamic_config_file.clone() {
         let name = dynamic.display().to_string();
@@ -336,6 +340,12 @@ fn load_referenced_files(
     };
     parsed.mark_inactive_lines();
     Ok(parsed)
+}
+
+/// Returns the text of the server's JAAS file, which is empty if there is no readable one.
+fn jaas_text(config: &Config) -> String {
+    let file = config.auth.jaas_file.as_deref();
+    file.and_then(|file| read(file).ok()).unwrap_or_default()
 }
 
 /// Adds the SASL users from the container's variables and from the JAAS file.

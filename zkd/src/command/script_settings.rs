@@ -16,23 +16,29 @@ pub(crate) struct ScriptSettingsArgs {
     /// The configuration file (zoo.cfg). Default: as for `zkd serve`.
     file: Option<PathBuf>,
 
-    /// Instead, print assignments of these variables, as the scripts in ZOOCFGDIR set them.
-    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "file")]
+    /// Instead, print assignments of these variables, as the scripts in ZOOCFGDIR set them. FILE
+    /// is then the directory to use if ZOOCFGDIR is not set.
+    #[arg(long, value_name = "NAME", num_args = 1..)]
     variables: Vec<String>,
+
+    /// With --variables: the arguments that the scripts get.
+    #[arg(last = true)]
+    arguments: Vec<String>,
 
     /// Fail unless `zkd serve` would accept the configuration.
     #[arg(long, conflicts_with = "variables")]
     for_start: bool,
 }
 
-/// Prints one `name=value` per line. The client port is empty if the server has none, and the
-/// umask if no script adds to it.
+/// Prints one `name=value` per line. The client port is empty if the server has none.
 pub(crate) fn run(args: &ScriptSettingsArgs) -> ExitStatus {
     let names: Vec<&str> = args.variables.iter().map(String::as_str).collect();
     let text = if names.is_empty() {
         load_config(args).map(|config| format_settings(&config))
     } else {
-        config_files::script_assignments(&names, &config_files::env_var).map_err(CommandError::from)
+        let directory = args.file.clone().unwrap_or_default();
+        config_files::evaluate_scripts(&names, &directory, &args.arguments, &config_files::env_var)
+            .map_err(CommandError::from)
     };
     match text {
         Ok(text) => print(&text, ExitStatus::Success),
@@ -56,15 +62,12 @@ fn format_settings(config: &Config) -> String {
         Some((address, port)) => (address, Some(port)),
         None => (tls.client_port_address.as_deref(), tls.client_port),
     };
-    let umask = config.process.umask.map(|mask| format!("{mask:03o}"));
     format!(
-        "data_dir={}\ndata_log_dir={}\nclient_port={}\nclient_address={}\nclient_tls={}\n\
-         umask={}\n",
+        "data_dir={}\ndata_log_dir={}\nclient_port={}\nclient_address={}\nclient_tls={}\n",
         config.data_dir.display(),
         config.data_log_dir.display(),
         port.map(|port| port.to_string()).unwrap_or_default(),
         address.filter(|at| *at != "0.0.0.0").unwrap_or("localhost"),
         plain.is_none(),
-        umask.unwrap_or_default(),
     )
 }

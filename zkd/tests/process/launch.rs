@@ -10,7 +10,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 
 use crate::client::Client;
-use crate::harness::{Address, Node};
+use crate::harness::{Address, Node, retry};
 
 fn write_script(node: &Node, text: &str, mode: u32) {
     let path = node.dir.path().join("zookeeper-env.sh");
@@ -75,6 +75,105 @@ fn each_lost_line_of_a_script_is_named_once_with_and_without_bash() {
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found[0].contains(".sh:2: ignoring ZOO_LOG_FILE, logback.xml"));
     assert!(found[1].contains(".sh:1: ignoring cd: "), "{found:?}");
+}
+
+#[test]
+fn a_flag_is_named_exactly_if_its_variable_does_not_reach_the_server() {
+    let node = Node::standalone("jute.maxbuffer.extrasize=2048");
+    let flag = "-Dzookeeper.superUser=hunter2";
+    for name in [
+        "KAFKA_OPTS",
+        "JAVA_OPTS",
+        "ZOOMAIN",
+        "CLIENT_JVMFLAGS",
+        "JAVA_TOOL_OPTIONS",
+        "X",
+    ] {
+        let script = format!("{name}='-server {flag} -Dzookeeper.jute.maxbuffer.extrasize=2048'\n");
+        write_script(&node, &script, 0o644);
+        let found = warnings(&node);
+        let expected = format!(".sh:1: ignoring -Dzookeeper.superUser in {name}: ");
+        assert!(
+            found.len() == 1 && found[0].contains(&expected),
+            "{found:?}"
+        );
+
+        for applied in [
+            format!("export {name}; JVMFLAGS=${name}"),
+            format!("JVMFLAGS={flag}"),
+        ] {
+            write_script(&node, &format!("{script}{applied}\n"), 0o644);
+            assert_eq!(warnings(&node), [""; 0], "{name}: {applied}");
+        }
+    }
+}
+
+#[test]
+fn inputs_that_have_an_effect_are_not_reported() {
+    let node = Node::standalone("");
+    let jaas = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required \
+                user_a=\"${app.pw}\" user_b=\"${zookeeper.b.password}\"; };";
+    fs::write(node.dir.path().join("jaas.conf"), jaas).unwrap();
+    let script = "set -a\nBASE=/srv/zk\nZOO_LOG_DIR=$BASE/logs\n\
+        TLS=-Dzookeeper.ssl.trustStore.location=/t\nCLIENT_JVMFLAGS=$TLS\n\
+        JVMFLAGS='-Djava.security.auth.login.config=jaas.conf -Dapp.pw=a -Dzookeeper.b.password=b'\n\
+        SERVER_JVMFLAGS=$JVMFLAGS\n";
+    write_script(&node, script, 0o644);
+
+    let mut check = Command::new(env!("CARGO_BIN_EXE_zkd"));
+    check.args(["check", "zoo.cfg"]).env_clear();
+    let output = check.current_dir(node.dir.path()).output().unwrap();
+    let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
+    assert!(output.status.success(), "{text}");
+    assert!(
+        !text.contains("ignor") && !text.contains("zookeeper-env.sh:"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_script_runs_with_no_blocked_signal() {
+    let mut node = Node::standalone("");
+    write_script(&node, "grep SigBlk /proc/self/status >mask\n", 0o644);
+    node.start();
+    let mask = fs::read_to_string(node.dir.path().join("mask")).unwrap();
+    assert_eq!(mask, "SigBlk:\t0000000000000000\n");
+}
+
+#[test]
+fn a_renamed_or_removed_log_is_reopened_before_the_next_line() {
+    let mut node = Node::standalone("audit.enable=true");
+    let path = |name: &str| node.dir.path().join(name);
+    let [log, first, second] = ["log", "log.1", "log.2"].map(path);
+    node.spawn_redirected(&format!("2>>'{}'", log.display()));
+    node.await_serving();
+    let mut client = node.connect();
+    let mut assert_recorded_in = |znode: &str, file: &Path| {
+        assert_eq!(client.create(znode, b"").err, 0);
+        retry(|| {
+            fs::read_to_string(file)
+                .ok()
+                .filter(|text| text.contains(znode))
+        });
+    };
+
+    fs::rename(&log, &first).unwrap();
+    assert_recorded_in("/renamed", &log);
+    fs::remove_file(&log).unwrap();
+    assert_recorded_in("/removed", &log);
+
+    // The old file stays in use while the path cannot be opened.
+    fs::hard_link(&log, &second).unwrap();
+    std::os::unix::fs::symlink("log.1", first.with_extension("link")).unwrap();
+    fs::rename(first.with_extension("link"), &log).unwrap();
+    assert_recorded_in("/blocked", &second);
+    retry(|| {
+        fs::read_to_string(&second)
+            .ok()
+            .filter(|text| text.contains("failed to reopen"))
+    });
+    fs::remove_file(&log).unwrap();
+    assert_recorded_in("/unblocked", &log);
 }
 
 #[test]
@@ -165,6 +264,6 @@ fn a_start_appends_to_the_log_and_shows_only_its_own_failure() {
 
     // On a stalled host, the script may return before the server has failed.
     let log = fs::read_dir(&logs).unwrap().next().unwrap().unwrap().path();
-    crate::harness::retry(|| (count_errors(&fs::read(&log).unwrap()) == 2).then_some(()));
+    retry(|| (count_errors(&fs::read(&log).unwrap()) == 2).then_some(()));
     assert_eq!(log.metadata().unwrap().mode() & 0o077, 0);
 }

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use super::error::{ConfigError, SourceLocation};
 use super::properties::{self, Property};
+use super::unknown_keys::{self, KeyScope};
+use super::{secrets, settings};
 
 /// Variables whose flags `zkServer.sh` passes to the JVM, in order. Of two equal flags, the later
 /// one applies.
@@ -103,16 +105,29 @@ pub(super) fn split_flags(variable: &str, text: &str) -> Vec<Property> {
     flags.collect()
 }
 
-/// Parses one argument of `java`; `None` if it is not a `-D` flag.
+/// Parses one argument of `java`; `None` if it is not a `-D` flag. Messages quote the flags that
+/// zkd reads, so a secret that a typo has moved into their key or value is concealed.
 pub(super) fn parse_jvm_flag(argument: &str, place: SourceLocation) -> Option<Property> {
-    let flag = argument.strip_prefix("-D")?;
-    let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
-    Some(Property {
-        place,
-        key: key.to_owned(),
-        value: value.to_owned(),
-        is_jvm_flag: true,
-    })
+    let parse = |argument: &str| {
+        let flag = argument.strip_prefix("-D")?;
+        let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
+        Some(Property {
+            place: place.clone(),
+            key: key.to_owned(),
+            value: value.to_owned(),
+            is_jvm_flag: true,
+        })
+    };
+    let flag = parse(argument)?;
+    let is_foreign = unknown_keys::classify(&flag) == KeyScope::NotForZooKeeper;
+    if is_foreign && unknown_keys::is_ignored(&flag) && !flag.key.starts_with("zookeeper.") {
+        return Some(flag);
+    }
+
+    // The value of a well-formed secret is needed, and messages omit it.
+    let concealed = parse(&secrets::conceal_arguments(&[argument])[0])?;
+    let is_secret = concealed.key == flag.key && settings::is_secret(&flag.key);
+    Some(if is_secret { flag } else { concealed })
 }
 
 /// Server configuration from the environment variables of the official container image.

@@ -6,8 +6,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// Origin of a setting: a line of a file, an entire file, or an environment variable.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceLocation {
     /// The file name as the user gave it, or the name of the variable.
     pub name: String,
@@ -57,7 +59,7 @@ impl fmt::Display for SourceLocation {
 }
 
 /// One error in a configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// Location of the error. For a missing key, it is the entire file.
     pub place: SourceLocation,
@@ -70,14 +72,14 @@ pub struct Problem {
 }
 
 /// Error for an unusable configuration. It holds at least one problem.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigError {
     /// The problems, in file order.
     pub problems: Vec<Problem>,
 }
 
 /// A configuration issue that the operator should know about, but that does not prevent startup.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigWarning {
     /// Location of the setting concerned.
     pub place: SourceLocation,

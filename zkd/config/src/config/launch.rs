@@ -3,16 +3,24 @@
 //! Invariant: a flag that zkd reads has the value that `zkServer.sh` would pass, or the start fails
 //! with the line that could not be evaluated. Counterpart: `zkServer.sh`, `java`.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
 use super::effective::LineStatus;
 use super::error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 use super::launch_inputs::{self, InputKind, LaunchInput};
 use super::properties::{self, Property};
 use super::script::{Script, ShellVariables, UNKNOWN_TEXT_PLACEHOLDER};
 use super::unknown_keys::{self, KeyScope};
-use super::{ParsedConfig, env, parse, unsupported};
+use super::{ParsedConfig, env, parse, secrets, unsupported};
 
 /// Variable that holds the value which Debian's `environment` file leaves in `JAVA_OPTS`.
 pub const DEBIAN_FLAGS_VARIABLE: &str = "JAVA_OPTS_OF_ENVIRONMENT";
+
+/// Prefixes of the flags that apply to a client.
+const CLIENT_FLAGS: &str = "java. jute. zookeeper.client zookeeper.fips-mode zookeeper.sasl. \
+    zookeeper.server. zookeeper.ssl.";
 
 /// The variables that give a server its flags, in the order in which the JVM reads them.
 pub const FLAG_VARIABLES: [&str; 8] = [
@@ -40,7 +48,7 @@ pub fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
 }
 
 /// Settings for the server's process, which only an operator's script can make.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ProcessSettings {
     /// The umask, if a script has added to the inherited one.
@@ -50,7 +58,7 @@ pub struct ProcessSettings {
 }
 
 /// What the environment and the operator's scripts give a server.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ServerLaunch {
     /// The `-D` flags, in the order in which the JVM reads them.
     pub flags: Vec<Property>,
@@ -60,6 +68,10 @@ pub struct ServerLaunch {
     pub process: ProcessSettings,
     /// Warnings about the syntax of scripts and variables.
     pub warnings: Vec<ConfigWarning>,
+    /// The paths of the scripts that have run.
+    pub scripts: Vec<String>,
+    /// The ZooKeeper flags that do not reach the server, by the name of their variable.
+    pub stray_flags: BTreeMap<String, Vec<Property>>,
 }
 
 impl ServerLaunch {
@@ -77,10 +89,54 @@ impl ServerLaunch {
             launch.add_arguments(name, after, scripts)?;
         }
         launch.warnings.dedup();
+        launch.scripts = scripts.iter().map(|script| script.path.clone()).collect();
 
         launch.add_variables(before, after, scripts);
-        launch.add_commands(before, after, scripts);
+
+        // Of a new umask, only the added bits apply.
+        let umask = before.umask | after.umask;
+        launch.process.umask = (umask != before.umask).then_some(umask);
+        let ignored_umask = (umask != after.umask).then_some(&"umask");
+        for command in after.process_commands.iter().chain(ignored_umask) {
+            let place = script_place(scripts, &format!("{command} "));
+            let input = LaunchInput::new(InputKind::Command, command, place);
+            launch.inputs.push(input);
+        }
         Ok(launch)
+    }
+
+    /// Adds the flags in `text` with the lowest precedence.
+    pub fn add_defaults(&mut self, text: &str) {
+        let defaults = env::split_flags(FLAG_VARIABLES[0], text);
+        self.flags.splice(..0, defaults);
+    }
+
+    /// Adds the process settings and the warnings to `parsed`. A flag causes no warning if it is
+    /// among the system `properties` anyway, or if the text `jaas` takes a value from it.
+    pub fn add_to(
+        mut self,
+        parsed: &mut ParsedConfig,
+        properties: &BTreeMap<String, String>,
+        jaas: &str,
+    ) {
+        for (name, mut flags) in self.stray_flags {
+            flags.retain(|flag| properties.get(&flag.key) != Some(&flag.value));
+            let names = Vec::from_iter(flags.iter().map(|flag| format!("-D{}", flag.key)));
+            let what = format!(
+                "ignoring {} in {name}: this variable does not reach the server; use SERVER_JVMFLAGS",
+                names.join(", ")
+            );
+            let place = flags.first().map(|flag| flag.place.clone());
+            (self.warnings).extend(place.map(|place| ConfigWarning { place, what }));
+        }
+
+        self.inputs.retain(|input| !input.is_used_by(jaas));
+        parsed.accept_keys_used_by(jaas);
+        let reports = launch_inputs::launch_warnings(&self.inputs);
+        parsed
+            .warnings
+            .splice(..0, [self.warnings, reports].concat());
+        parsed.config.process = self.process;
     }
 
     /// Adds the arguments of `java` that come from the variable `name`.
@@ -91,7 +147,8 @@ impl ServerLaunch {
         scripts: &[Script],
     ) -> Result<(), ConfigError> {
         let arguments = arguments_in(shell, name);
-        for argument in launch_inputs::without_option_values(arguments.iter().map(String::as_str)) {
+        let arguments = launch_inputs::without_option_values(arguments.iter().map(String::as_str));
+        for (argument, printable) in arguments.iter().zip(secrets::conceal_arguments(&arguments)) {
             let is_output = argument.starts_with(UNKNOWN_TEXT_PLACEHOLDER);
             let place = origin(scripts, if is_output { name } else { argument });
             let place = place.unwrap_or(SourceLocation::without_line(name));
@@ -100,7 +157,7 @@ impl ServerLaunch {
             self.flags.extend(flag);
 
             if argument.starts_with('-') {
-                let input = LaunchInput::new(InputKind::Argument, argument, place);
+                let input = LaunchInput::new(InputKind::Argument, &printable, place);
                 self.inputs.push(input);
             } else {
                 let what = format!(
@@ -112,58 +169,57 @@ impl ServerLaunch {
         Ok(())
     }
 
-    /// Adds the variables that have a row, and those that a script has exported.
+    /// Judges each variable by its value. Without a ZooKeeper flag, a variable is an input if it has
+    /// a row or a script has exported it, unless it is a part of a variable that applies.
     fn add_variables(
         &mut self,
         before: &ShellVariables,
         after: &ShellVariables,
         scripts: &[Script],
     ) {
-        for (name, value) in &after.values {
-            let is_debians = ["JAVA_OPTS", DEBIAN_FLAGS_VARIABLE].contains(&name.as_str())
-                && value == after.get(DEBIAN_FLAGS_VARIABLE);
-            if value.is_empty() || is_debians {
-                continue;
-            }
+        let sources = (FLAG_VARIABLES.iter()).filter(|name| !arguments_in(after, name).is_empty());
+        let sources = Vec::from_iter(sources.map(|name| after.get(name)));
+        let applied = Vec::from_iter(sources.iter().flat_map(|text| split_jvm_arguments(text)));
+        let others = ["CLIENT_JVMFLAGS", "ZOOCFG", "ZOO_LOG_DIR", "ZOOPIDFILE"];
+        let texts = [sources, others.map(|name| after.get(name)).into()].concat();
 
+        for (name, value) in after.values.iter().filter(|(_, value)| !value.is_empty()) {
             let is_changed = value != before.get(name);
-            let (kind, place) = match is_changed {
-                true => (
-                    InputKind::ScriptVariable,
-                    script_place(scripts, &format!("{name}=")),
-                ),
-                false => (InputKind::Variable, SourceLocation::without_line(name)),
-            };
-            let input = LaunchInput::new(kind, name, place);
-            // Any other variable would not reach the JVM, or is already in zkd's environment.
-            if input.row().is_some() || is_changed && after.exported.contains(name) {
-                self.inputs.push(input);
+            let mut kind = InputKind::Variable;
+            let mut place = SourceLocation::without_line(name);
+            if is_changed {
+                kind = InputKind::ScriptVariable;
+                place = script_place(scripts, &format!("{name}="));
             }
-
             if is_changed && name == "ZKD_LOG" {
                 self.process.log_levels = Some(value.clone());
             }
-        }
-    }
 
-    /// Adds the changes to the shell's process. Of a new umask, only the added bits apply.
-    fn add_commands(
-        &mut self,
-        before: &ShellVariables,
-        after: &ShellVariables,
-        scripts: &[Script],
-    ) {
-        let mut ignored = after.process_commands.clone();
-        let combined = before.umask | after.umask;
-        self.process.umask = (combined != before.umask).then_some(combined);
-        if combined != after.umask {
-            ignored.insert("umask");
-        }
+            let mut references = [format!("${name}"), format!("${{{name}")].into_iter();
+            let is_read = references.any(|text| origin(scripts, &text).is_some());
+            let is_for_clients = name == "CLIENT_JVMFLAGS"
+                || is_read && after.get("CLIENT_JVMFLAGS").contains(value);
+            let mut words = split_jvm_arguments(value);
+            words.retain(|word| !word.is_empty() && !applied.contains(word));
 
-        for command in ignored {
-            let place = script_place(scripts, &format!("{command} "));
-            let input = LaunchInput::new(InputKind::Command, command, place);
-            self.inputs.push(input);
+            let flags = (words.iter()).filter_map(|word| env::parse_jvm_flag(word, place.clone()));
+            let stray = Vec::from_iter(flags.filter(|flag| {
+                let mut prefixes = CLIENT_FLAGS.split(' ');
+                let is_of_client =
+                    is_for_clients && prefixes.any(|start| flag.key.starts_with(start));
+                !is_of_client && !unknown_keys::is_ignored(flag)
+            }));
+            let is_used =
+                words.is_empty() || is_read && texts.iter().any(|text| text.contains(value));
+
+            // Any other variable would not reach the JVM, or is already in zkd's environment.
+            let input = LaunchInput::new(kind, name, place);
+            let is_input = input.row().is_some() || is_changed && after.exported.contains(name);
+            if !stray.is_empty() {
+                self.stray_flags.insert(name.clone(), stray);
+            } else if is_input && !is_used {
+                self.inputs.push(input);
+            }
         }
     }
 }
@@ -216,20 +272,20 @@ pub fn split_jvm_arguments(text: &str) -> Vec<String> {
 /// Returns the last line of `scripts` that mentions the name of the option `argument`.
 fn origin(scripts: &[Script], argument: &str) -> Option<SourceLocation> {
     let name = argument.split_inclusive('=').next()?;
-    let files = scripts.iter().filter(|script| !script.path.is_empty());
-    let lines = files.flat_map(|script| script.text.lines().zip(1..).map(move |it| (script, it)));
-    let mut mentions =
-        lines.filter(|(_, (line, _))| line.contains(name) && !line.trim_start().starts_with('#'));
-    let first = mentions.next()?;
-    let (script, (_, number)) = mentions.last().unwrap_or(first);
-    Some(script.location(number))
+    let is_mention = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
+    scripts.iter().rev().find_map(|script| {
+        let lines = script.text.lines().zip(1..);
+        let (_, number) = lines.filter(|(line, _)| is_mention(line)).last()?;
+        Some(script.location(number))
+    })
 }
 
 /// Returns the last line of `scripts` that contains `text`, or else the last script, which may have
 /// sourced another file.
 fn script_place(scripts: &[Script], text: &str) -> SourceLocation {
-    let last = scripts.iter().rfind(|script| !script.path.is_empty());
-    let name = last.map_or("the environment", |script| &script.path);
+    let name = scripts
+        .last()
+        .map_or("the environment", |script| &script.path);
     origin(scripts, text).unwrap_or_else(|| SourceLocation::without_line(name))
 }
 
@@ -284,11 +340,12 @@ impl FlagDifference {
 }
 
 /// Compares the JVM `arguments` of an Apache server, whose configuration file contains `zoo_cfg`,
-/// with what zkd would use.
+/// with what zkd would use. `jaas` is the text of zkd's JAAS file.
 pub fn compare_flags(
     arguments: &[String],
     zoo_cfg: &str,
     own: &ParsedConfig,
+    jaas: &str,
 ) -> Vec<FlagDifference> {
     let to_flag =
         |argument: &String| env::parse_jvm_flag(argument, SourceLocation::without_line(""));
@@ -330,7 +387,7 @@ pub fn compare_flags(
 
     let place = SourceLocation::without_line("");
     let mut inputs = launch_inputs::option_inputs(arguments.iter().map(String::as_str), &place);
-    inputs.retain(|input| !is_reported(input, &own.warnings));
+    inputs.retain(|input| !is_reported(input, &own.warnings) && !input.is_used_by(jaas));
     for (advice, members) in launch_inputs::group_ignored(&inputs) {
         let names = Vec::from_iter(members.iter().map(|input| input.name())).join(", ");
         report(false, format!("has {names}, which zkd ignores: {advice}"));
@@ -394,13 +451,13 @@ mod tests {
             ("-Djava.security.manager", Some(true)),
         ] {
             let arguments = ["-Dzookeeper.superUser=ann", flag].map(str::to_owned);
-            let found = compare_flags(&arguments, text, &own);
+            let found = compare_flags(&arguments, text, &own, "");
             let errors: Vec<_> = found.iter().map(|it| it.is_error).collect();
             assert_eq!(errors, expected.as_slice(), "{flag}: {found:?}");
             assert!(!format!("{found:?}").contains("secret"), "{found:?}");
         }
         assert!(
-            compare_flags(&[], text, &own)[0]
+            compare_flags(&[], text, &own, "")[0]
                 .message
                 .starts_with("lacks superUser")
         );

@@ -8,11 +8,13 @@ pub(super) mod table;
 #[cfg(test)]
 mod tests;
 
+use serde::{Deserialize, Serialize};
+
 use self::table::{InputRow, OPTION_FILES, ROWS};
 use super::error::{ConfigWarning, SourceLocation};
 use super::script::UNKNOWN_TEXT_PLACEHOLDER;
 use super::unknown_keys::{self, KeyScope};
-use super::{Config, Property, env};
+use super::{Config, Property, env, secrets};
 
 /// Options of `java` whose value is the next argument.
 const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path --add-modules \
@@ -20,13 +22,13 @@ const OPTIONS_WITH_VALUE: &str = "-cp -classpath --class-path -p --module-path -
     --enable-native-access";
 
 /// Kind of a launch input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum InputKind {
     /// An argument of `java`.
     Argument,
-    /// A variable that matters whether it is inherited or a script sets it.
+    /// A variable that is inherited.
     Variable,
-    /// A variable that matters only if a script sets it.
+    /// A variable that a script has set.
     ScriptVariable,
     /// A command of a script that changes the shell's process, and whose effect zkd does not apply.
     Command,
@@ -45,7 +47,7 @@ pub(super) enum Treatment {
 }
 
 /// Something outside `zoo.cfg` that would affect an Apache ZooKeeper server.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LaunchInput {
     kind: InputKind,
     name: String,
@@ -80,15 +82,12 @@ impl LaunchInput {
     fn matches(&self, row: &InputRow) -> bool {
         let name = self.name.replace("-XX:+", "-XX:").replace("-XX:-", "-XX:");
         let assignment = format!("{name}={}", self.value);
-        let is_match = |pattern: &str| match pattern.contains('=') {
-            true => matches_glob(pattern, &assignment),
+        let is_variable = matches!(self.kind, InputKind::Variable | InputKind::ScriptVariable);
+        let mut patterns = row.patterns.split_whitespace();
+        patterns.any(|pattern| match pattern.contains('=') {
+            _ if is_variable && pattern.contains(char::is_lowercase) => false,
+            true => self.kind != InputKind::Variable && matches_glob(pattern, &assignment),
             false => matches_glob(pattern, &name),
-        };
-
-        let is_script_variable = self.kind == InputKind::ScriptVariable;
-        row.patterns.iter().any(|(kind, patterns)| {
-            let has_kind = *kind == self.kind || is_script_variable && *kind == InputKind::Variable;
-            has_kind && patterns.split_whitespace().any(is_match)
         })
     }
 
@@ -121,6 +120,12 @@ impl LaunchInput {
         })
     }
 
+    /// Returns true if this input is a flag to which the text of a JAAS file refers.
+    pub(super) fn is_used_by(&self, jaas: &str) -> bool {
+        let key = self.name.strip_prefix("-D");
+        key.is_some_and(|key| jaas.contains(&format!("${{{key}}}")))
+    }
+
     /// Returns the name, which contains no value.
     pub(super) fn name(&self) -> &str {
         &self.name
@@ -129,8 +134,7 @@ impl LaunchInput {
 
 /// Returns the warnings for `inputs`: one for each row that warns, and one for each name without a
 /// row.
-#[must_use]
-pub fn launch_warnings(inputs: &[LaunchInput]) -> Vec<ConfigWarning> {
+pub(super) fn launch_warnings(inputs: &[LaunchInput]) -> Vec<ConfigWarning> {
     let groups = group_ignored(inputs).into_iter();
     let warnings = groups.map(|(advice, members)| {
         let place = members[0].place.clone();
@@ -194,9 +198,10 @@ pub(super) fn option_inputs<'a>(
     arguments: impl IntoIterator<Item = &'a str>,
     place: &SourceLocation,
 ) -> Vec<LaunchInput> {
-    let words = without_option_values(arguments).into_iter();
+    let words = secrets::conceal_arguments(&without_option_values(arguments)).into_iter();
     let options = words.filter(|word| word.starts_with('-'));
-    let inputs = options.map(|option| LaunchInput::new(InputKind::Argument, option, place.clone()));
+    let inputs =
+        options.map(|option| LaunchInput::new(InputKind::Argument, &option, place.clone()));
     inputs.collect()
 }
 

@@ -48,7 +48,7 @@ pub use launch::{
     flags_error, split_jvm_arguments,
 };
 pub use launch::{FlagDifference, script_flags};
-pub use launch_inputs::{LaunchInput, launch_warnings};
+pub use launch_inputs::LaunchInput;
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
 };

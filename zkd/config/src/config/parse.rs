@@ -23,6 +23,21 @@ pub struct ParsedConfig {
     pub lines: Vec<ConfigLine>,
 }
 
+impl ParsedConfig {
+    /// Withdraws the reports about unknown keys from which the text of a JAAS file takes a value.
+    pub(super) fn accept_keys_used_by(&mut self, jaas: &str) {
+        let references = jaas.split("${").skip(1);
+        for (key, _) in references.filter_map(|text| text.split_once('}')) {
+            if !unknown_keys::is_known(unknown_keys::canonical_name(key)) {
+                let report = format!("unknown key {key} ");
+                let assignment = format!("{key}=");
+                self.warnings.retain(|it| !it.what.starts_with(&report));
+                self.lines.retain(|it| !it.text.starts_with(&assignment));
+            }
+        }
+    }
+}
+
 /// State of one pass over the properties.
 struct ConfigBuilder {
     config: Config,
@@ -73,6 +88,12 @@ pub(super) fn build_config(
                 let effect = reader.apply_property(key, property);
                 reader.warn_about_syntax(property, &effect);
                 effect
+            }
+            // A flag that is repeated with the same value applies.
+            KeyScope::Key(key)
+                if property.is_jvm_flag && property.value == properties[winners[key]].value =>
+            {
+                continue;
             }
             KeyScope::Key(key) => reader.mark_overridden(key, property, &properties[winners[key]]),
         };

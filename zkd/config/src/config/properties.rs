@@ -7,10 +7,12 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::error::{Problem, SourceLocation};
 
 /// One `key=value` pair with its source location.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Property {
     /// The line of the key, or the environment variable that contains it.
     pub(super) place: SourceLocation,

@@ -99,8 +99,7 @@ fn with_launch_table(page: &str) -> String {
 
 /// Formats consecutive rows that have the same treatment.
 fn launch_row(rows: &[InputRow]) -> String {
-    let lists = rows.iter().flat_map(|row| row.patterns);
-    let patterns = lists.flat_map(|(_, patterns)| patterns.split_whitespace());
+    let patterns = rows.iter().flat_map(|row| row.patterns.split_whitespace());
     let inputs = Vec::from_iter(patterns.map(|pattern| format!("`{pattern}`"))).join(" ");
     format!("| {} | {inputs} |\n", treatment_name(&rows[0]))
 }

@@ -21,7 +21,7 @@ const SKIPPED_COMMANDS: [&str; 5] = ["ulimit", "umask", "echo", "mkdir", ":"];
 /// A shell script.
 #[derive(Clone, Debug)]
 pub struct Script {
-    /// The file, or an empty string for lines that stand for those of `zkEnv.sh`.
+    /// The path of the file.
     pub path: String,
     /// The lines of the script.
     pub text: String,

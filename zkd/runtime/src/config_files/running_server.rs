@@ -66,7 +66,7 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
         .flat_map(|argument| expand_option_file(process, argument))
         .collect();
 
-    let mut differences = compare_flags(&arguments, &text, own);
+    let mut differences = compare_flags(&arguments, &text, own, &super::jaas_text(&own.config));
     differences.extend(compare_umask(pid, own));
     for difference in &mut differences {
         difference
@@ -105,10 +105,9 @@ fn expand_option_file(process: &Path, argument: String) -> Vec<String> {
     let Some(text) = path.and_then(|path| read_text(&resolve(process, path)?)) else {
         return vec![argument];
     };
-    let lines = text
-        .lines()
-        .filter(|line| !line.trim_start().starts_with('#'));
-    lines.flat_map(split_jvm_arguments).collect()
+    let lines = text.lines().map(split_jvm_arguments);
+    let words = lines.flat_map(|line| line.into_iter().take_while(|word| !word.starts_with('#')));
+    words.collect()
 }
 
 /// Returns the path under which this process finds the file that `process` calls `path`.

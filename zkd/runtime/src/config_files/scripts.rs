@@ -1,191 +1,253 @@
 //! Evaluates `environment`, `zookeeper-env.sh` and `java.env`, in which operators keep JVM flags.
 //!
-//! Invariant: bash runs the scripts only as a user who can trust all of them (`trust`). Otherwise
-//! they may contain only plain assignments. Counterpart: `zkEnv.sh`.
+//! Invariants: the scripts run once for a start, because `zkServer.sh` passes the result on. Bash
+//! runs them only as a user who can trust all of them (`trust`). Otherwise they may contain only
+//! plain assignments. Counterpart: `zkEnv.sh`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::bash::{self, BashError, quote};
-use super::running_server::process_umask;
+use super::bash::{Bash, quote};
+use super::running_server::{is_same_file, process_umask};
 use super::trust::account_for;
 use crate::config::{
     ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, LaunchInput,
     Script, ServerLaunch, ShellVariables, SourceLocation, flags_error,
 };
 
-/// Returns the server's launch. `directory` is the absolute path of the directory of `zoo.cfg`, if
-/// there is one. Its scripts apply unless `ZOOCFGDIR` names another directory.
+/// Variable in which `zkServer.sh` passes the launch, or the error, to zkd's commands as JSON.
+pub(super) const RESULT_VARIABLE: &str = "ZKD_SCRIPT_RESULT";
+
+const SCRIPT_NAMES: [&str; 3] = ["environment", "zookeeper-env.sh", "java.env"];
+
+/// Returns the launch of a server with the configuration `file`. The scripts beside that file
+/// apply, unless `ZOOCFGDIR` names another directory.
 pub(super) fn load_server_launch(
-    directory: Option<&str>,
+    file: Option<&Path>,
     variables: EnvLookup<'_>,
 ) -> Result<ServerLaunch, ConfigError> {
-    let inherited = variables("ZOOCFGDIR").filter(|dir| !dir.is_empty());
-    let mut scripts = Vec::new();
-    let mut files = Vec::new();
-    if let Some(chosen) = inherited.as_deref().or(directory) {
-        for name in ["environment", "zookeeper-env.sh", "java.env"] {
-            let beside = directory.and_then(|dir| existing_path(dir, name));
-            if let (None, Some(path)) = (existing_path(chosen, name), beside) {
-                let reason =
-                    format!("{chosen} has no {name}, so it is unclear whether {path} applies");
-                return Err(flags_error(
-                    SourceLocation::without_line("ZOOCFGDIR"),
-                    &reason,
-                ));
-            }
-        }
-        scripts = server_scripts(chosen, variables)?;
-        files = file_inputs(chosen);
-    }
+    let file = file.map(absolute).unwrap_or_default();
+    let beside = file.parent().unwrap_or(&file);
+    let mut launch = match variables(RESULT_VARIABLE).map(|text| serde_json::from_str(&text)) {
+        Some(Ok(result)) => result,
+        _ => Evaluation::run(beside, Some(&file), &["start".into()], variables)?.launch(),
+    }?;
+    launch.add_defaults(&variables("ZKD_DEFAULT_JVMFLAGS").unwrap_or_default());
 
-    let before = inherited_variables(&scripts, variables, &FLAG_VARIABLES);
-    let (after, warnings) = evaluate(&scripts, variables, &FLAG_VARIABLES)?;
-    let mut launch = ServerLaunch::new(&before, &after, &scripts)?;
-    launch.warnings.splice(..0, warnings);
-    launch.inputs.extend(files);
+    for name in SCRIPT_NAMES {
+        let has_run = launch.scripts.iter().any(|path| path.ends_with(name));
+        if let Some(path) = existing_path(beside, name).filter(|_| !has_run) {
+            let reason = format!("it has no {name}, so it is unclear whether {path} applies");
+            let place = SourceLocation::without_line("ZOOCFGDIR");
+            return Err(flags_error(place, &reason));
+        }
+    }
     Ok(launch)
 }
 
-/// Returns the files in `directory` that Apache ZooKeeper finds on its class path.
-fn file_inputs(directory: &str) -> Vec<LaunchInput> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let names =
-        BTreeSet::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok()));
-    let inputs = names
-        .iter()
-        .filter_map(|name| LaunchInput::config_file(directory, name));
-    inputs.collect()
-}
-
-/// Returns the values that `zookeeper-env.sh` and `java.env` in `ZOOCFGDIR` give the variables
-/// `names`, as assignments for a shell.
+/// Returns shell commands that set the umask and the variables `names` as the operator's scripts
+/// do. The scripts are those in `ZOOCFGDIR`, or else in `default_dir`, and get `arguments`.
 ///
 /// # Errors
 /// If a name is invalid or a script cannot be evaluated.
-pub fn script_assignments(names: &[&str], variables: EnvLookup<'_>) -> Result<String, ConfigError> {
-    if let Some(name) = names.iter().find(|name| identifiers(name).ne([**name])) {
-        return Err(ConfigError::without_line_number(
-            name,
-            "invalid variable name".to_owned(),
-        ));
+pub fn evaluate_scripts(
+    names: &[&str],
+    default_dir: &Path,
+    arguments: &[String],
+    variables: EnvLookup<'_>,
+) -> Result<String, ConfigError> {
+    let container = super::ContainerVariables::of_start(variables);
+    let variables = |name: &str| container.get_for_scripts(name);
+    let evaluation = Evaluation::run(default_dir, None, arguments, &variables)?;
+    let launch = evaluation.launch();
+    let json = serde_json::to_string(&launch).expect("the launch has only text");
+
+    let umask = launch.ok().and_then(|launch| launch.process.umask);
+    let mut text = umask.map_or(String::new(), |mask| format!("umask {mask:o}\n"));
+    for &name in names {
+        let fail = |what: &str| Err(ConfigError::without_line_number(name, what.to_owned()));
+        let unknown = "depends on a command, and zkd cannot run the scripts with bash";
+        match evaluation.shell.get(name) {
+            _ if identifiers(name).ne([name]) => return fail("invalid variable name"),
+            _ if name == RESULT_VARIABLE => text += &format!("{name}={}\n", quote(&json)),
+            // A value that depends on a command which was not run contains NUL.
+            value if !value.contains('\0') => text += &format!("{name}={}\n", quote(value)),
+            _ if name.starts_with("ZOOCFG") => return fail(unknown),
+            _ if name.ends_with("JVMFLAGS") => {}
+            _ => text += &format!("echo 'warning: ignoring {name}, which {unknown}' >&2\n"),
+        }
     }
-    let (directory, mut scripts) = (variables("ZOOCFGDIR").unwrap_or_default(), Vec::new());
-    for name in ["zookeeper-env.sh", "java.env"] {
-        scripts.extend(read_script(&directory, name)?);
-    }
-    let (shell, _) = evaluate(&scripts, variables, names)?;
-    // A value that depends on a command which was not run contains NUL.
-    let known = names.iter().filter(|name| !shell.get(name).contains('\0'));
-    Ok(known
-        .map(|name| format!("{name}={}\n", quote(shell.get(name))))
-        .collect())
+    Ok(text)
 }
 
-/// Returns the scripts in `directory`, with the assignments that Apache's scripts make between them.
-fn server_scripts(directory: &str, variables: EnvLookup<'_>) -> Result<Vec<Script>, ConfigError> {
-    let lines = |text: String| Script {
-        path: String::new(),
-        text,
-    };
-    let assign = |name: &str, value: &str| lines(format!("{name}={}", quote(value)));
+/// One run of the operator's scripts: in bash while that is safe and works, and else without it.
+#[derive(Default)]
+struct Evaluation {
+    /// The arguments of the scripts, starting with `$0`.
+    arguments: Vec<String>,
+    before: ShellVariables,
+    shell: ShellVariables,
+    /// The scripts that have run.
+    scripts: Vec<Script>,
+    /// The scripts that have run or may run, which decide the account of bash.
+    candidates: Vec<Script>,
+    warnings: Vec<ConfigWarning>,
+    bash: Option<Bash>,
+    /// A clause that states why bash is not used.
+    obstacle: Option<String>,
+}
 
-    let bin = Some(format!("{directory}/../bin")).filter(|dir| Path::new(dir).is_dir());
-    let bin = variables("ZOOBINDIR")
-        .or(bin)
-        .unwrap_or(directory.to_owned());
-    let prefix = variables("ZOOKEEPER_PREFIX").unwrap_or(format!("{bin}/.."));
-    let mut scripts = vec![
-        assign("ZOOBINDIR", &bin),
-        assign("ZOOKEEPER_PREFIX", &prefix),
-    ];
+impl Evaluation {
+    /// Runs the scripts in `ZOOCFGDIR`, or else in `default_dir`, with the assignments that Apache's
+    /// scripts make between them. `file` is the configuration, unless the scripts select it.
+    fn run(
+        default_dir: &Path,
+        file: Option<&Path>,
+        arguments: &[String],
+        variables: EnvLookup<'_>,
+    ) -> Result<Self, ConfigError> {
+        let chosen_dir = variables("ZOOCFGDIR").filter(|dir| !dir.is_empty());
+        let directory = absolute(chosen_dir.as_ref().map_or(default_dir, Path::new));
+        let dir = directory.display().to_string();
+        let bin = Some(format!("{dir}/../bin")).filter(|bin| Path::new(bin).is_dir());
+        let bin = variables("ZOOBINDIR").or(bin).unwrap_or(dir.clone());
 
-    if let Some(script) = read_script(directory, "environment")? {
-        let keep_flags = lines(format!("{DEBIAN_FLAGS_VARIABLE}=$JAVA_OPTS"));
-        scripts.extend([assign("ZOOCFGDIR", directory), script, keep_flags]);
-    }
-
-    scripts.push(assign("ZOOCFGDIR", directory));
-    let mut chosen = directory.to_owned();
-    if let Some(script) = read_script(directory, "zookeeper-env.sh")? {
-        // zkEnv.sh looks for java.env in the directory that this script leaves in ZOOCFGDIR.
-        let may_change = script.text.contains("ZOOCFGDIR=");
-        let place = SourceLocation::without_line(&script.path);
-        scripts.push(script);
-        if may_change {
-            let (shell, _) = evaluate(&scripts, variables, &["ZOOCFGDIR"])?;
-            shell.get("ZOOCFGDIR").clone_into(&mut chosen);
+        let mut run = Self::default();
+        for name in SCRIPT_NAMES {
+            run.candidates.extend(read_script(&directory, name)?);
         }
-        if existing_path(&chosen, "java.env").is_none()
-            && existing_path(directory, "java.env").is_some()
-        {
-            return Err(flags_error(
-                place,
-                "ZOOCFGDIR is changed, so it is unclear which java.env applies",
+        run.before = inherited_variables(&run.candidates, variables);
+        run.shell = run.before.clone();
+        run.arguments = [&[format!("{bin}/zkServer.sh")], arguments].concat();
+        run.assign("ZOOBIN", &bin);
+        run.assign("ZOOBINDIR", &bin);
+        run.assign("ZOOKEEPER_PREFIX", &format!("{bin}/.."));
+        run.assign("ZOOCFGDIR", &dir);
+
+        // Debian has this file in place of zkEnv.sh. A copy of it must not redirect a command for a
+        // second server, whose directory the operator has named, to the first server.
+        if run.source(&directory, "environment")? {
+            run.assign(DEBIAN_FLAGS_VARIABLE, &run.get("JAVA_OPTS"));
+            let other = run.get("ZOOCFGDIR");
+            let is_named = chosen_dir.is_some() || file.is_some();
+            if is_named && !is_same_file(other.as_ref(), &directory) {
+                run.warn(format!("ZOOCFGDIR is {other}, but zkd was given {dir}"));
+                run.assign("ZOOCFGDIR", &dir);
+                run.assign("ZOOCFG", &variables("ZOOCFG").unwrap_or_default());
+            }
+        }
+
+        // zkEnv.sh looks for java.env in the directory that zookeeper-env.sh selects.
+        let earlier_dir = run.get("ZOOCFGDIR");
+        run.source(&directory, "zookeeper-env.sh")?;
+        let moved_dir = Some(run.get("ZOOCFGDIR")).filter(|dir| *dir != earlier_dir);
+        run.select_config();
+        run.source(moved_dir.as_ref().map_or(&directory, Path::new), "java.env")?;
+
+        let selected = run.select_config();
+        let is_other = |path: &Path| path != selected && !is_same_file(path, &selected);
+        let file = file.filter(|file| file.is_absolute());
+        if file.is_some_and(is_other) && is_other(&directory.join("zoo.cfg")) {
+            let selected = selected.display();
+            run.warn(format!(
+                "ZOOCFGDIR and ZOOCFG select {selected}, which zkServer.sh would use, but zkd was \
+                 given another file; check which of them has the server's dataDir"
             ));
         }
+        Ok(run)
     }
 
-    scripts.push(assign("ZOOCFG", &format!("{chosen}/zoo.cfg")));
-    scripts.extend(read_script(&chosen, "java.env")?);
-    Ok(scripts)
-}
+    fn launch(&self) -> Result<ServerLaunch, ConfigError> {
+        let mut launch = ServerLaunch::new(&self.before, &self.shell, &self.scripts)?;
+        launch.warnings.splice(..0, self.warnings.clone());
 
-/// Returns the variables that `scripts` leave, at least those in `names`.
-fn evaluate(
-    scripts: &[Script],
-    variables: EnvLookup<'_>,
-    names: &[&str],
-) -> Result<(ShellVariables, Vec<ConfigWarning>), ConfigError> {
-    let mut shell = inherited_variables(scripts, variables, names);
-    let files = scripts.iter().filter(|script| !script.path.is_empty());
-    let files: Vec<_> = files.map(|script| Path::new(&script.path)).collect();
-    let obstacle = match account_for(&files) {
-        Ok(_) if files.is_empty() => String::new(),
-        Ok(account) => match bash::source(scripts, &shell, account) {
-            Ok(result) => return Ok(result),
-            Err(BashError::Invalid(error)) => return Err(error),
-            Err(BashError::Incomplete(cause)) => cause,
-        },
-        Err(cause) => format!(
-            "zkd does not run bash because {cause}; let only root or the user who runs zkd write it"
-        ),
-    };
-
-    // Without bash, only plain assignments can be evaluated.
-    let explain = |place| {
-        flags_error(
-            place,
-            &format!("this line is not a plain assignment, and {obstacle}"),
-        )
-    };
-    for script in scripts {
-        shell.assign_from(script).map_err(explain)?;
+        // Apache ZooKeeper finds its logging files on the class path, which has this directory.
+        let dir = self.shell.get("ZOOCFGDIR");
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        let mut names = Vec::from_iter(entries.map(|entry| entry.file_name()));
+        names.sort();
+        let to_input = |name: &std::ffi::OsString| LaunchInput::config_file(dir, name.to_str()?);
+        launch.inputs.extend(names.iter().filter_map(to_input));
+        Ok(launch)
     }
-    Ok((shell, Vec::new()))
+
+    fn get(&self, name: &str) -> String {
+        self.shell.get(name).to_owned()
+    }
+
+    fn assign(&mut self, name: &str, value: &str) {
+        self.shell.values.insert(name.into(), value.into());
+        if let Some(bash) = &mut self.bash {
+            bash.pending += &format!("{name}={}\n", quote(value));
+        }
+    }
+
+    fn warn(&mut self, what: String) {
+        let name = self.scripts.last().map_or("ZOOCFG", |script| &script.path);
+        let place = SourceLocation::without_line(name);
+        self.warnings.push(ConfigWarning { place, what });
+    }
+
+    /// Turns `ZOOCFG` into the absolute path of the configuration file, and returns that.
+    fn select_config(&mut self) -> PathBuf {
+        let name = Some(self.shell.get("ZOOCFG")).filter(|name| !name.is_empty());
+        let path = absolute(self.shell.get("ZOOCFGDIR").as_ref()).join(name.unwrap_or("zoo.cfg"));
+        self.assign("ZOOCFG", &path.to_string_lossy());
+        path
+    }
+
+    /// Runs the script `name` in `directory`. Returns false if there is none.
+    fn source(&mut self, directory: &Path, name: &str) -> Result<bool, ConfigError> {
+        let Some(script) = read_script(directory, name)? else {
+            return Ok(false);
+        };
+        self.candidates.push(script.clone());
+
+        if self.obstacle.is_none() {
+            self.obstacle = self.source_in_bash(&script).err();
+        }
+        if let Some(bash) = &mut self.bash {
+            self.warnings.extend(bash.take_diagnostics(&script)?);
+        }
+        if let Some(obstacle) = &self.obstacle {
+            let reason = format!("this line is not a plain assignment, and {obstacle}");
+            let assigned = self.shell.assign_from(&script);
+            assigned.map_err(|place| flags_error(place, &reason))?;
+        }
+        self.scripts.push(script);
+        Ok(true)
+    }
+
+    /// Runs `script` in bash, or returns a clause that states why that is impossible.
+    fn source_in_bash(&mut self, script: &Script) -> Result<(), String> {
+        let paths = Vec::from_iter(self.candidates.iter().map(|script| Path::new(&script.path)));
+        let remedy = "let only root or the user who runs zkd write it";
+        let account = account_for(&paths)
+            .map_err(|cause| format!("zkd does not run bash because {cause}; {remedy}"))?;
+
+        // The account changes if root's script selects a directory of another user.
+        let running = self.bash.take().filter(|bash| bash.account == account);
+        let bash = running.map_or_else(|| Bash::start(&self.arguments, &self.shell, account), Ok);
+        let sourced = bash.and_then(|bash| self.bash.insert(bash).source(script, &mut self.shell));
+        sourced.map_err(|error| format!("bash failed: {error}"))
+    }
 }
 
 /// Returns the environment. `variables` cannot be listed, so it is asked for every plausible name.
-fn inherited_variables(
-    scripts: &[Script],
-    variables: EnvLookup<'_>,
-    names: &[&str],
-) -> ShellVariables {
+fn inherited_variables(scripts: &[Script], variables: EnvLookup<'_>) -> ShellVariables {
     let own = super::variable_names();
     let mentioned = scripts.iter().flat_map(|script| identifiers(&script.text));
-    let all = mentioned
-        .chain(names.iter().copied())
-        .chain(own.iter().map(String::as_str));
-    let mut shell = ShellVariables {
+    let names = (mentioned.chain(FLAG_VARIABLES)).chain(own.iter().map(String::as_str));
+    let names = names.filter(|name| !name.starts_with("ZKD_SCRIPT_"));
+    let values =
+        BTreeMap::from_iter(names.filter_map(|name| Some((name.into(), variables(name)?))));
+    ShellVariables {
+        exported: values.keys().cloned().collect(),
+        values,
         umask: process_umask("self").unwrap_or_default(),
         ..ShellVariables::default()
-    };
-    shell
-        .values
-        .extend(all.filter_map(|name| Some((name.to_owned(), variables(name)?))));
-    shell.exported.extend(shell.values.keys().cloned());
-    shell
+    }
 }
 
 fn identifiers(text: &str) -> impl Iterator<Item = &str> {
@@ -193,22 +255,25 @@ fn identifiers(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_empty())
 }
 
-fn existing_path(directory: &str, name: &str) -> Option<String> {
+/// Returns `path` as an absolute path. The empty path, which stands for none, stays empty.
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+fn existing_path(directory: &Path, name: &str) -> Option<String> {
     let path = std::path::absolute(directory).ok()?.join(name);
     path.is_file().then(|| path.display().to_string())
 }
 
 /// Reads a script, if it exists. Rejects encodings in which bash would read other commands and
 /// values than the author meant.
-fn read_script(directory: &str, name: &str) -> Result<Option<Script>, ConfigError> {
+fn read_script(directory: &Path, name: &str) -> Result<Option<Script>, ConfigError> {
     let Some(path) = existing_path(directory, name) else {
         return Ok(None);
     };
     let bytes = fs::read(&path).map_err(|error| {
-        flags_error(
-            SourceLocation::without_line(&path),
-            &format!("failed to read the script: {error}"),
-        )
+        let reason = format!("failed to read the script: {error}");
+        flags_error(SourceLocation::without_line(&path), &reason)
     })?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let script = Script { path, text };

@@ -247,6 +247,62 @@ fn a_script_sees_the_arguments_of_a_start() {
     assert_eq!(zkd_flags(directory.path()).unwrap()[".when"], "start");
 }
 
+/// Runs zkServer.sh without a server, and returns its stderr.
+fn run_zk_server(directory: &Path, action: &str) -> String {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/bin/zkServer.sh");
+    let bin = Path::new(env!("CARGO_BIN_EXE_zkd")).parent().unwrap();
+    let mut bash = Command::new("bash");
+    bash.arg(script).arg("--config").arg(directory).arg(action);
+    bash.env_clear()
+        .env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
+    String::from_utf8(bash.output().unwrap().stderr).unwrap()
+}
+
+#[test]
+fn each_command_evaluates_the_scripts_once_and_uses_the_directory_that_they_select() {
+    let root = tempfile::tempdir().unwrap();
+    let (first, moved) = (root.path().join("first"), root.path().join("moved"));
+    let runs = root.path().join("runs");
+    let count = |name| format!("echo {name} $1 >>{}\n", runs.display());
+    write_directory(&first, &count("leftover"));
+    // The invalid flag ends each start.
+    write_directory(
+        &moved,
+        &(count("java.env") + "JVMFLAGS=-Djava.security.manager\n"),
+    );
+    let script = count("zookeeper-env.sh") + "ZOOCFGDIR=$ZOOCFGDIR/../moved\n";
+    fs::write(first.join("zookeeper-env.sh"), script).unwrap();
+
+    for action in ["start", "start-foreground", "restart", "stop", "status"] {
+        let output = run_zk_server(&first, action);
+        assert!(output.contains("/moved/zoo.cfg\n"), "{output}");
+        assert!(output.contains("java.security.manager"), "{output}");
+
+        let seen = action.replace("restart", "start");
+        let expected = format!("zookeeper-env.sh {seen}\njava.env {seen}\n");
+        assert_eq!(fs::read_to_string(&runs).unwrap(), expected);
+        fs::remove_file(&runs).unwrap();
+    }
+
+    fs::write(moved.join("java.env"), "").unwrap();
+    let parsed = load(Some(&first.join("zoo.cfg")), LoadMode::Start, &|_| None).unwrap();
+    assert!(
+        parsed.warnings[0]
+            .what
+            .contains("/moved/zoo.cfg, which zkServer.sh would use")
+    );
+}
+
+#[test]
+fn a_copy_of_debians_environment_does_not_select_the_first_server() {
+    let root = tempfile::tempdir().unwrap();
+    write_directory(root.path(), "");
+    let text = "ZOOCFGDIR=/first\nZOOCFG=/first/zoo.cfg\n";
+    fs::write(root.path().join("environment"), text).unwrap();
+    let expected = format!("Using config: {}/zoo.cfg\n", root.path().display());
+    assert_eq!(run_zk_server(root.path(), "print-cmd"), expected);
+}
+
 #[test]
 fn root_runs_the_scripts_as_the_one_user_who_can_change_them() {
     let directory = tempfile::tempdir().unwrap();
@@ -266,6 +322,19 @@ fn root_runs_the_scripts_as_the_one_user_who_can_change_them() {
         let flags = zkd_flags(path).unwrap();
         assert_eq!([&flags[".ids"], &flags[".detached"]], ["54321:65534", "1"]);
     }
+
+    // Root's script selects the directory of that user.
+    let first = tempfile::tempdir().unwrap();
+    let script = format!(
+        "ZOOCFGDIR={}\nSERVER_JVMFLAGS=@first=$UID\n",
+        path.display()
+    );
+    write_directory(first.path(), "");
+    let script = script.replace('@', "-Dzookeeper.superUser.");
+    fs::write(first.path().join("zookeeper-env.sh"), script).unwrap();
+    let flags = zkd_flags(first.path()).unwrap();
+    assert_eq!([&flags[".first"], &flags[".ids"]], ["0", "54321:65534"]);
+
     give(&file, 54322).unwrap();
     assert!(
         zkd_flags(path)

@@ -41,12 +41,14 @@ fn every_variable_of_apaches_scripts_has_a_row() {
 #[test]
 fn no_row_hides_a_pattern_of_a_later_row() {
     for row in ROWS {
-        for (kind, patterns) in row.patterns {
-            for pattern in patterns.split_whitespace() {
-                let place = SourceLocation::without_line("");
-                let input = LaunchInput::new(*kind, &pattern.replace('*', "q"), place);
-                assert_eq!(input.row().unwrap().text, row.text, "{pattern}");
-            }
+        for pattern in row.patterns.split_whitespace() {
+            let kind = match pattern.contains(char::is_lowercase) {
+                true => InputKind::Argument,
+                false => InputKind::ScriptVariable,
+            };
+            let place = SourceLocation::without_line("");
+            let input = LaunchInput::new(kind, &pattern.replace('*', "q"), place);
+            assert_eq!(input.row().unwrap().text, row.text, "{pattern}");
         }
     }
 }

@@ -94,11 +94,13 @@ impl Setting {
     }
 }
 
+/// Parts of a key, in lower case, that show that its value is a secret.
+pub(super) const SECRET_WORDS: [&str; 4] = ["superdigest", "assword", "passwd", "passphrase"];
+
 /// Returns true if the value of `key` may be a secret, which no error or listing may repeat.
 pub(super) fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    let parts = ["superdigest", "assword", "passwd", "passphrase"];
-    parts.iter().any(|part| key.contains(part)) && !key.ends_with("passwordpath")
+    SECRET_WORDS.iter().any(|part| key.contains(part)) && !key.ends_with("passwordpath")
 }
 
 const EXPECTED_BOOLEAN: &str = "true or false";
