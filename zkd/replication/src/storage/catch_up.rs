@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use super::recover::continues_history;
+use super::log_format::continues_history;
 use super::txn_log::LogIndex;
 use super::{Disk, LogReader, Storage, StorageError, TXN_OVERHEAD, snapshot};
 use crate::ids::Zxid;

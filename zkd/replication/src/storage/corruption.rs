@@ -29,12 +29,11 @@
 
 use std::io;
 
-use bytes::Bytes;
-
 use super::disk::{DiskFile, read_full};
+use super::log_format::{
+    BATCH_MAX, END_OF_RECORD, RECORD_FRAMING_LEN, TXN_MIN, byte_at, valid_record_zxid_at,
+};
 use super::sync_marker::SyncMarker;
-use super::txn_log::{BATCH_MAX, END_OF_RECORD, LogRecord, RECORD_FRAMING_LEN, TXN_MIN};
-use crate::ids::Zxid;
 use crate::planted::{self, Planted};
 
 /// Size in bytes of the unit in which a crash loses data.
@@ -279,12 +278,6 @@ pub(super) fn is_zero(file: &impl DiskFile, mut from: u64, to: u64) -> io::Resul
     Ok(true)
 }
 
-fn byte_at(file: &impl DiskFile, offset: u64) -> io::Result<u8> {
-    let mut byte = [0];
-    read_full(file, offset, &mut byte)?;
-    Ok(byte[0])
-}
-
 /// Returns the offset of the first valid record at or after `from`.
 pub(super) fn find_next_valid_record(
     file: &impl DiskFile,
@@ -324,39 +317,4 @@ pub(super) fn find_next_valid_record(
         start += last as u64 + 1;
     }
     Ok(None)
-}
-
-/// Returns the zxid of the record at `offset` if it is valid for a transaction of `length` bytes.
-pub(super) fn valid_record_zxid_at(
-    file: &impl DiskFile,
-    size: u64,
-    offset: u64,
-    length: i32,
-) -> io::Result<Option<Zxid>> {
-    Ok(valid_record_at(file, size, offset, length)?.map(|record| record.zxid))
-}
-
-/// Returns the record at `offset` if it is valid for a transaction of `length` bytes.
-pub(super) fn valid_record_at(
-    file: &impl DiskFile,
-    size: u64,
-    offset: u64,
-    length: i32,
-) -> io::Result<Option<LogRecord>> {
-    let count = usize::try_from(length).unwrap_or(0);
-    if count < TXN_MIN
-        || offset + (count + RECORD_FRAMING_LEN) as u64 > size
-        || byte_at(file, offset + 12 + count as u64)? != END_OF_RECORD
-    {
-        return Ok(None);
-    }
-    let mut record = vec![0; count + 12];
-    read_full(file, offset, &mut record)?;
-    let checksum = i64::from(simd_adler32::adler32(&&record[12..]));
-    let zxid = i64::from_be_bytes(record[24..32].try_into().expect("the slice has 8 bytes"));
-    Ok((record[..8] == checksum.to_be_bytes()).then(|| LogRecord {
-        zxid: Zxid(zxid),
-        txn: Bytes::from(record).slice(12..),
-        offset,
-    }))
 }

@@ -13,7 +13,7 @@
 use std::io;
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::{RecoveryNote, StorageError, recover};
+use super::{RecoveryNote, StorageError, repair};
 use crate::ids::{Epoch, Zxid};
 
 /// Name of the file with the highest epoch that this server has accepted from a prospective leader.
@@ -58,7 +58,7 @@ fn fsync_recovered_epochs<D: Disk>(disk: &D, names: &[&str]) -> Result<(), Stora
     let open = |name: &&str| {
         disk.own(Dir::Snap, name)?;
         let file = disk.open(Dir::Snap, name)?;
-        recover::rewrite_to_dirty_pages(&file, 0, file.size()?).map(|()| file)
+        repair::rewrite_to_dirty_pages(&file, 0, file.size()?).map(|()| file)
     };
     let files: io::Result<Vec<_>> = names.iter().map(open).collect();
     files

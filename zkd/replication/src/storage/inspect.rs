@@ -6,7 +6,8 @@
 //! checks whether a server is using it. Counterpart: `TxnLogToolkit`, `SnapshotFormatter`.
 
 use super::disk::{Dir, Disk, DiskFile};
-use super::txn_log::{self, FileReader, HeaderStatus, LogEnding, LogRecord, ReadOutcome};
+use super::log_format::LogRecord;
+use super::txn_log::{self, FileReader, HeaderStatus, LogEnding, ReadOutcome};
 use super::{
     IntegrityError, RecoveryNote, StorageError, StorageOptions, backup, epoch, recover, snapshot,
     sync_marker,
@@ -148,7 +149,7 @@ impl<F: DiskFile> LogFileScanner<F> {
     /// are not a gap.
     fn gap_before(&self, record: &LogRecord) -> Option<LogItem> {
         let last = self.highest_zxid.filter(|last| record.zxid > *last)?;
-        (!recover::continues_history(record.zxid, last)).then(|| LogItem::Damage {
+        (!super::log_format::continues_history(record.zxid, last)).then(|| LogItem::Damage {
             offset: record.offset,
             next: Some(record.offset),
             what: format!(

@@ -3,26 +3,9 @@
 //! Scripts for Apache ZooKeeper assume that the newest snapshot and the newest transaction log hold
 //! all data. Every start, truncation and roll begins a new log, and so calls for a snapshot.
 
+use super::txn_log::LogChain;
 use super::{Dir, Disk, Storage, StorageError, epoch};
 use crate::ids::Zxid;
-
-/// Consecutive transaction logs that end with the current one. There are several only with
-/// `txnLogSizeLimitInKb`.
-#[derive(Debug)]
-pub struct LogChain {
-    /// Zxid of the last transaction before these logs, which a snapshot has to reach.
-    pub base: Zxid,
-    pub names: Vec<String>,
-}
-
-impl LogChain {
-    pub(super) fn after(base: Zxid) -> Self {
-        Self {
-            base,
-            names: Vec::new(),
-        }
-    }
-}
 
 impl<D: Disk> Storage<D> {
     /// Starts a new chain, and a new log file with the next transaction.

@@ -27,10 +27,12 @@ pub mod faulty_disk;
 mod inspect;
 mod integrity;
 mod log_chain;
+mod log_format;
 pub mod offline;
 mod purge;
 mod recover;
 mod recovery_note;
+mod repair;
 mod restore;
 pub mod salvage;
 mod schedule;
@@ -38,6 +40,7 @@ mod snapshot;
 pub(crate) mod spare_log;
 pub(crate) mod spare_snapshot;
 mod sync_marker;
+mod truncation;
 mod txn_log;
 pub mod worker;
 
@@ -50,6 +53,7 @@ pub use inspect::{
     LogFileScanner, LogItem, log_names, read_database, snapshot_names, write_database,
 };
 pub use integrity::IntegrityError;
+pub use log_format::LogRecord;
 pub use purge::{RETAIN_MIN, purge, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
@@ -57,7 +61,7 @@ pub use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
 pub use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
 pub use spare_log::WithSpareLog;
-pub use txn_log::{LogReader, LogRecord};
+pub use txn_log::LogReader;
 
 use self::integrity::HistoryTrust;
 use self::schedule::SnapshotSchedule;
@@ -224,7 +228,7 @@ impl<D: Disk> Storage<D> {
         if trust == HistoryTrust::Distrusted && options.force_sync {
             sync_marker::fsync_all(&disk)?;
         }
-        recover::repair_torn_logs(&disk, &history.scanned_logs, options.force_sync, &mut notes)?;
+        repair::repair_torn_logs(&disk, &history.scanned_logs, options.force_sync, &mut notes)?;
 
         if history.snapshot_zxid.is_none() && history.replayed > 0 {
             // `snapshot.trust.empty`: store the empty tree that the logs were replayed on, so that
@@ -238,7 +242,7 @@ impl<D: Disk> Storage<D> {
         }
 
         if options.force_sync || trust == HistoryTrust::TrustedByOverride {
-            recover::fsync_recovered_logs(&disk, &history.scanned_logs, trust)?;
+            repair::fsync_recovered_logs(&disk, &history.scanned_logs, trust)?;
         }
 
         let mut last = history.last;
@@ -449,9 +453,9 @@ impl<D: Disk> Storage<D> {
         &mut self,
         base: Zxid,
         last: Zxid,
-        point: Option<&recover::TruncatePoint>,
+        point: Option<&truncation::TruncatePoint>,
     ) -> Result<(), StorageError> {
-        recover::discard_after(&self.disk, base, last, point, self.force_sync())?;
+        truncation::discard_after(&self.disk, base, last, point, self.force_sync())?;
         let index = self.log.index.clone();
         self.log = log_writer(&self.disk, &self.options, last);
         self.log.index = index;
@@ -530,7 +534,7 @@ impl<D: Disk> Storage<D> {
     /// Makes the snapshot at `zxid` the base of the history, and discards everything after it.
     fn rebase_on_snapshot(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         self.on_snapshot_started();
-        let point = recover::truncate_point_after(&self.disk, &self.log.index, zxid)?;
+        let point = truncation::truncate_point_after(&self.disk, &self.log.index, zxid)?;
         self.discard_after(zxid, zxid, point.as_ref())?;
         self.installed_snapshot_zxid = zxid;
         self.replayed_log_count = 0;
@@ -648,7 +652,9 @@ pub fn txns_between<D: Disk>(
             None if record.zxid == after => {}
             None => return Ok(None),
             Some(last) if record.zxid <= last => continue,
-            Some(last) if !recover::continues_history(record.zxid, last) || record.zxid > until => {
+            Some(last)
+                if !log_format::continues_history(record.zxid, last) || record.zxid > until =>
+            {
                 return Ok(None);
             }
             Some(_) => {

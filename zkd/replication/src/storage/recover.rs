@@ -22,16 +22,16 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::integrity::{self, HistoryTrust, IntegrityError};
+use super::disk::{Dir, Disk};
+use super::integrity::{self, IntegrityError};
+use super::log_format::{LogRecord, continues_history};
 use super::snapshot::{self, LoadedSnapshot};
-use super::sync_marker::{self, SyncMarker};
-use super::txn_log::{self, LogEnding, LogIndex, LogReader, LogRecord, ScannedLog};
+use super::truncation::TruncatePoint;
+use super::txn_log::{LogIndex, LogReader, ScannedLog};
 use super::{RecoveryNote, StorageError, StorageOptions};
 use crate::ids::{Epoch, Zxid};
 use crate::jute::DecodeError;
 use crate::planted::{self, Planted};
-use crate::record::persistence::FileHeader;
 use crate::record::txn::{TxnDigest, TxnRecord};
 use crate::tree::DataTree;
 
@@ -43,11 +43,6 @@ const COMMITTED_LOG_BYTES_MAX: usize = 4 << 20;
 const PREFETCH_TXNS: usize = 64;
 /// The only digest version that is compared.
 const DIGEST_VERSION: i32 = 2;
-/// Bytes at the end of the newest log that are rewritten if it has no sync marker. This exceeds the
-/// data that can wait for one fsync.
-const TAIL_REWRITE_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Size in bytes of one step of that rewrite.
-const TAIL_REWRITE_STEP_BYTES: usize = 1024 * 1024;
 
 /// Result of loading a snapshot and replaying the transaction logs.
 #[derive(Debug)]
@@ -116,13 +111,6 @@ impl ReplayedHistory {
         ends.filter(|(last, _)| Some(*last) > self.snapshot_zxid)
             .count()
     }
-}
-
-/// File and offset at which the transaction log is truncated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TruncatePoint {
-    pub name: String,
-    pub offset: u64,
 }
 
 /// Reads the history up to and including `until`.
@@ -509,291 +497,4 @@ fn next_needed_record<D: Disk>(
             next => return next,
         }
     }
-}
-
-/// Returns true if `zxid` continues a history that ends at `last`: it has the next counter, or is
-/// the first transaction of a later epoch.
-///
-/// Counter 0 is accepted because an Apache leader gives it to an undecodable request that precedes
-/// the first transaction of its epoch.
-pub(super) fn continues_history(zxid: Zxid, last: Zxid) -> bool {
-    zxid.is_valid_successor_of(last) && (zxid.epoch() == last.epoch() || zxid.counter() <= 1)
-}
-
-/// Truncates torn writes and removes logs without a complete header. Otherwise every later start,
-/// and any server that is given these files, would have to classify them again.
-pub(super) fn repair_torn_logs<D: Disk>(
-    disk: &D,
-    logs: &[ScannedLog],
-    force_sync: bool,
-    notes: &mut Vec<RecoveryNote>,
-) -> Result<(), StorageError> {
-    let mut removed = false;
-    for log in logs.iter().filter(|log| log.ending == LogEnding::Torn) {
-        let path = disk.path(Dir::Log, &log.name);
-        if log
-            .marker
-            .is_some_and(|marker| marker.end > log.records_end)
-        {
-            sync_marker::remove(disk, &log.name)?;
-        }
-
-        if log.records_end == 0 {
-            disk.remove(Dir::Log, &log.name)
-                .map_err(|e| StorageError::io("remove", &path, e))?;
-            removed = true;
-            notes.push(RecoveryNote::UnfinishedLog { path });
-        } else {
-            truncate_file(disk, &log.name, log.records_end, force_sync)?;
-            notes.push(RecoveryNote::TornTail {
-                path,
-                offset: log.records_end,
-            });
-        }
-    }
-
-    if removed && force_sync {
-        disk.sync_dir(Dir::Log)
-            .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
-    }
-    Ok(())
-}
-
-/// Fsyncs the recovered logs and records that in their sync markers.
-///
-/// A killed server leaves transactions in the page cache that were never fsynced. The next start
-/// reads them and would vote with them, although a power failure could still remove them. Markers
-/// that prove a loss in an untrusted history are kept, so that the next start detects the loss
-/// again.
-pub(super) fn fsync_recovered_logs<D: Disk>(
-    disk: &D,
-    scanned_logs: &[ScannedLog],
-    trust: HistoryTrust,
-) -> Result<(), StorageError> {
-    // Remove the markers of missing logs first: next to new markers, they would indicate a loss.
-    let missing = sync_marker::missing_logs(disk)?;
-    if trust != HistoryTrust::Distrusted && !missing.is_empty() {
-        for log in &missing {
-            sync_marker::remove(disk, log)?;
-        }
-        disk.sync_dir(Dir::Log)
-            .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
-    }
-
-    let mut prev_zxid = None;
-    let mut logs = scanned_logs
-        .iter()
-        .filter(|log| log.records_end > 0)
-        .peekable();
-    while let Some(log) = logs.next() {
-        let marker = make_log_durable(disk, log, prev_zxid, logs.peek().is_none())?;
-        if let Some(marker) = marker.filter(|_| {
-            trust != HistoryTrust::Distrusted || log.ending != LogEnding::EndsBeforeFsyncedOffset
-        }) {
-            sync_marker::create(disk, &log.name, marker)?;
-        }
-        prev_zxid = log.last_zxid_and_offset.map(|(last, _)| last).or(prev_zxid);
-    }
-
-    for dir in [Dir::Log, Dir::Snap] {
-        disk.sync_dir(dir)
-            .map_err(|e| StorageError::io("fsync the directory of", &disk.path(dir, ""), e))?;
-    }
-    Ok(())
-}
-
-/// Makes one recovered log durable. Returns its new sync marker, or `None` if the existing one is
-/// still accurate.
-///
-/// The unconfirmed tail of the newest log is rewritten before the fsync. After a failed fsync, the
-/// kernel marks the dirty pages clean, so another fsync alone would succeed without writing them.
-/// Older logs need no rewrite: a server that fsyncs at all does so before it starts a new log.
-fn make_log_durable<D: Disk>(
-    disk: &D,
-    log: &ScannedLog,
-    prev_zxid: Option<Zxid>,
-    is_newest: bool,
-) -> Result<Option<SyncMarker>, StorageError> {
-    let path = disk.path(Dir::Log, &log.name);
-    let failed = |what, e| StorageError::io(what, &path, e);
-    if is_newest {
-        disk.own(Dir::Log, &log.name)
-            .map_err(|e| failed("copy", e))?;
-    }
-    let file = disk
-        .open(Dir::Log, &log.name)
-        .map_err(|e| failed("open", e))?;
-
-    let identity = file.identity().map_err(|e| failed("stat", e))?;
-    let known = log.marker.filter(|marker| marker.log_identity == identity);
-    if !is_newest && known.is_some_and(|marker| marker.end == log.records_end) {
-        return Ok(None);
-    }
-
-    if is_newest && !planted::is(Planted::TailNotRewritten) {
-        let from = known.map_or(
-            log.records_end.saturating_sub(TAIL_REWRITE_BYTES_MAX),
-            |marker| marker.end,
-        );
-        rewrite_to_dirty_pages(&file, from, log.records_end).map_err(|e| failed("rewrite", e))?;
-    }
-    file.sync().map_err(|e| failed("fsync", e))?;
-
-    let prev_zxid = log.marker.map(|marker| marker.prev_zxid).or(prev_zxid);
-    let prev_zxid = prev_zxid.unwrap_or(Zxid::NONE);
-    let (last, record) = log.last_zxid_and_offset.unwrap_or((prev_zxid, 0));
-    Ok(Some(SyncMarker {
-        prev_zxid,
-        log_identity: identity,
-        last_batch_offset: log.records_end,
-        last_record_offset: record,
-        end: log.records_end,
-        last_fsynced_zxid: last,
-        zkd_epoch: log.marker.and_then(|marker| marker.zkd_epoch),
-    }))
-}
-
-/// Reads `at..end` and writes it back unchanged, so that its pages become dirty again.
-pub(super) fn rewrite_to_dirty_pages(
-    file: &impl DiskFile,
-    mut at: u64,
-    end: u64,
-) -> io::Result<()> {
-    let mut bytes = vec![0; TAIL_REWRITE_STEP_BYTES];
-    while at < end {
-        let want = usize::try_from(end - at).map_or(TAIL_REWRITE_STEP_BYTES, |left| {
-            left.min(TAIL_REWRITE_STEP_BYTES)
-        });
-        let count = read_full(file, at, &mut bytes[..want])?;
-        if count == 0 {
-            break;
-        }
-        file.write_at(at, &bytes[..count])?;
-        at += count as u64;
-    }
-    Ok(())
-}
-
-/// Truncates a transaction log at `offset`.
-pub(super) fn truncate_file<D: Disk>(
-    disk: &D,
-    name: &str,
-    offset: u64,
-    force_sync: bool,
-) -> Result<(), StorageError> {
-    let path = disk.path(Dir::Log, name);
-    let file = disk
-        .own(Dir::Log, name)
-        .and_then(|()| disk.open(Dir::Log, name))
-        .map_err(|e| StorageError::io("open", &path, e))?;
-    file.set_len(offset)
-        .map_err(|e| StorageError::io("truncate", &path, e))?;
-    if force_sync {
-        file.sync()
-            .map_err(|e| StorageError::io("fsync", &path, e))?;
-    }
-    Ok(())
-}
-
-/// Returns the position of the first transaction after `zxid`, or of corruption that may hide one.
-/// Returns `None` if there is neither.
-pub(super) fn truncate_point_after<D: Disk>(
-    disk: &D,
-    index: &LogIndex,
-    zxid: Zxid,
-) -> Result<Option<TruncatePoint>, StorageError> {
-    let mut logs = LogReader::with_index(disk, Zxid(zxid.0 + 1), index)?;
-    let offset = match logs.next_record() {
-        Ok(None) => return Ok(None),
-        Ok(Some(record)) => record.offset,
-        Err(StorageError::Corrupt { offset, .. }) => offset,
-        Err(error) => return Err(error),
-    };
-    Ok(Some(TruncatePoint {
-        name: logs.file().to_owned(),
-        offset,
-    }))
-}
-
-/// Removes everything after the transaction `last`, in an order that is safe if the server crashes
-/// at any step:
-///
-/// 1. The sync markers that record later transactions. Otherwise recovery would report the removed
-///    transactions as lost.
-/// 2. The logs after `point`, newest first, each durably before the next. This leaves a shorter
-///    history without a gap.
-/// 3. The rest of the log that contains `point`.
-/// 4. The snapshots after `base`, which contain later transactions or are unreadable.
-pub(super) fn discard_after<D: Disk>(
-    disk: &D,
-    base: Zxid,
-    last: Zxid,
-    point: Option<&TruncatePoint>,
-    force_sync: bool,
-) -> Result<(), StorageError> {
-    let sync_dir = |dir: Dir, name: &str| {
-        if force_sync {
-            disk.sync_dir(dir).map_err(|e| {
-                StorageError::io("fsync the directory of", &disk.path(dir, name), e)
-            })?;
-        }
-        Ok(())
-    };
-    let remove = |dir: Dir, name: &str| {
-        disk.remove(dir, name)
-            .map_err(|e| StorageError::io("remove", &disk.path(dir, name), e))?;
-        sync_dir(dir, name)
-    };
-
-    let old_marker = point.map_or(Ok(None), |point| sync_marker::read(disk, &point.name))?;
-    if sync_marker::remove_after(disk, last)? {
-        sync_dir(Dir::Log, "")?;
-    }
-
-    if let Some(point) = point {
-        for (_, name) in txn_log::list(disk)?.iter().rev() {
-            if *name == point.name {
-                break;
-            }
-            remove(Dir::Log, name)?;
-        }
-        if point.offset <= FileHeader::LEN as u64 {
-            remove(Dir::Log, &point.name)?;
-        } else {
-            truncate_file(disk, &point.name, point.offset, force_sync)?;
-            if force_sync {
-                write_truncated_marker(disk, point, old_marker, last)?;
-            }
-        }
-    }
-
-    for file in snapshot::list(disk)? {
-        if file.zxid > base {
-            remove(Dir::Snap, &file.name)?;
-        }
-    }
-    Ok(())
-}
-
-/// Writes the sync marker of a log that was truncated and fsynced.
-fn write_truncated_marker<D: Disk>(
-    disk: &D,
-    point: &TruncatePoint,
-    old_marker: Option<SyncMarker>,
-    last: Zxid,
-) -> Result<(), StorageError> {
-    let identity = disk
-        .open(Dir::Log, &point.name)
-        .and_then(|file| file.identity())
-        .map_err(|e| StorageError::io("stat", &disk.path(Dir::Log, &point.name), e))?;
-    let marker = SyncMarker {
-        prev_zxid: old_marker.map_or(Zxid::NONE, |before| before.prev_zxid),
-        log_identity: identity,
-        last_batch_offset: point.offset,
-        last_record_offset: 0,
-        end: point.offset,
-        last_fsynced_zxid: last,
-        zkd_epoch: old_marker.and_then(|marker| marker.zkd_epoch),
-    };
-    sync_marker::create(disk, &point.name, marker).map(drop)
 }

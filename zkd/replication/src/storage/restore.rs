@@ -13,7 +13,7 @@ use crate::record::txn::TxnRecord;
 use crate::tree::{DataTree, digest};
 
 use super::disk::{Dir, Disk};
-use super::recover::continues_history;
+use super::log_format::continues_history;
 use super::snapshot::{SalvagedSnapshot, read_snapshot};
 use super::{LogReader, LogRecord, RecoveredData, Storage, StorageError, TXN_OVERHEAD};
 

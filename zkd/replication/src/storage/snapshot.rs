@@ -29,7 +29,7 @@ use simd_adler32::Adler32;
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::epoch::TMP_SUFFIX;
-use super::txn_log::parse_hex;
+use super::log_format::parse_hex;
 use super::{StorageError, StorageOptions};
 use crate::ids::Zxid;
 use crate::jute::{Record, Writer};

@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::disk::{Dir, Disk, DiskFile, write_atomically};
-use super::recover::continues_history;
+use super::log_format::continues_history;
 use super::{LogReader, StorageError, snapshot, txn_log};
 use crate::ids::Zxid;
 use crate::jute::Record;

@@ -46,10 +46,9 @@
 use std::io;
 
 use super::StorageError;
-use super::corruption::valid_record_zxid_at;
 use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::log_format::{self, RECORD_FRAMING_LEN, first_zxid, valid_record_zxid_at};
 use super::snapshot;
-use super::txn_log::{self, RECORD_FRAMING_LEN, first_zxid};
 use crate::ids::{Epoch, Zxid};
 use crate::record::persistence::FileHeader;
 
@@ -245,7 +244,7 @@ pub(super) fn is_replaced_by_copies<D: Disk>(
         }
     }
 
-    for (_, log) in txn_log::list(disk)? {
+    for (_, log) in log_format::list(disk)? {
         let found = identity(Dir::Log, &log)?;
         if read(disk, &log)?.is_some_and(|marker| marker.log_identity == found) {
             return Ok(false);
@@ -276,7 +275,7 @@ pub(super) fn logs_with_marker<D: Disk>(disk: &D) -> Result<Vec<String>, Storage
 
 /// Returns the names of the logs that are missing although their marker exists, in ascending order.
 pub(super) fn missing_logs<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
-    let logs = txn_log::list(disk)?;
+    let logs = log_format::list(disk)?;
     let mut marked = logs_with_marker(disk)?;
     marked.retain(|marked| logs.iter().all(|(_, log)| log != marked));
     Ok(marked)

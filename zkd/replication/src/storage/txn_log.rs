@@ -48,25 +48,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub(super) use index::LogIndex;
+pub use reader::LogReader;
 pub(super) use reader::{FileReader, HeaderStatus, LogEnding, ReadOutcome, ScannedLog};
-pub use reader::{LogReader, LogRecord};
 
 use self::index::IndexCursor;
 use super::StorageError;
 use super::corruption;
 use super::disk::{Dir, Disk, DiskFile};
-use super::log_chain::LogChain;
+use super::log_format::BATCH_MAX;
+pub(super) use super::log_format::{RECORD_FRAMING_LEN, encode_record, file_name, list};
 use super::sync_marker::{self, SyncMarker};
 use crate::ids::{Epoch, Zxid};
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
 
-/// Size in bytes of a record's framing: checksum, length and end-of-record byte.
-pub(super) const RECORD_FRAMING_LEN: usize = 8 + 4 + 1;
-/// The byte that ends every record.
-pub(super) const END_OF_RECORD: u8 = b'B';
-/// Minimum size in bytes of a transaction, which is that of its header.
-pub(super) const TXN_MIN: usize = 32;
 /// Number of zero bytes that are physically written ahead of the last record.
 const ZERO_FILL_AHEAD_BYTES: u64 = 256 * 1024;
 /// No zeros are written after a batch of this size. Similar batches would use them up within a few
@@ -76,53 +71,25 @@ const ZERO_FILL_BATCH_BYTES_MAX: usize = 32 * 1024;
 static ZERO_PAGE: [u8; 4096] = [0; 4096];
 /// A file is extended when fewer than this many bytes of padding remain, as in Apache ZooKeeper.
 const PADDING_LEFT_MIN: u64 = 4096;
-/// Size in bytes at which a batch is fsynced before the next record is appended. A torn write thus
-/// spans at most this much plus one record, which lets recovery recognize longer runs as
-/// corruption.
-pub(super) const BATCH_MAX: u64 = 4 * 1024 * 1024;
 /// Capacity in bytes to which the batch buffer shrinks after a write.
 const BATCH_RETAINED_CAPACITY: usize = 4 * 1024 * 1024;
 
-/// Returns the file name of the log that starts with the transaction `first`.
-pub(super) fn file_name(first: Zxid) -> String {
-    format!("log.{:x}", first.0)
+/// Consecutive transaction logs that end with the current one. There are several only with
+/// `txnLogSizeLimitInKb`.
+#[derive(Debug)]
+pub struct LogChain {
+    /// Zxid of the last transaction before these logs, which a snapshot has to reach.
+    pub base: Zxid,
+    pub names: Vec<String>,
 }
 
-/// Parses the first zxid of a log from its file name.
-pub(super) fn first_zxid(name: &str) -> Option<Zxid> {
-    parse_hex(name.strip_prefix("log.")?)
-}
-
-/// Parses a zxid in the unsigned hexadecimal form of file names.
-pub(super) fn parse_hex(text: &str) -> Option<Zxid> {
-    if text.is_empty() || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
+impl LogChain {
+    pub(super) fn after(base: Zxid) -> Self {
+        Self {
+            base,
+            names: Vec::new(),
+        }
     }
-    i64::from_str_radix(text, 16).ok().map(Zxid)
-}
-
-/// Lists the transaction logs with their first zxids, in ascending order.
-pub(super) fn list<D: Disk>(disk: &D) -> Result<Vec<(Zxid, String)>, StorageError> {
-    let names = disk
-        .list(Dir::Log)
-        .map_err(|e| StorageError::io("list", &disk.path(Dir::Log, ""), e))?;
-    let mut logs: Vec<_> = names
-        .into_iter()
-        .filter_map(|name| first_zxid(&name).map(|zxid| (zxid, name)))
-        .collect();
-    logs.sort();
-    Ok(logs)
-}
-
-/// Appends the record of a transaction to `out`.
-#[inline]
-pub(super) fn encode_record(txn: &[u8], out: &mut Vec<u8>) {
-    let length = i32::try_from(txn.len())
-        .expect("a transaction has passed a jute length limit far below 2 GiB");
-    out.extend_from_slice(&i64::from(simd_adler32::adler32(&txn)).to_be_bytes());
-    out.extend_from_slice(&length.to_be_bytes());
-    out.extend_from_slice(txn);
-    out.push(END_OF_RECORD);
 }
 
 /// Writer that collects transactions and stores each batch with one write and one fsync.

@@ -23,8 +23,8 @@ use parking_lot::RwLock;
 
 pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
 
-use super::recover::TruncatePoint;
 use super::snapshot::UNSYNCED_MAX_NOT_SERVING;
+use super::truncation::TruncatePoint;
 use super::{Disk, LogReader, RecoveredData, Storage, StorageError};
 use crate::ids::{Epoch, Zxid};
 use crate::planted::{self, Planted};

@@ -268,7 +268,7 @@ fn log_is_unpadded_without_prealloc_and_signed_names_are_ignored() {
     writer.sync().unwrap();
     assert_eq!(
         disk.get(Dir::Log, "log.1").last(),
-        Some(&txn_log::END_OF_RECORD)
+        Some(&log_format::END_OF_RECORD)
     );
     disk.put(Dir::Log, "log.-1", b"");
     assert_eq!(txn_log::list(&disk).unwrap().len(), 1);

@@ -4,8 +4,8 @@
 use super::*;
 use crate::storage::corruption::{TailKind, classify_tail, find_next_valid_record, is_zero};
 use crate::storage::faulty_disk::FaultyFile;
+use crate::storage::log_format::{BATCH_MAX, END_OF_RECORD, TXN_MIN};
 use crate::storage::sync_marker::SyncMarker;
-use crate::storage::txn_log::{BATCH_MAX, END_OF_RECORD, TXN_MIN};
 
 fn record(txn: &[u8]) -> Vec<u8> {
     let (sum, length) = (

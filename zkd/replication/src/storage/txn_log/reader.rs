@@ -7,13 +7,15 @@ use std::path::PathBuf;
 use bytes::Bytes;
 
 use super::index::{IndexCursor, LogIndex};
-use super::{END_OF_RECORD, RECORD_FRAMING_LEN, TXN_MIN, list};
 use crate::ids::Zxid;
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
 use crate::storage::StorageError;
 use crate::storage::corruption::{self, TailKind};
 use crate::storage::disk::{Dir, Disk, DiskFile, read_full};
+use crate::storage::log_format::{
+    END_OF_RECORD, LogRecord, RECORD_FRAMING_LEN, TXN_MIN, list, valid_record_zxid_at,
+};
 use crate::storage::sync_marker::{self, SyncMarker};
 
 /// Result of reading a log's 16-byte header.
@@ -23,40 +25,6 @@ pub(in crate::storage) enum HeaderStatus {
     Valid,
     /// The file contains at most part of a header: the server crashed while creating it.
     Torn,
-}
-
-/// One transaction read from a log.
-#[derive(Clone, Debug)]
-pub struct LogRecord {
-    /// The zxid from the transaction's header.
-    pub zxid: Zxid,
-    /// The encoded `TxnHeader`, body and optional `TxnDigest`. It is a slice of a larger read
-    /// buffer, so copy it to keep it for long.
-    pub txn: Bytes,
-    /// Offset of the record in its file.
-    pub offset: u64,
-}
-
-impl LogRecord {
-    /// Reads the record at `offset` of a log that has `size` bytes, and returns it with the offset of
-    /// the next one. Returns `None` if no valid record is there. Unlike [`LogReader`], it does not
-    /// then scan the log's padding for corruption, so it can poll a running server's log.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
-    pub fn read_at(
-        file: &impl DiskFile,
-        size: u64,
-        offset: u64,
-    ) -> io::Result<Option<(Self, u64)>> {
-        let mut length = [0; 4];
-        read_full(file, offset + 8, &mut length)?;
-        let record = corruption::valid_record_at(file, size, offset, i32::from_be_bytes(length))?;
-        Ok(record.map(|record| {
-            let next = offset + (record.txn.len() + RECORD_FRAMING_LEN) as u64;
-            (record, next)
-        }))
-    }
 }
 
 /// Result of reading the next record of a log file.
@@ -286,8 +254,7 @@ impl<F: DiskFile> FileReader<F> {
         let mut length = [0; 4];
         read_full(&self.file, offset + 8, &mut length)?;
         let size = self.file.size()?;
-        let record =
-            corruption::valid_record_zxid_at(&self.file, size, offset, i32::from_be_bytes(length))?;
+        let record = valid_record_zxid_at(&self.file, size, offset, i32::from_be_bytes(length))?;
         Ok(record.map(|_| size))
     }
 
