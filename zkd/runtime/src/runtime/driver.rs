@@ -472,6 +472,8 @@ impl Driver for RuntimeDriver {
                     ),
                 };
                 let limit = Duration::from_millis(limit_ms);
+                let contact = self.election.as_ref().map(|port| port.contact(leader));
+                let leader = (leader, contact.unwrap_or_default());
                 self.links
                     .dial((link, role), leader, addresses, limit, delay);
             }

@@ -40,6 +40,7 @@ use crate::tree::SnapshotCursor;
 use crate::zab::Outgoing;
 
 use self::outbox::{Outbox, OutboxWriter, Segment};
+use super::election_port::ElectionContact;
 use super::inbox::{DriverInput, DriverSender};
 use super::net::{
     self, CongestionCheck, DialedConnection, HostPort, PeerHandshake, PortListener, ReadHalf,
@@ -232,7 +233,7 @@ impl QuorumLinks {
     pub(super) fn dial(
         self: &Arc<Self>,
         (link, role): (LinkId, LinkRole),
-        leader: ServerId,
+        (leader, contact): (ServerId, ElectionContact),
         addresses: Vec<HostPort>,
         timeout: Duration,
         delay: Duration,
@@ -247,10 +248,12 @@ impl QuorumLinks {
                     tokio::time::sleep(delay).await;
                 }
                 let dialed = dial_until(&addresses, timeout, &links.leader_announced).await?;
+                let handshake = &links.handshake;
+                (contact.admit(&dialed, &Resolver::default(), handshake, timeout)).await?;
+
                 let address = dialed.address;
                 let host = dialed.host();
-                let mut stream = links.handshake.connect_tls_if_enabled(dialed).await?;
-                let handshake = &links.handshake;
+                let mut stream = handshake.connect_tls_if_enabled(dialed).await?;
                 handshake.authenticate_self(&mut stream, &host).await?;
                 Ok::<_, std::io::Error>((stream, address))
             };

@@ -26,10 +26,11 @@ mod screen;
 mod standalone;
 #[cfg(test)]
 mod tests;
+mod withdrawn;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -47,6 +48,7 @@ use zkd_proto::log::{debug, error, info, warn};
 
 use self::connection::{ConnectionSignals, serve_connection};
 use self::initial_message::InitialMessage;
+pub(super) use self::withdrawn::ElectionContact;
 pub use super::net::BindError;
 use super::net::{self, HostPort, PeerHandshake, PortListener, Stream};
 use super::resolver::Resolver;
@@ -182,6 +184,7 @@ struct PeerEntry {
 struct ConnectionHandle {
     signals: Arc<ConnectionSignals>,
     task: AbortHandle,
+    remote_ip: Option<IpAddr>,
 }
 
 impl ElectionPort {
@@ -312,6 +315,11 @@ impl ElectionPort {
         }
     }
 
+    /// Returns where the election port of the member `sid` is.
+    pub(super) fn contact(&self, sid: ServerId) -> ElectionContact {
+        self.shared.contact(sid)
+    }
+
     /// Stops redialing peers for the last election, because this server now serves. A server that
     /// later gets the address of a dead peer would otherwise receive an old vote and member list.
     pub fn stop_redialing(&self) {
@@ -409,10 +417,16 @@ impl PortState {
             linked.notify_one();
         }
 
+        let remote = stream.socket().peer_addr().ok();
+        let remote_ip = remote.map(|address| address.ip().to_canonical());
         let signals = Arc::<ConnectionSignals>::default();
         let serving = serve_connection(Arc::clone(shared), sid, Arc::clone(&signals), stream);
         let task = shared.runtime.spawn(serving).abort_handle();
-        if let Some(old) = peer.link.replace(ConnectionHandle { signals, task }) {
+        if let Some(old) = peer.link.replace(ConnectionHandle {
+            signals,
+            task,
+            remote_ip,
+        }) {
             if is_outgoing {
                 old.signals.replaced.notify_one();
             } else {
@@ -490,6 +504,15 @@ impl PortState {
         for (host, _) in wanted.flat_map(|(_, peer)| &peer.addresses) {
             Resolver::default().refresh(host);
         }
+    }
+
+    fn contact(&self, sid: ServerId) -> ElectionContact {
+        let peers = self.peers.lock();
+        let contact = peers.by_id.get(&sid).map(|peer| ElectionContact {
+            addresses: peer.addresses.clone(),
+            connected_ip: peer.link.as_ref().and_then(|link| link.remote_ip),
+        });
+        contact.unwrap_or_default()
     }
 
     fn is_connected(&self, sid: ServerId) -> bool {
@@ -667,16 +690,14 @@ async fn connect_peer(
     let dialed = net::connect_any(addresses, &resolver, limit).await?;
     let host = dialed.host();
 
-    // A dial-back could not be told from a member's own connection, so none is requested.
-    let is_withdrawn = resolver.is_withdrawn(&host, dialed.address.ip());
-    if is_withdrawn && sid > shared.my_id {
-        return Err(io::Error::other(format!(
-            "the name {host} no longer exists"
-        )));
-    }
+    let contact = ElectionContact {
+        addresses: addresses.to_vec(),
+        ..shared.contact(sid)
+    };
+    (contact.admit(&dialed, &resolver, &shared.handshake, limit)).await?;
 
     let stream = shared.handshake.connect_tls_if_enabled(dialed).await?;
-    let dial_back = send_initial_message(shared, sid, stream, &host, is_withdrawn).await?;
+    let dial_back = send_initial_message(shared, sid, stream, &host).await?;
     shared.emit(ElectionEvent::Reachable(sid)).await;
     match dial_back {
         Some(stream) => wait_for_close(shared, stream).await,
@@ -691,7 +712,6 @@ async fn send_initial_message(
     sid: ServerId,
     mut stream: Stream,
     host: &str,
-    is_withdrawn: bool,
 ) -> io::Result<Option<Stream>> {
     shared.set_socket_options(&stream)?;
     let message = shared.initial_message.lock().clone();
@@ -713,11 +733,7 @@ async fn send_initial_message(
         return Ok(Some(stream));
     }
 
-    if is_withdrawn {
-        screen::require_own_ensemble(shared, sid, &mut stream, host).await?;
-    } else {
-        screen::screen_replacement(shared, sid, &mut stream).await?;
-    }
+    screen::screen_replacement(shared, sid, &mut stream).await?;
     if !PortState::register_connection(shared, sid, stream, true) {
         return Err(io::Error::other(
             "too many connections with servers that are not in the configuration",

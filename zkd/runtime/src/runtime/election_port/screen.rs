@@ -53,31 +53,6 @@ pub(super) async fn screen_replacement(
     Ok(())
 }
 
-/// Reads the notification that a peer resends on a new connection, and sends nothing. The peer is at
-/// an address that `host` has withdrawn, so a stranger there says nothing about this server's data.
-///
-/// # Errors
-/// Unless the peer shows this server's ensemble id.
-pub(super) async fn require_own_ensemble(
-    shared: &PortState,
-    sid: ServerId,
-    stream: &mut Stream,
-    host: &str,
-) -> io::Result<()> {
-    let mut payload = Vec::new();
-    let read = timeout(FIRST_FRAME_WAIT, read_frame(stream, &mut payload)).await;
-    let identity = &shared.handshake.identity;
-    if !matches!(read, Ok(Ok(()))) || !identity.has_own_ensemble_id(&payload) {
-        return Err(io::Error::other(format!(
-            "the name {host} no longer exists, and the server at its last address has not shown \
-             this ensemble's id"
-        )));
-    }
-
-    emit_notification(shared, sid, &payload).await;
-    Ok(())
-}
-
 async fn emit_notification(shared: &PortState, from: ServerId, payload: &[u8]) {
     if let Ok(notification) = Notification::decode(payload) {
         let event = ElectionEvent::Notification { from, notification };

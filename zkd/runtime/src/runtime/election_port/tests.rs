@@ -11,6 +11,7 @@ use crate::event::ServerState;
 use crate::identity::SharedIdentity;
 use crate::ids::{Epoch, Zxid};
 use crate::quorum::QuorumVerifier;
+use crate::runtime::resolver::tests::{HOST, NameServerMode, TestNameServer};
 use crate::time::Instant;
 
 type Events = mpsc::Receiver<ElectionEvent>;
@@ -652,40 +653,67 @@ fn identity(ensemble_id: Option<&str>) -> SharedIdentity {
     identity
 }
 
-#[tokio::test]
-async fn a_peer_at_a_withdrawn_address_must_show_the_ensemble_id() {
-    let ids = [None, Some("a1"), Some("b2")];
-    for (own, theirs) in ids
-        .into_iter()
-        .flat_map(|own| ids.map(|theirs| (own, theirs)))
-    {
+/// Returns whether a server with the id `own` uses a connection to a withdrawn address, at which an
+/// election port with the id `theirs` responds to every notification.
+async fn admits_withdrawn_address(
+    own: Option<&str>,
+    theirs: Option<&str>,
+    is_connected: bool,
+) -> bool {
+    let handshake = |id| {
         let mut handshake = PeerHandshake::default();
-        handshake.identity = identity(own);
-        let here = [("127.0.0.1".to_owned(), 0)];
-        let options = ElectionPortOptions::default();
-        let started = ElectionPort::start_with_handshake(
-            handshake,
-            ServerId(2),
-            &here,
-            Vec::new(),
-            &here,
-            options,
-        );
-        let (port, mut events) = started.await.unwrap();
+        handshake.identity = identity(id);
+        handshake
+    };
+    let here = [("127.0.0.1".to_owned(), 0)];
+    let options = ElectionPortOptions::default();
+    let started = ElectionPort::start_with_handshake(
+        handshake(theirs),
+        ServerId(2),
+        &here,
+        Vec::new(),
+        &here,
+        options,
+    );
+    let (port, mut events) = started.await.unwrap();
+    let address = port.local_addresses()[0];
+    let responding = async {
+        loop {
+            if let Some(ElectionEvent::Notification { from, .. }) = events.recv().await {
+                port.send(from, &notification(1));
+            }
+        }
+    };
 
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let dialed = TcpStream::connect(listener.local_addr().unwrap())
-            .await
-            .unwrap();
-        let (mut peer, _) = listener.accept().await.unwrap();
-        let plain = frame(&notification(1));
-        let signed = identity(theirs).sign_frame(&plain);
-        peer.write_all(&signed.unwrap_or(plain)).await.unwrap();
+    let names = TestNameServer::new(NameServerMode::Responding(address.ip()));
+    let addresses = vec![(HOST.to_owned(), address.port())];
+    let limit = Duration::from_secs(30);
+    let dialed = net::connect_any(&addresses, &names.resolver, limit).await;
+    names.switch_to(NameServerMode::NoSuchName).await;
 
-        let stream = Stream::Plain(dialed);
-        let result = send_initial_message(&port.shared, ServerId(1), stream, "zk1", true).await;
-        let is_accepted = own.is_some() && own == theirs;
-        assert_eq!(result.is_ok(), is_accepted, "{own:?} {theirs:?}");
-        assert_eq!(events.try_recv().is_ok(), is_accepted, "{own:?} {theirs:?}");
+    let contact = ElectionContact {
+        addresses,
+        connected_ip: is_connected.then_some(address.ip()),
+    };
+    let (dialed, handshake) = (dialed.unwrap(), handshake(own));
+    tokio::select! {
+        result = contact.admit(&dialed, &names.resolver, &handshake, limit) => result.is_ok(),
+        never = responding => never,
     }
+}
+
+#[tokio::test]
+async fn a_peer_at_a_withdrawn_address_must_show_the_ensemble_id_or_be_connected() {
+    let ids = [None, Some("a1"), Some("b2")];
+    for own in ids {
+        for theirs in ids {
+            let is_admitted = admits_withdrawn_address(own, theirs, false).await;
+            assert_eq!(
+                is_admitted,
+                own.is_some() && own == theirs,
+                "{own:?} {theirs:?}"
+            );
+        }
+    }
+    assert!(admits_withdrawn_address(None, None, true).await);
 }
