@@ -11,6 +11,7 @@ mod container;
 mod image;
 mod running_server;
 mod scripts;
+pub(crate) mod stored_list;
 mod trust;
 mod volumes;
 
@@ -310,9 +311,8 @@ fn load_referenced_files(
     let mut warnings = parsed.warnings;
 
     if let Some(dynamic) = config.dynamic_config_file.clone() {
-        let name = dynamic.display().to_string();
         let more;
-        (config, more) = config.with_dynamic(&read(&dynamic)?, &name)?;
+        (config, more) = stored_list::apply_dynamic_file(config, &dynamic, read(&dynamic))?;
         warnings.extend(more);
     }
 

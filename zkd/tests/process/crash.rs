@@ -61,6 +61,8 @@ fn torn_tail_is_truncated_and_logged() {
     let at = position(&fs::read(&log).unwrap(), "/n9");
     let file = OpenOptions::new().write(true).open(&log).unwrap();
     file.set_len(at as u64 + 2).unwrap();
+    // The floor would show that the host has not restarted, so that no fsynced write can be torn.
+    fs::remove_file(node.version_dir().join("floor")).unwrap();
     node.start();
     let name = log.file_name().unwrap().to_str().unwrap().to_owned();
     let line = node.await_log(&name);
@@ -120,17 +122,22 @@ fn log_covered_by_a_snapshot_may_be_missing() {
     }
 }
 
-/// An ensemble member depends on its epoch files, so it must not guess the value of a corrupt one.
+/// A member must not guess the value of a corrupt epoch file. Without a floor, as in the directory of
+/// another program, it copies its leader's data instead.
 #[test]
-fn corrupt_epoch_file_prevents_startup() {
-    let mut ensemble = Ensemble::new(3, "");
+fn corrupt_epoch_file_without_a_floor_is_repaired_by_the_leader() {
+    let mut ensemble = Ensemble::start(3, "");
     let node = &mut ensemble.nodes[0];
-    fs::create_dir(node.version_dir()).unwrap();
+    assert_eq!(node.connect().create("/kept", b"").err, 0);
     for name in ["currentEpoch", "acceptedEpoch"] {
-        fs::write(node.version_dir().join(name), b"many").unwrap();
-        let (code, text) = node.run_to_exit();
-        assert_eq!(code, Some(3), "{text}");
-        assert!(text.contains(name) && !text.contains("panicked"), "{text}");
-        fs::remove_file(node.version_dir().join(name)).unwrap();
+        node.stop();
+        let path = node.version_dir().join(name);
+        fs::write(&path, b"many").unwrap();
+        fs::remove_file(node.version_dir().join("floor")).unwrap();
+
+        node.start();
+        assert!(node.await_log("incomplete (unreadable)").contains(name));
+        assert!(node.connect().get("/kept").is_some());
+        fs::read_to_string(path).unwrap().parse::<u32>().unwrap();
     }
 }

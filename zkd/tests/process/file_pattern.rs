@@ -93,7 +93,7 @@ fn a_restarted_follower_takes_a_snapshot() {
 }
 
 #[test]
-fn an_older_copy_of_a_separate_log_directory_undoes_later_writes() {
+fn an_older_copy_of_a_separate_log_directory_undoes_later_writes_once_it_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let [logs, backup] = ["logs", "backup"].map(|name| dir.path().join(name));
     let mut node = Node::standalone(&format!("dataLogDir={}\npreAllocSize=64", logs.display()));
@@ -103,6 +103,8 @@ fn an_older_copy_of_a_separate_log_directory_undoes_later_writes() {
     create(&node, "/undone");
     node.stop();
     copy(&backup, &logs);
+    assert_eq!(node.run_to_exit().0, Some(3));
+    crate::data_state::zkd(&node, "data keep", 0);
     node.start();
     assert!(has(&node, "/kept") && !has(&node, "/undone"));
 }

@@ -105,8 +105,8 @@ fn log_open_in_another_process_is_not_truncated() {
     node.start();
     assert_eq!(node.connect().create("/kept", b"").err, 0);
     assert_eq!(node.stop(), Some(0));
-    for sync_marker in node.files("synced.") {
-        fs::remove_file(sync_marker).unwrap();
+    for own_file in [node.files("synced."), node.files("floor")].concat() {
+        fs::remove_file(own_file).unwrap();
     }
     let log = node.files("log.").pop().unwrap();
     let apache = OpenOptions::new().append(true).open(&log).unwrap();

@@ -6,21 +6,22 @@
 //! | in `dataDir` | names the server, and stands in after a purge or a restore |
 //! | in a separate `dataLogDir/version-2` | shows that the directory is the one that was used last |
 //!
-//! Invariant: a file that is unreadable or unwritable never stops a server.
+//! Invariant: a file that is damaged or unwritable never stops a server. Each has a checksum, so
+//! that damage does not pass for the id of another ensemble.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::log::warn;
 
-use super::{DataDirs, SetAside, StartSettings};
+use super::{DataDirs, SetAside, StartSettings, checked_json};
 use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::{RestoreOrigin, is_ensemble_id, shorten_restore_name};
 use crate::ids::Zxid;
 use crate::prng::Prng;
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::spare_log::{self, WithSpareLog};
-use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError, spare_snapshot};
+use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError, floor, spare_snapshot};
 use crate::tree::DataTree;
 use crate::zab::Write;
 
@@ -61,7 +62,7 @@ pub struct IdentityRecord {
 impl IdentityRecord {
     /// Reads the file in `dir`. Returns `None` if it is missing, unreadable or invalid.
     pub fn read(disk: &impl Disk, dir: Dir) -> Option<Self> {
-        let record = serde_json::from_slice::<Self>(&read_bytes(disk, dir).ok()?).ok();
+        let record = checked_json::parse::<Self>(&read_bytes(disk, dir).ok()?).ok();
         let record = record.filter(|it| it.ensemble.as_deref().is_none_or(is_ensemble_id));
         if record.is_none() {
             let path = disk.path(dir, IDENTITY_FILE);
@@ -84,7 +85,7 @@ impl IdentityRecord {
     }
 
     fn store(&self, disk: &impl Disk, dir: Dir) -> Result<(), StorageError> {
-        let text = serde_json::to_string(self).expect("strings can be serialized") + "\n";
+        let text = checked_json::to_line(self);
         if read_bytes(disk, dir).is_ok_and(|stored| stored == text.as_bytes()) {
             disk.touch(dir, IDENTITY_FILE);
             return Ok(());
@@ -221,6 +222,7 @@ impl IdentityFiles {
                      instead, stop the server and remove all logs and snapshots before you copy it"
                 );
             } else {
+                floor::remove(disk)?;
                 aside.move_file(disk, Dir::Snap, &name)?;
                 let moved_to = aside.describe().unwrap_or_default();
                 warn!(

@@ -4,6 +4,7 @@
 //! [`Upkeep`] decides on the snapshots of the running server, and [`IdentityFiles`] records who
 //! wrote the directories. Threads and timers belong to the driver.
 
+pub mod checked_json;
 mod identity_files;
 pub mod restore;
 mod set_aside;
@@ -24,7 +25,8 @@ use crate::data_state::{
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::storage::salvage::{self, ReadMode};
 use crate::storage::{
-    Dir, Disk, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, purge,
+    Dir, Disk, IntegrityError, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions,
+    purge,
 };
 use crate::tree::DataTree;
 
@@ -125,7 +127,9 @@ impl<D: Disk> Database<D> {
             let options = settings.storage.clone();
             Ok::<_, StorageError>(Storage::open_without_database(disk.clone(), options))
         })?;
-        let upkeep = Upkeep::new(settings, !findings.is_empty());
+        // A SNAP replaces nothing in a history that is merely too short.
+        let has_gap = matches!(recovered.untrusted, Some(IntegrityError::Hole { .. }));
+        let upkeep = Upkeep::new(settings, has_gap || !findings.is_empty());
 
         recovered.notes.retain(|note| {
             findings.push(match note {
@@ -282,24 +286,43 @@ fn recover<D: Disk>(
     settings: &StartSettings,
     aside: &mut impl SetAside<D>,
 ) -> Result<(Storage<D>, RecoveredData), StorageError> {
-    let options = settings.storage.clone();
-    if !settings.trusts_damaged {
-        return Storage::open(disk.clone(), options);
-    }
-    match Storage::open_trusting_damaged(disk.clone(), options.clone()) {
-        Err(error @ StorageError::Corrupt { .. }) => {
-            let data = salvage::read(disk, &options, ReadMode::Salvage)?;
-            replace_database(disk, &data, &options, aside)?;
+    match open_storage(disk, settings, aside) {
+        Err(error @ StorageError::Corrupt { .. }) if settings.trusts_damaged => {
+            let data = salvage::read(disk, &settings.storage, ReadMode::Salvage)?;
+            replace_database(disk, &data, &settings.storage, aside)?;
             log::warn!(
                 "{error}; using the data up to transaction {} because of history.trust.damaged; {}",
                 data.last_zxid,
                 aside.describe().unwrap_or_default()
             );
             drop(data);
-            Storage::open_trusting_damaged(disk.clone(), options)
+            open_storage(disk, settings, aside)
         }
         opened => opened,
     }
+}
+
+fn open_storage<D: Disk>(
+    disk: &D,
+    settings: &StartSettings,
+    aside: &mut impl SetAside<D>,
+) -> Result<(Storage<D>, RecoveredData), StorageError> {
+    let mut keep_log = |name: &str| {
+        aside.copy_file(disk, Dir::Log, name)?;
+        log::warn!(
+            "{} has valid records after a torn write, which are not used; {}",
+            disk.path(Dir::Log, name).display(),
+            aside.describe().unwrap_or_default()
+        );
+        Ok(())
+    };
+    let options = settings.storage.clone();
+    Storage::open_with(
+        disk.clone(),
+        options,
+        settings.trusts_damaged,
+        &mut keep_log,
+    )
 }
 
 /// Returns the state of a database that ends at `last`, and in which recovery made `findings`.
@@ -312,7 +335,7 @@ pub fn assess<D: Disk>(
     is_unused: bool,
 ) -> DataReport {
     let record = &files.record;
-    let has_joined = salvage::stored_epochs(&dirs.disk).1 > Epoch(0) || record.ensemble.is_some();
+    let has_joined = salvage::may_have_joined(&dirs.disk) || record.ensemble.is_some();
     findings.extend(files.findings(dirs, settings, last, has_joined));
 
     let facts = StartFacts {

@@ -109,6 +109,8 @@ impl<D: Disk> SnapshotPlan<D> {
 pub struct Upkeep {
     /// Zxid and name of the newest snapshot when the directory was last listed.
     newest: Option<(Zxid, String)>,
+    /// Zxid of the newest snapshot when the floor was last refreshed.
+    snapshot_in_floor: Option<Zxid>,
     /// `None` until the server has served.
     epoch_start: Option<EpochStart>,
     /// The last transaction before this server began to lead, or 0 in any other role.
@@ -208,6 +210,12 @@ impl Upkeep {
             return None;
         }
         replace_deleted_files(storage);
+
+        let newest = self.newest.as_ref().map(|(zxid, _)| *zxid);
+        if std::mem::replace(&mut self.snapshot_in_floor, newest) != newest {
+            refresh_floor(storage);
+        }
+
         let wanted = storage.log_chain().base.max(self.leader_base);
         if std::mem::take(&mut self.is_learner_starting)
             || activity != SnapshotActivity::Idle
@@ -341,7 +349,7 @@ fn write_spare_log(disk: &impl Disk, base: Zxid, last: Zxid) -> bool {
     written.inspect_err(warn).is_ok()
 }
 
-/// Stops appending to a deleted transaction log, and rewrites deleted epoch files.
+/// Stops appending to a deleted transaction log, and rewrites a deleted epoch file or floor.
 fn replace_deleted_files<D: Disk>(storage: &mut Storage<D>) {
     let disk = storage.disk().clone();
     // Without its directory, a new file would fail and stop the server.
@@ -353,6 +361,15 @@ fn replace_deleted_files<D: Disk>(storage: &mut Storage<D>) {
     }
     if let Err(error) = storage.replace_epoch_files(is_deleted) {
         log::warn!(%error, "failed to replace a deleted epoch file");
+    }
+    if storage.lacks_floor(is_deleted) {
+        refresh_floor(storage);
+    }
+}
+
+fn refresh_floor<D: Disk>(storage: &mut Storage<D>) {
+    if let Err(error) = storage.refresh_floor() {
+        log::warn!(%error, "failed to update the floor");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::HistoryDefect;
 use crate::ids::{Epoch, Zxid};
-use crate::storage::{IntegrityError, RecoveredData};
+use crate::storage::RecoveredData;
 use crate::tree::DataTree;
 use crate::zab::History;
 use crate::zab::committed_log::CommittedLog;
@@ -28,10 +28,8 @@ impl RecoveredState {
     pub fn split(recovered: RecoveredData) -> (DataTree, Self) {
         let defect = match recovered.untrusted {
             None => HistoryDefect::None,
-            Some(IntegrityError::Digest { .. }) => HistoryDefect::Content,
-            Some(IntegrityError::Hole { .. } | IntegrityError::LostEnd { .. }) => {
-                HistoryDefect::Loss
-            }
+            Some(why) if why.is_loss() => HistoryDefect::Loss,
+            Some(_) => HistoryDefect::Content,
         };
         let state = Self {
             last_zxid: recovered.last_zxid,

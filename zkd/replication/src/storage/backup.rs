@@ -14,7 +14,7 @@
 //! Each step renames the marker, so a database has exactly one. Apache ZooKeeper ignores them.
 
 use super::disk::{Dir, Disk, DiskFile};
-use super::{IDENTITY_FILE, StorageError, epoch, snapshot, write_database};
+use super::{IDENTITY_FILE, StorageError, epoch, floor, snapshot, write_database};
 use crate::ids::Zxid;
 use crate::tree::DataTree;
 
@@ -67,6 +67,7 @@ pub fn find_blocking_file<D: Disk>(disk: &D) -> Result<Option<(Dir, String)>, St
             COMPLETE_MARKER_FILE,
             RESTORED_MARKER_FILE,
             IDENTITY_FILE,
+            floor::FILE,
         ]
         .contains(&name.as_str())
             || snapshot::is_tmp(name)

@@ -89,12 +89,20 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
     /// Any I/O error. It is then unknown which of these changes are durable.
     fn sync_dir(&self, dir: Dir) -> io::Result<()>;
 
+    /// Fsyncs `files`, in any order or concurrently.
+    ///
+    /// # Errors
+    /// Any I/O error. It is then unknown what is durable.
+    fn sync_files(&self, files: &[&Self::File]) -> io::Result<()> {
+        files.iter().try_for_each(|file| file.sync())
+    }
+
     /// Fsyncs `files` and their directory, in any order or concurrently.
     ///
     /// # Errors
     /// Any I/O error. It is then unknown what is durable.
     fn sync_with_dir(&self, dir: Dir, files: &[&Self::File]) -> io::Result<()> {
-        files.iter().try_for_each(|file| file.sync())?;
+        self.sync_files(files)?;
         self.sync_dir(dir)
     }
 
@@ -105,6 +113,11 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
 
     /// Gives a file the current time if that is possible, for scripts that purge by age.
     fn touch(&self, _dir: Dir, _name: &str) {}
+
+    /// Returns a number that changes whenever the host restarts, if there is one.
+    fn boot_id(&self) -> Option<u64> {
+        None
+    }
 
     /// Returns the path of a file, for messages.
     fn path(&self, dir: Dir, name: &str) -> PathBuf;
@@ -500,24 +513,49 @@ impl Disk for RealDisk {
         let _ = file.and_then(|file| file.set_modified(SystemTime::now()));
     }
 
-    /// Runs the fsyncs concurrently, so that a slow disk delays the caller only once.
+    fn sync_files(&self, files: &[&File]) -> io::Result<()> {
+        match files {
+            [] => Ok(()),
+            [first, others @ ..] => fsync_concurrently(others, || first.sync()),
+        }
+    }
+
     fn sync_with_dir(&self, dir: Dir, files: &[&File]) -> io::Result<()> {
-        thread::scope(|scope| {
-            let spawn = |file| thread::Builder::new().spawn_scoped(scope, move || File::sync(file));
-            let threads: Vec<_> = files.iter().map(|file| (file, spawn(file))).collect();
-            self.sync_dir(dir)?;
-            threads
-                .into_iter()
-                .try_for_each(|(file, thread)| match thread {
-                    Ok(thread) => thread.join().expect("an fsync does not panic"),
-                    Err(_) => file.sync(),
-                })
-        })
+        fsync_concurrently(files, || self.sync_dir(dir))
+    }
+
+    fn boot_id(&self) -> Option<u64> {
+        kernel_boot_id()
     }
 
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
         self.dir(dir).path.join(name)
     }
+}
+
+/// Fsyncs `files` while `other_fsync` runs, so that a slow disk delays the caller only once.
+fn fsync_concurrently(
+    files: &[&File],
+    other_fsync: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    thread::scope(|scope| {
+        let spawn = |file| thread::Builder::new().spawn_scoped(scope, move || File::sync(file));
+        let threads: Vec<_> = files.iter().map(|file| (file, spawn(file))).collect();
+        other_fsync()?;
+        threads
+            .into_iter()
+            .try_for_each(|(file, thread)| match thread {
+                Ok(thread) => thread.join().expect("an fsync does not panic"),
+                Err(_) => file.sync(),
+            })
+    })
+}
+
+/// Returns the first half of the random id that Linux chooses at each boot.
+fn kernel_boot_id() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let digits = text.replace('-', "");
+    u64::from_str_radix(digits.get(..16)?, 16).ok()
 }
 
 fn names_in(dir: &Path) -> io::Result<Vec<String>> {
@@ -582,6 +620,10 @@ impl Disk for ReadOnlyDisk {
 
     fn sync_dir(&self, _dir: Dir) -> io::Result<()> {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn boot_id(&self) -> Option<u64> {
+        kernel_boot_id()
     }
 
     fn path(&self, dir: Dir, name: &str) -> PathBuf {

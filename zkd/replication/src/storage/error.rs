@@ -1,9 +1,11 @@
-//! Storage errors. A server stops if it cannot read or write its history, because it must not vote
-//! or serve without it.
+//! Storage errors. A server must not vote or serve without its history. It stops if it cannot write,
+//! and a member that cannot read a file copies its leader's data.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+
+use nix::libc::{EBADMSG, EIO, EUCLEAN};
 
 use super::integrity::IntegrityError;
 use crate::ids::Zxid;
@@ -69,12 +71,16 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Returns true if the contents of the snapshots and logs keep the history from being read.
+    /// Returns true if the contents of a file keep the database from being read. A wrong permission
+    /// or a failed write is not damage.
     pub(crate) fn is_damage(&self) -> bool {
-        matches!(
-            self,
-            Self::Corrupt { .. } | Self::Gap { .. } | Self::NoSnapshot { .. }
-        )
+        match self {
+            Self::Corrupt { .. } | Self::Gap { .. } | Self::NoSnapshot { .. } => true,
+            Self::Io { action, source, .. } => {
+                matches!(*action, "open" | "read") && is_unreadable_data(source)
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
@@ -92,6 +98,11 @@ impl StorageError {
             what,
         }
     }
+}
+
+/// Returns true if a read has failed because of a bad sector, or of a checksum of the file system.
+pub(super) fn is_unreadable_data(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
 }
 
 impl fmt::Display for StorageError {

@@ -14,9 +14,11 @@
 //! - **Full disk.** A write fails partway.
 //! - **Bit rot.** 1 or 2 bits flip in fsynced data of a transaction log
 //!   ([`FaultyDisk::flip_bits_in_txn_log`]). A server cannot repair that alone, but must detect it.
+//! - **Damage.** Any one file of a stopped server is changed or lost ([`FileDamage`]).
 //!
-//! Apart from bit rot, data that was successfully fsynced is never lost.
+//! Apart from bit rot and damage, data that was successfully fsynced is never lost.
 
+mod damage;
 #[cfg(test)]
 mod test_support;
 
@@ -27,6 +29,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+pub use self::damage::FileDamage;
 use crate::prng::Prng;
 use crate::storage::{Dir, Disk, DiskFile};
 
@@ -44,6 +47,8 @@ pub struct FaultyDisk {
 struct DiskState {
     /// High bits of the identity of every file, which distinguish it from a copy on another disk.
     device: u64,
+    /// Number of power failures so far.
+    reboot_count: u64,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: BTreeMap<(Dir, String), u64>,
@@ -80,6 +85,8 @@ struct Inode {
     /// The contents that are guaranteed to survive a crash.
     durable: Vec<u8>,
     dirty: BTreeSet<usize>,
+    /// The sector whose reads fail, until the file is created again.
+    unreadable_sector: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -157,6 +164,7 @@ impl FaultyDisk {
         state.names.clone_from(&names);
         state.durable_names = names;
 
+        state.reboot_count += 1;
         state.fsyncs_until_failure = None;
         state.failing_fsync_loses_power = false;
         state.free_bytes = None;
@@ -280,7 +288,7 @@ impl Inode {
         Self {
             durable: bytes.clone(),
             visible: bytes,
-            dirty: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
@@ -371,9 +379,11 @@ impl DiskState {
             _ => length,
         };
 
-        // Zeros may be sparse and need space.
+        // A block of zeros may be sparse and need space.
         let old = self.inodes[&inode].visible.get(from..from + count);
-        let is_allocated = self.overwrites_in_place && old.is_some_and(|old| !old.contains(&0));
+        let has_data = |block: &[u8]| block.iter().any(|byte| *byte != 0);
+        let is_allocated =
+            self.overwrites_in_place && old.is_some_and(|old| old.chunks(SECTOR).all(has_data));
         if let Some(free) = self.free_bytes.as_mut().filter(|_| !is_allocated) {
             if count > *free {
                 count = *free;
@@ -426,6 +436,7 @@ impl Disk for FaultyDisk {
                 let length = file.visible.len();
                 file.mark_dirty(0, length);
                 file.visible.clear();
+                file.unreadable_sector = None;
             }
             inode
         } else {
@@ -478,6 +489,19 @@ impl Disk for FaultyDisk {
         Ok(())
     }
 
+    /// Varies the order, so that a failure can leave any one file durable without the others.
+    fn sync_files(&self, files: &[&FaultyFile]) -> io::Result<()> {
+        let mut files = files.to_vec();
+        if self.sync_count().is_multiple_of(3) {
+            files.reverse();
+        }
+        files.iter().try_for_each(|file| file.sync())
+    }
+
+    fn boot_id(&self) -> Option<u64> {
+        Some(self.state.lock().reboot_count + 1)
+    }
+
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
         let dir = match dir {
             Dir::Snap => "snap",
@@ -516,7 +540,15 @@ impl DiskFile for FaultyFile {
             let from = usize::try_from(offset)
                 .map_err(io::Error::other)?
                 .min(inode.visible.len());
-            let count = into.len().min(inode.visible.len() - from);
+            let mut count = into.len().min(inode.visible.len() - from);
+            match inode.unreadable_sector {
+                Some(bad) if count > 0 && from / SECTOR == bad => {
+                    return Err(nix::errno::Errno::EIO.into());
+                }
+                Some(bad) if from / SECTOR < bad => count = count.min(bad * SECTOR - from),
+                _ => {}
+            }
+
             into[..count].copy_from_slice(&inode.visible[from..from + count]);
             Ok(count)
         })?;

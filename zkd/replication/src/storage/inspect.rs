@@ -7,6 +7,7 @@
 
 use super::disk::{Dir, Disk, DiskFile};
 use super::log_format::LogRecord;
+use super::replay::{ReadMode, ReplayedHistory};
 use super::txn_log::{self, FileReader, HeaderStatus, LogEnding, ReadOutcome};
 use super::{
     IntegrityError, RecoveryNote, StorageError, StorageOptions, backup, epoch, recover, snapshot,
@@ -183,7 +184,8 @@ pub fn read_database<D: Disk>(
         what,
     };
 
-    let history = match (recover::load(disk, &options, until, &mut notes), until) {
+    let loaded = recover::load(disk, &options, until, ReadMode::Strict, &mut notes);
+    let (history, found) = match (loaded, until) {
         (Err(StorageError::NoSnapshot { .. }), Some(until)) => {
             return Err(layout_error(format!(
                 "no readable snapshot is as old as transaction {until}: the tree of that time \
@@ -193,7 +195,7 @@ pub fn read_database<D: Disk>(
         (loaded, _) => loaded?,
     };
 
-    if let Some(why) = history.integrity_error {
+    if let Some(why) = found.defect {
         return Err(StorageError::Untrusted(why));
     }
     // A server goes on after such a mismatch. A copy must not, because it would hide the gap.
@@ -224,7 +226,7 @@ pub fn read_database<D: Disk>(
 /// Fails if other files prove that the history went further than it could be read.
 fn reject_incomplete_history<D: Disk>(
     disk: &D,
-    history: &recover::ReplayedHistory,
+    history: &ReplayedHistory,
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<(), StorageError> {
     let last = history.last;

@@ -14,16 +14,21 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use crate::ids::{Epoch, Zxid};
+use crate::planted::{self, Planted};
 use crate::tree::DataTree;
 
 pub mod backup;
 pub mod catch_up;
+mod completeness;
 mod corruption;
 pub mod disk;
 mod epoch;
 mod error;
+mod evidence;
 #[cfg(any(test, feature = "sim"))]
 pub mod faulty_disk;
+pub(crate) mod floor;
+mod floor_updates;
 mod inspect;
 mod integrity;
 mod log_chain;
@@ -33,6 +38,7 @@ mod purge;
 mod recover;
 mod recovery_note;
 mod repair;
+mod replay;
 mod restore;
 pub mod salvage;
 mod schedule;
@@ -63,7 +69,8 @@ pub use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
 pub use spare_log::WithSpareLog;
 pub use txn_log::LogReader;
 
-use self::integrity::HistoryTrust;
+use self::floor::{Epochs, Floor};
+use self::replay::{ReadMode, ReplayedHistory};
 use self::schedule::SnapshotSchedule;
 use self::txn_log::LogWriter;
 
@@ -172,6 +179,11 @@ pub struct Storage<D: Disk> {
     log: LogWriter<D>,
     accepted_epoch: Epoch,
     current_epoch: Epoch,
+    /// The floor as it was last written, or `None` while there is none to keep up to date.
+    floor: Option<Floor>,
+    /// True until a leader's snapshot has replaced a history that lacks transactions. The floor
+    /// does not rise meanwhile.
+    is_incomplete: bool,
     /// Whether `history.trust.damaged` is set, so that an untrusted history is accepted.
     accepts_damaged_history: bool,
     /// Zxid of the last snapshot installed as the new base of the history, or [`Zxid::NONE`].
@@ -195,7 +207,7 @@ impl<D: Disk> Storage<D> {
     /// If transactions are missing, a file is corrupt in a way that no crash explains, the epoch
     /// files contradict the history, or the disk fails.
     pub fn open(disk: D, options: StorageOptions) -> Result<(Self, RecoveredData), StorageError> {
-        Self::open_with(disk, options, false)
+        Self::open_with(disk, options, false, &mut |_| Ok(()))
     }
 
     /// Opens the data directory like [`Self::open`], but accepts an incomplete or diverged history
@@ -207,95 +219,19 @@ impl<D: Disk> Storage<D> {
         disk: D,
         options: StorageOptions,
     ) -> Result<(Self, RecoveredData), StorageError> {
-        Self::open_with(disk, options, true)
+        Self::open_with(disk, options, true, &mut |_| Ok(()))
     }
 
-    fn open_with(
-        disk: D,
-        options: StorageOptions,
-        trust_damaged: bool,
-    ) -> Result<(Self, RecoveredData), StorageError> {
-        let mut notes = Vec::new();
-        backup::reject_incomplete(&disk)?;
-        let mut history = recover::load(&disk, &options, None, &mut notes)?;
-        let trust = integrity::check_integrity(
-            &mut history,
-            options.distributed,
-            trust_damaged,
-            &mut notes,
-        )?;
-
-        if trust == HistoryTrust::Distrusted && options.force_sync {
-            sync_marker::fsync_all(&disk)?;
-        }
-        repair::repair_torn_logs(&disk, &history.scanned_logs, options.force_sync, &mut notes)?;
-
-        if history.snapshot_zxid.is_none() && history.replayed > 0 {
-            // `snapshot.trust.empty`: store the empty tree that the logs were replayed on, so that
-            // the next start does not need the setting. A snapshot of the result could contain
-            // uncommitted transactions.
-            snapshot::write_tree(&disk, &DataTree::new(), Zxid::ZERO, &options)?;
-        }
-        if trust == HistoryTrust::TrustedByOverride {
-            // Snapshot the accepted state, so that the next start does not replay the bad part.
-            snapshot::write_tree(&disk, &history.tree, history.last, &options)?;
-        }
-
-        if options.force_sync || trust == HistoryTrust::TrustedByOverride {
-            repair::fsync_recovered_logs(&disk, &history.scanned_logs, trust)?;
-        }
-
-        let mut last = history.last;
-        if trust != HistoryTrust::Distrusted
-            && history.snapshot_zxid.is_none()
-            && history.replayed == 0
-        {
-            // Epoch files without a database mean that the data was lost. A quorum of servers that
-            // voted with empty trees would erase the ensemble's data.
-            let lost = options.distributed && epoch::has_joined_ensemble(&disk)?;
-            if options.initialize || (options.db_autocreate && !lost) {
-                snapshot::write_tree(&disk, &history.tree, Zxid::ZERO, &options)?;
-            } else {
-                last = Zxid::NONE;
-                notes.push(RecoveryNote::NoDatabase {
-                    path: disk.path(Dir::Snap, ""),
-                    lost,
-                });
-            }
-        }
-
-        let (accepted, current) = if options.distributed {
-            epoch::recover_epochs(&disk, last, &mut notes)?
-        } else {
-            let epoch = Epoch(last.epoch().0.max(0));
-            (epoch, epoch)
-        };
-
-        remove_tmp(&disk, &mut notes)?;
-        backup::mark_in_use(&disk)?;
-
-        let mut storage = Self::new(disk, options, last, (accepted, current));
-        storage.accepts_damaged_history = trust_damaged;
-        storage.replayed_log_count = history.replayed_log_count();
-        storage.replayed_log_bytes = history.scanned_logs.iter().map(|log| log.records_end).sum();
-        storage.log.index = history.index.clone();
-        let recovered = storage.finish_recovery(history, last, notes);
-        Ok((storage, recovered))
-    }
-
-    fn new(
-        disk: D,
-        options: StorageOptions,
-        last: Zxid,
-        (accepted_epoch, current_epoch): (Epoch, Epoch),
-    ) -> Self {
+    fn new(disk: D, options: StorageOptions, last: Zxid, epochs: Epochs) -> Self {
         Self {
             log: log_writer(&disk, &options, last),
             schedule: SnapshotSchedule::new(&options),
             disk,
             options,
-            accepted_epoch,
-            current_epoch,
+            accepted_epoch: epochs.accepted,
+            current_epoch: epochs.current,
+            floor: None,
+            is_incomplete: false,
             accepts_damaged_history: false,
             installed_snapshot_zxid: Zxid::NONE,
             replayed_log_count: 0,
@@ -309,7 +245,8 @@ impl<D: Disk> Storage<D> {
     /// recovery.
     fn finish_recovery(
         &mut self,
-        history: recover::ReplayedHistory,
+        history: ReplayedHistory,
+        defect: Option<IntegrityError>,
         last_zxid: Zxid,
         notes: Vec<RecoveryNote>,
     ) -> RecoveredData {
@@ -325,7 +262,7 @@ impl<D: Disk> Storage<D> {
             current_epoch: self.current_epoch,
             snapshot_zxid: history.snapshot_zxid.unwrap_or(Zxid::ZERO),
             replayed: history.replayed,
-            untrusted: history.integrity_error,
+            untrusted: defect,
             notes,
         }
     }
@@ -371,7 +308,14 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// The same as for [`Self::sync`].
     pub fn close(&mut self) -> Result<(), StorageError> {
-        self.unless_failed(|storage| storage.log.close())
+        self.unless_failed(|storage| {
+            storage.log.close()?;
+            let floor = storage.floor_at_end_of_log();
+            storage.store_floor(floor.map(|floor| Floor {
+                is_stopped: true,
+                ..floor
+            }))
+        })
     }
 
     /// Removes every transaction after `to` and recovers the tree again.
@@ -389,22 +333,23 @@ impl<D: Disk> Storage<D> {
             let mut notes = Vec::new();
             // Drop an unusable history here, so that two trees are never in memory at once.
             let kept = match storage.load(Some(to), &mut notes) {
-                Ok(history) if history.last == to && history.integrity_error.is_none() => {
-                    Some(history)
-                }
-                Ok(_) | Err(StorageError::NoSnapshot { .. }) => None,
-                Err(error) => return Err(error),
+                Ok((history, None)) if history.last == to => Some(history),
+                Err(error) if !error.is_damage() => return Err(error),
+                _ => None,
             };
             let Some(history) = kept else {
                 notes.clear();
-                let full = storage.load(None, &mut notes)?;
-                let trusted = full.integrity_error.is_none();
-                let last = if trusted { full.last } else { Zxid::NONE };
-                return Ok(storage.finish_recovery(full, last, notes));
+                let (full, defect) = storage.load(None, &mut notes)?;
+                let last = if defect.is_none() {
+                    full.last
+                } else {
+                    Zxid::NONE
+                };
+                return Ok(storage.finish_recovery(full, defect, last, notes));
             };
             let base = history.snapshot_zxid.unwrap_or(Zxid::ZERO);
             storage.discard_after(base, to, history.truncate_at.as_ref())?;
-            Ok(storage.finish_recovery(history, to, notes))
+            Ok(storage.finish_recovery(history, None, to, notes))
         })
     }
 
@@ -417,34 +362,31 @@ impl<D: Disk> Storage<D> {
         self.unless_failed(|storage| {
             storage.log.sync()?;
             let mut notes = Vec::new();
-            let history = storage.load(None, &mut notes)?;
+            let (history, defect) = storage.load(None, &mut notes)?;
             storage.start_log_chain();
             // A server that started without a database must not vote as if it had an empty one.
-            let is_missing = history.snapshot_zxid.is_none()
-                && history.replayed == 0
-                && history.integrity_error.is_none();
+            let is_missing =
+                history.snapshot_zxid.is_none() && history.replayed == 0 && defect.is_none();
             let last = if is_missing { Zxid::NONE } else { history.last };
-            Ok(storage.finish_recovery(history, last, notes))
+            Ok(storage.finish_recovery(history, defect, last, notes))
         })
     }
 
-    /// Loads the history up to and including `until`, and checks its integrity.
+    /// Loads the history up to and including `until`, with its defect if it has one.
     fn load(
         &self,
         until: Option<Zxid>,
         notes: &mut Vec<RecoveryNote>,
-    ) -> Result<recover::ReplayedHistory, StorageError> {
+    ) -> Result<(ReplayedHistory, Option<IntegrityError>), StorageError> {
         if self.ignores_files {
-            return Ok(recover::ReplayedHistory::empty());
+            return Ok((ReplayedHistory::empty(), None));
         }
-        let mut history = recover::load(&self.disk, &self.options, until, notes)?;
-        integrity::check_integrity(
-            &mut history,
-            self.options.distributed,
-            self.accepts_damaged_history,
-            notes,
-        )?;
-        Ok(history)
+
+        let options = &self.options;
+        let (history, found) = recover::load(&self.disk, options, until, ReadMode::Strict, notes)?;
+        let trusts_damaged = self.accepts_damaged_history;
+        let defect = recover::admit(found.defect, options.distributed, trusts_damaged, notes)?;
+        Ok((history, defect))
     }
 
     /// Truncates the log at `point`, which follows the transaction `last`, and removes the
@@ -455,7 +397,15 @@ impl<D: Disk> Storage<D> {
         last: Zxid,
         point: Option<&truncation::TruncatePoint>,
     ) -> Result<(), StorageError> {
+        // A crash in between must not leave a floor above the history.
+        if !planted::is(Planted::FloorAfterTruncation) {
+            self.lower_floor_to(last)?;
+        }
         truncation::discard_after(&self.disk, base, last, point, self.force_sync())?;
+        if planted::is(Planted::FloorAfterTruncation) {
+            self.lower_floor_to(last)?;
+        }
+
         let index = self.log.index.clone();
         self.log = log_writer(&self.disk, &self.options, last);
         self.log.index = index;
@@ -470,9 +420,16 @@ impl<D: Disk> Storage<D> {
     /// If the disk fails.
     pub fn set_accepted_epoch(&mut self, epoch: Epoch) -> Result<(), StorageError> {
         self.unless_failed(|storage| {
-            epoch::store(&storage.disk, epoch::ACCEPTED, epoch)?;
+            // The zxid stays, so that a TRUNC in the new epoch rarely has to lower it.
             storage.accepted_epoch = epoch;
-            Ok(())
+            let epochs = storage.epochs();
+            storage.floor = storage.floor.map(|floor| Floor { epochs, ..floor });
+            epoch::store_with_floor(
+                &storage.disk,
+                epoch::ACCEPTED,
+                epoch,
+                storage.floor.as_ref(),
+            )
         })
     }
 
@@ -494,9 +451,15 @@ impl<D: Disk> Storage<D> {
             "currentEpoch {epoch} must not be stored before the history is"
         );
         self.unless_failed(|storage| {
-            epoch::store(&storage.disk, epoch::CURRENT, epoch)?;
+            // A server that started without a floor may still have a damaged `acceptedEpoch`.
+            let accepted = storage.accepted_epoch;
+            if storage.floor.is_none() && epoch::load(&storage.disk, epoch::ACCEPTED).is_err() {
+                epoch::store(&storage.disk, epoch::ACCEPTED, accepted)?;
+            }
+
             storage.current_epoch = epoch;
-            Ok(())
+            storage.floor = storage.floor_at_end_of_log();
+            epoch::store_with_floor(&storage.disk, epoch::CURRENT, epoch, storage.floor.as_ref())
         })
     }
 
@@ -539,6 +502,7 @@ impl<D: Disk> Storage<D> {
         self.installed_snapshot_zxid = zxid;
         self.replayed_log_count = 0;
         self.ignores_files = false;
+        self.is_incomplete = false;
         Ok(())
     }
 
@@ -725,20 +689,4 @@ pub fn newest_snapshot_size<D: Disk>(disk: &D) -> Result<Option<u64>, StorageErr
         }
     }
     Ok(None)
-}
-
-/// Removes the temporary snapshot and epoch files that a crash left.
-fn remove_tmp<D: Disk>(disk: &D, notes: &mut Vec<RecoveryNote>) -> Result<(), StorageError> {
-    let names = disk
-        .list(Dir::Snap)
-        .map_err(|e| StorageError::io("list", &disk.path(Dir::Snap, ""), e))?;
-    for name in names {
-        if snapshot::is_tmp(&name) || epoch::is_tmp(&name) {
-            let path = disk.path(Dir::Snap, &name);
-            disk.remove(Dir::Snap, &name)
-                .map_err(|e| StorageError::io("remove", &path, e))?;
-            notes.push(RecoveryNote::TmpRemoved { path });
-        }
-    }
-    Ok(())
 }

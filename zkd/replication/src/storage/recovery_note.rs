@@ -82,6 +82,13 @@ pub enum RecoveryNote {
         /// The offset of the first corrupt record.
         offset: u64,
     },
+    /// An epoch file was missing, damaged or outdated, and the floor has supplied its value.
+    EpochFromFloor {
+        /// The epoch file.
+        path: PathBuf,
+        /// The value.
+        epoch: Epoch,
+    },
 }
 
 impl fmt::Display for RecoveryNote {
@@ -135,6 +142,12 @@ impl fmt::Display for RecoveryNote {
             Self::EpochFromTmp { old, epoch } => write!(
                 f,
                 "recovered currentEpoch {epoch} from currentEpoch.tmp, replacing {old}"
+            ),
+            Self::EpochFromFloor { path, epoch } => write!(
+                f,
+                "{} did not contain the epoch {epoch} that this server had stored; using that \
+                 epoch. Unless the power failed during an election, check the disk",
+                path.display()
             ),
             Self::SyncCutOff { current, last } => write!(
                 f,

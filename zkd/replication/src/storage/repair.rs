@@ -3,7 +3,6 @@
 use std::io;
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use super::integrity::HistoryTrust;
 use super::sync_marker::{self, SyncMarker};
 use super::truncation::truncate_file;
 use super::txn_log::{LogEnding, ScannedLog};
@@ -56,23 +55,39 @@ pub(super) fn repair_torn_logs<D: Disk>(
     Ok(())
 }
 
+/// Makes the marker of a newest log that has lost its end forgive no batch. Otherwise the loss would
+/// pass for a torn write after the next reboot. Files that cannot be written stay as they are.
+pub(super) fn seal_newest_marker<D: Disk>(disk: &D, scanned_logs: &[ScannedLog]) {
+    let Some(log) = scanned_logs.last() else {
+        return;
+    };
+    let Some(marker) = log.marker.filter(|marker| marker.end > log.records_end) else {
+        return;
+    };
+
+    let sealed = SyncMarker {
+        last_batch_offset: marker.end,
+        ..marker
+    };
+    let file = disk.open(Dir::Log, &sync_marker::marker_name(&log.name));
+    let _ = file.and_then(|file| sealed.write(&file));
+}
+
 /// Fsyncs the recovered logs and records that in their sync markers.
 ///
 /// A killed server leaves transactions in the page cache that were never fsynced. The next start
-/// reads them and would vote with them, although a power failure could still remove them. Markers
-/// that prove a loss in an untrusted history are kept, so that the next start detects the loss
-/// again.
+/// reads them and would vote with them, although a power failure could still remove them.
 pub(super) fn fsync_recovered_logs<D: Disk>(
     disk: &D,
     scanned_logs: &[ScannedLog],
-    trust: HistoryTrust,
+    last: Zxid,
 ) -> Result<(), StorageError> {
-    // Remove the markers of missing logs first: next to new markers, they would indicate a loss.
-    let missing = sync_marker::missing_logs(disk)?;
-    if trust != HistoryTrust::Distrusted && !missing.is_empty() {
-        for log in &missing {
-            sync_marker::remove(disk, log)?;
-        }
+    // Remove the markers of a longer history first: next to new markers, they would indicate a loss.
+    let mut is_any_removed = sync_marker::remove_after(disk, last)?;
+    for log in sync_marker::missing_logs(disk)? {
+        is_any_removed |= sync_marker::remove(disk, &log)?;
+    }
+    if is_any_removed {
         disk.sync_dir(Dir::Log)
             .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, ""), e))?;
     }
@@ -84,9 +99,7 @@ pub(super) fn fsync_recovered_logs<D: Disk>(
         .peekable();
     while let Some(log) = logs.next() {
         let marker = make_log_durable(disk, log, prev_zxid, logs.peek().is_none())?;
-        if let Some(marker) = marker.filter(|_| {
-            trust != HistoryTrust::Distrusted || log.ending != LogEnding::EndsBeforeFsyncedOffset
-        }) {
+        if let Some(marker) = marker {
             sync_marker::create(disk, &log.name, marker)?;
         }
         prev_zxid = log.last_zxid_and_offset.map(|(last, _)| last).or(prev_zxid);
@@ -151,11 +164,7 @@ fn make_log_durable<D: Disk>(
 }
 
 /// Reads `at..end` and writes it back unchanged, so that its pages become dirty again.
-pub(super) fn rewrite_to_dirty_pages(
-    file: &impl DiskFile,
-    mut at: u64,
-    end: u64,
-) -> io::Result<()> {
+fn rewrite_to_dirty_pages(file: &impl DiskFile, mut at: u64, end: u64) -> io::Result<()> {
     let mut bytes = vec![0; TAIL_REWRITE_STEP_BYTES];
     while at < end {
         let want = usize::try_from(end - at).map_or(TAIL_REWRITE_STEP_BYTES, |left| {

@@ -134,6 +134,7 @@ impl<D: Disk> Storage<D> {
             self.set_accepted_epoch(accepted_epoch)?;
         }
         self.write_snapshot(&tree)?;
+        self.unless_failed(|storage| storage.store_floor(storage.floor_at_end_of_log()))?;
 
         Ok(RecoveredData {
             tree,

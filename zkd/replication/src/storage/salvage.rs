@@ -1,7 +1,9 @@
 //! Reads as much of a damaged database as is consistent, and makes a server start from that or from
 //! nothing. The caller moves the other files away.
 
-pub use super::recover::ReadMode;
+use super::floor::{self, Epochs};
+pub use super::replay::ReadMode;
+use super::replay::ReplayedHistory;
 use super::{
     Disk, IntegrityError, LogFileScanner, LogItem, RecoveredData, RecoveryNote, Storage,
     StorageError, StorageOptions, backup, epoch, recover, snapshot, sync_marker, txn_log,
@@ -48,14 +50,14 @@ pub fn read<D: Disk>(
     mode: ReadMode,
 ) -> Result<ReadableData, StorageError> {
     let mut notes = Vec::new();
-    let mut history = recover::load_in_mode(disk, options, None, mode, &mut notes)?;
+    let (mut history, found) = recover::load(disk, options, None, mode, &mut notes)?;
 
-    let has_mismatch = matches!(history.integrity_error, Some(IntegrityError::Digest { .. }))
+    let has_mismatch = matches!(found.defect, Some(IntegrityError::Digest { .. }))
         || notes
             .iter()
             .any(|note| matches!(note, RecoveryNote::DigestMismatchAccepted(_)));
     let lacks_snapshot = history.snapshot_zxid.is_none() && history.replayed > 0;
-    let gap_after = match history.integrity_error {
+    let gap_after = match found.defect {
         Some(IntegrityError::Hole { last, .. }) => Some(last),
         _ => (lacks_snapshot && has_mismatch).then_some(Zxid::ZERO),
     };
@@ -65,16 +67,17 @@ pub fn read<D: Disk>(
     // its tree could replace a complete one.
     if gap_after.is_some() && options.distributed && mode == ReadMode::Salvage {
         history.tree = DataTree::new();
-        let before = recover::load_in_mode(disk, options, gap_after, mode, &mut notes)?;
+        let (before, _) = recover::load(disk, options, gap_after, mode, &mut notes)?;
         (history.tree, history.last, may_lack_earlier_txns) = (before.tree, before.last, false);
     }
 
-    let epoch_error = epoch::read_epochs(disk, history.last, &mut Vec::new()).err();
+    let of_floor = found.floor.and_then(|floor| floor.epochs);
+    let epoch_error = epoch::read_epochs(disk, history.last, of_floor, &mut Vec::new()).err();
     let has_corrupt_record = matches!(history.damage, Some(StorageError::Corrupt { .. }));
     let errors = [
         backup::reject_incomplete(disk).err(),
         history.damage,
-        history.integrity_error.map(StorageError::Untrusted),
+        found.defect.map(StorageError::Untrusted),
         epoch_error.filter(|_| options.distributed),
     ];
     let mut findings: Vec<_> = errors
@@ -107,6 +110,11 @@ pub fn stored_epochs<D: Disk>(disk: &D) -> (Epoch, Epoch) {
     (load(epoch::ACCEPTED).max(current), current)
 }
 
+/// Returns true if the server may have been synchronized with a leader.
+pub(crate) fn may_have_joined<D: Disk>(disk: &D) -> bool {
+    epoch::may_be_set(disk, epoch::CURRENT).unwrap_or(false)
+}
+
 /// Returns the newest zxid of which the files have any trace, and the number of valid records after
 /// `last`.
 pub fn find_txns_after<D: Disk>(disk: &D, last: Zxid) -> Result<(Zxid, u64), StorageError> {
@@ -119,14 +127,25 @@ pub fn find_txns_after<D: Disk>(disk: &D, last: Zxid) -> Result<(Zxid, u64), Sto
         .rposition(|(first, _)| *first <= last)
         .unwrap_or(0);
     for (_, name) in &logs[first..] {
-        let mut scanner = LogFileScanner::open(disk, name)?;
-        while let Some(item) = scanner.next_item()? {
-            if let LogItem::Txn(record) = item {
-                newest = newest.max(record.zxid);
-                count += u64::from(record.zxid > last);
+        let scanned = LogFileScanner::open(disk, name).and_then(|mut scanner| {
+            while let Some(item) = scanner.next_item()? {
+                if let LogItem::Txn(record) = item {
+                    newest = newest.max(record.zxid);
+                    count += u64::from(record.zxid > last);
+                }
             }
-        }
+            Ok(())
+        });
+        scanned.or_else(|error| {
+            if error.is_damage() {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })?;
     }
+
+    newest = floor::read(disk).map_or(newest, |stored| newest.max(stored.floor.last_zxid));
     for log in sync_marker::logs_with_marker(disk)? {
         newest =
             sync_marker::read(disk, &log)?.map_or(newest, |it| newest.max(it.last_fsynced_zxid));
@@ -159,11 +178,12 @@ impl<D: Disk> Storage<D> {
     /// Opens a member's unreadable directories as if they had only the epoch files, and changes
     /// nothing. The other files must be moved away before the leader's snapshot is written.
     pub fn open_without_database(disk: D, options: StorageOptions) -> (Self, RecoveredData) {
-        let epochs = stored_epochs(&disk);
-        let mut storage = Self::new(disk, options, Zxid::NONE, epochs);
+        let (accepted, current) = stored_epochs(&disk);
+        let mut storage = Self::new(disk, options, Zxid::NONE, Epochs { accepted, current });
         storage.ignores_files = true;
+        storage.is_incomplete = true;
         let recovered =
-            storage.finish_recovery(recover::ReplayedHistory::empty(), Zxid::NONE, Vec::new());
+            storage.finish_recovery(ReplayedHistory::empty(), None, Zxid::NONE, Vec::new());
         (storage, recovered)
     }
 

@@ -190,6 +190,10 @@ impl<D: Disk> Disk for WithSpareLog<D> {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
     }
 
+    fn boot_id(&self) -> Option<u64> {
+        self.disk.boot_id()
+    }
+
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
         let (dir, name) = self.locate(dir, name);
         self.disk.path(dir, name)

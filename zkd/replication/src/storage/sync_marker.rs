@@ -22,7 +22,7 @@
 //! ```
 //!
 //! A trailer follows, which is written once and distinguishes a restore from a lost log (see
-//! [`is_replaced_by_copies`]). It is absent in markers of earlier builds.
+//! [`super::completeness`]). It is absent in markers of earlier builds.
 //!
 //! ```text
 //!  8 bytes   i64 identity of this file
@@ -47,6 +47,7 @@ use std::io;
 
 use super::StorageError;
 use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::error::is_unreadable_data;
 use super::log_format::{self, RECORD_FRAMING_LEN, first_zxid, valid_record_zxid_at};
 use super::snapshot;
 use crate::ids::{Epoch, Zxid};
@@ -182,7 +183,7 @@ impl FileIdentityTrailer {
         let newest = snapshot::list(disk).ok()?.into_iter().next()?;
         Some(Self {
             marker_identity: marker.identity().ok()?,
-            snapshot_identity: identity_of(disk, Dir::Snap, &newest.name).ok()?,
+            snapshot_identity: disk.open(Dir::Snap, &newest.name).ok()?.identity().ok()?,
         })
     }
 
@@ -210,47 +211,10 @@ impl FileIdentityTrailer {
     }
 }
 
-fn identity_of<D: Disk>(disk: &D, dir: Dir, name: &str) -> io::Result<u64> {
-    disk.open(dir, name)?.identity()
-}
-
-/// Returns true if the logs and snapshots were replaced with copies while the markers of the
-/// `missing` logs stayed, which is what a restore script written for Apache ZooKeeper does.
-///
-/// Any file that is still the server's original shows that the logs were lost instead. So does a
-/// marker that is itself a copy: the whole directory was copied, and a log was left out.
-pub(super) fn is_replaced_by_copies<D: Disk>(
-    disk: &D,
-    missing: &[String],
-) -> Result<bool, StorageError> {
-    let identity = |dir, name: &str| {
-        identity_of(disk, dir, name).map_err(|e| StorageError::io("open", &disk.path(dir, name), e))
-    };
-
-    let trailers = missing
-        .iter()
-        .map(|log| FileIdentityTrailer::read_unless_copied(disk, log));
-    let Some(trailers) = trailers.collect::<Option<Vec<_>>>() else {
-        return Ok(false);
-    };
-
-    for file in snapshot::list(disk)? {
-        let found = identity(Dir::Snap, &file.name)?;
-        if trailers
-            .iter()
-            .any(|trailer| trailer.snapshot_identity == found)
-        {
-            return Ok(false);
-        }
-    }
-
-    for (_, log) in log_format::list(disk)? {
-        let found = identity(Dir::Log, &log)?;
-        if read(disk, &log)?.is_some_and(|marker| marker.log_identity == found) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// Returns the identity of the snapshot that was the newest when the marker of `log` was created.
+/// Returns `None` if the marker does not record it, or is a copy.
+pub(super) fn snapshot_identity<D: Disk>(disk: &D, log: &str) -> Option<u64> {
+    FileIdentityTrailer::read_unless_copied(disk, log).map(|trailer| trailer.snapshot_identity)
 }
 
 /// Returns the file name of the marker for the log named `log`.
@@ -352,18 +316,16 @@ pub(super) fn remove<D: Disk>(disk: &D, log: &str) -> Result<bool, StorageError>
 }
 
 /// Reads the marker of a log, whether or not the log exists. Returns `None` if the marker is
-/// missing or invalid.
+/// missing or damaged.
 pub(super) fn read<D: Disk>(disk: &D, log: &str) -> Result<Option<SyncMarker>, StorageError> {
     let name = marker_name(log);
-    let failed = |e| StorageError::io("read", &disk.path(Dir::Log, &name), e);
-    let file = match disk.open(Dir::Log, &name) {
-        Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(failed(e)),
-    };
     let mut bytes = [0; ZKD_EPOCH_OFFSET + ZKD_EPOCH_LEN];
-    read_full(&file, 0, &mut bytes).map_err(failed)?;
-    Ok(SyncMarker::from_bytes(&bytes))
+    let opened = disk.open(Dir::Log, &name);
+    match opened.and_then(|file| read_full(&file, 0, &mut bytes)) {
+        Ok(_) => Ok(SyncMarker::from_bytes(&bytes)),
+        Err(e) if e.kind() == io::ErrorKind::NotFound || is_unreadable_data(&e) => Ok(None),
+        Err(e) => Err(StorageError::io("read", &disk.path(Dir::Log, &name), e)),
+    }
 }
 
 /// Reads the marker of the open file `log`. Returns `None` if there is none that describes this

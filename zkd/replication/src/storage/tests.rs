@@ -4,6 +4,7 @@
 mod corruption;
 mod crashes;
 mod files;
+mod floors;
 mod inspect;
 pub(super) mod large_snapshots;
 mod learner_catch_up;
@@ -355,7 +356,7 @@ fn fresh_directory_matches_apache() {
     assert_eq!((recovered.last_zxid, recovered.notes), (Zxid::ZERO, vec![]));
     assert_eq!(
         disk.names(Dir::Snap),
-        ["acceptedEpoch", "currentEpoch", "snapshot.0"]
+        ["acceptedEpoch", "currentEpoch", "floor", "snapshot.0"]
     );
     assert_eq!(disk.get(Dir::Snap, "currentEpoch"), b"0");
     assert_eq!(
@@ -501,7 +502,8 @@ fn epoch_files_are_replaced_atomically() {
         let (_, recovered) = open(&disk).unwrap();
         assert_eq!(recovered.current_epoch, Epoch(12), "{text:?}");
     }
-    // A history that is also ahead of `acceptedEpoch` belongs to another server.
+    // Without a floor, a history that is also ahead of `acceptedEpoch` belongs to another server.
+    floor::remove(&disk).unwrap();
     disk.put(Dir::Snap, "acceptedEpoch", b"12");
     let error = open(&disk).unwrap_err();
     assert!(matches!(error, StorageError::Epoch { .. }), "{error}");

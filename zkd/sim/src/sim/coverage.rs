@@ -71,6 +71,8 @@ coverage! {
     purged,
     /// Data trees that were made to diverge from their leader's.
     diverged,
+    /// Files of stopped servers that were damaged.
+    damaged_files,
     /// Corruptions that servers detected at startup.
     damage_told,
     /// Reconfigurations acknowledged.

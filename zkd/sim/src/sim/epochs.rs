@@ -75,6 +75,10 @@ impl World {
             return;
         }
 
+        if matches!(event, PeerEvent::EpochEstablished { .. }) {
+            self.maybe_damage_after_sync(id);
+        }
+
         let is_critical = matches!(
             event,
             PeerEvent::Sync { .. }

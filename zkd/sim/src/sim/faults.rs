@@ -50,6 +50,8 @@ pub(super) enum Fault {
     Usurp(ServerId),
     /// Bits flip in one of the server's transaction logs, or log files disappear.
     Rot(ServerId),
+    /// The server is stopped or killed, and any one of its files is damaged.
+    DamageFile(ServerId),
     /// The host loses power and returns at once without its database.
     LoseData(ServerId),
     /// The server's data tree diverges from its leader's.
@@ -143,11 +145,12 @@ pub(super) fn draw(
             false => Fault::Purge(any),
         };
     }
-    if let Some(id) = profile.corruptible.filter(|_| prng.one_in(5)) {
-        return match prng.below(8) {
+    if let Some(id) = profile.corruptible.filter(|_| prng.one_in(3)) {
+        return match prng.below(16) {
             0 | 1 => Fault::Diverge(id),
             2 if !profile.is_standalone => Fault::LoseData(id),
-            _ => Fault::Rot(id),
+            2..8 => Fault::Rot(id),
+            _ => Fault::DamageFile(id),
         };
     }
     // What a server does without a quorum depends on its own disk alone, so stress that disk.

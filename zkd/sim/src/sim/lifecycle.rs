@@ -3,6 +3,7 @@
 //! | rule | requirement |
 //! |---|---|
 //! | `DamageUnnoticed` | a server that has lost transactions reports that |
+//! | `NeedsOperator` | a member with a damaged file starts, and repairs itself |
 //! | `RestoreIgnored` | a server starts from the backup that was copied over its files |
 //! | `NeedlessDoubt`, `Recovery` | a server whose files were not damaged accepts them |
 //! | `KeptOut` | no conflict, and no disk that a purge could free, keeps a server out needlessly |
@@ -47,8 +48,10 @@ impl World {
             self.server(id).disk.fill_up_after(0);
         }
         match self.server(id).start(&profile, started, seed, mutation) {
-            Ok(recovery) if self.check_recovery(id, &recovery) => self.start_peer(id),
-            Ok(_) => {}
+            Ok(recovery) => {
+                self.check_recovery(id, &recovery);
+                self.start_peer(id);
+            }
             Err(error) => self.on_failed_start(id, error),
         }
     }
@@ -84,15 +87,13 @@ impl World {
         self.execute_ready(id);
     }
 
-    /// Compares what a server has recovered with what happened to its files. Returns false if the
-    /// operator has stopped it again.
-    fn check_recovery(&mut self, id: ServerId, recovery: &Recovery) -> bool {
+    /// Compares what a server has recovered with what happened to its files.
+    fn check_recovery(&mut self, id: ServerId, recovery: &Recovery) {
         let coverage = &mut self.checks.coverage;
         coverage.snapshots_recovered += u64::from(recovery.from_snapshot);
         coverage.torn_tails += u64::from(recovery.torn_tail);
 
         let last = recovery.last;
-        let is_member = !self.profile.is_standalone;
         let server = self.server(id);
         server.undamaged_files = None;
         match server.expectation.take() {
@@ -102,20 +103,6 @@ impl World {
                 server.has_unreported_corruption |= last < server.last_snap_sender_zxid
                     && recovery.report.reason == DataReason::DigestMismatch;
                 self.on_corruption_detected(id, &recovery.report.finding());
-            }
-            // A TRUNC by Apache ZooKeeper leaves the same files, so the server cannot detect this
-            // loss. The operator must act on it.
-            Some(Expectation::AtLeast(had))
-                if last < had
-                    && recovery.ends_at_snapshot
-                    && is_member
-                    && server.has_unreported_corruption =>
-            {
-                server.process = None;
-                self.trace(format_args!("n{id} is given an empty database"));
-                self.remove_data(id);
-                self.schedule_restart(id);
-                return false;
             }
             Some(Expectation::AtLeast(had)) if last < had => {
                 self.report_server(
@@ -133,15 +120,17 @@ impl World {
             }
             _ => {}
         }
-        true
     }
 
     fn on_failed_start(&mut self, id: ServerId, error: StartError) {
         let has_autopurge = self.profile.purge;
+        let is_member = !self.profile.is_standalone;
         let server = self.server(id);
         let reason = match error {
             // A disk failure stops a starting server too. It has not acknowledged anything yet.
-            StartError::Storage(ref error @ StorageError::Io { ref source, .. }) => {
+            StartError::Storage(ref error @ StorageError::Io { ref source, .. })
+                if source.raw_os_error().is_none() =>
+            {
                 let old_files = storage::purgeable(&server.disk, storage::RETAIN_MIN);
                 server.disk.simulate_process_crash();
                 if source.kind() == ErrorKind::StorageFull
@@ -159,6 +148,10 @@ impl World {
         };
         if !server.has_unreported_corruption {
             return self.report_server(id, "Recovery", &format!("refuses its files: {reason}"));
+        }
+        // A member that has never served may have the only copy of its data.
+        if is_member && server.served_epoch > Epoch(0) {
+            return self.report_server(id, "NeedsOperator", &format!("exits: {reason}"));
         }
         self.repair_refused_files(id, &reason);
         self.schedule_restart(id);
@@ -199,6 +192,7 @@ impl World {
         if !self.is_paused(id) {
             self.queue_upkeep(id, UpkeepJob::CheckFiles);
             self.record_identity(id, incarnation);
+            self.remember_files(id);
         }
     }
 

@@ -19,6 +19,7 @@ mod driver_bugs;
 mod election_port;
 mod epochs;
 mod faults;
+mod file_damage;
 mod lifecycle;
 mod liveness;
 mod network;

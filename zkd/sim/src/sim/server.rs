@@ -48,7 +48,9 @@ pub(super) struct SimServer {
     /// The two `version-2` directories.
     pub(super) disk: FaultyDisk,
     /// `dataDir` itself.
-    data_dir: FaultyDisk,
+    pub(super) data_dir: FaultyDisk,
+    /// Copies of `disk` and `data_dir` from some earlier time.
+    pub(super) earlier_files: [FaultyDisk; 2],
     /// The member lists stored in the server's dynamic configuration files.
     pub(super) views: Option<CommittedAndNextViews>,
     /// The server's `zoo.cfg`. The operator changes it only while the server is down.
@@ -113,8 +115,6 @@ pub(super) struct Recovery {
     pub(super) report: DataReport,
     /// The last zxid of the recovered history.
     pub(super) last: Zxid,
-    /// Whether the loaded snapshot is at that zxid.
-    pub(super) ends_at_snapshot: bool,
 }
 
 /// The running process of a simulated server.
@@ -217,6 +217,7 @@ impl SimServer {
             id,
             disk: FaultyDisk::default(),
             data_dir: FaultyDisk::default(),
+            earlier_files: Default::default(),
             views: None,
             settings,
             process: None,
@@ -294,7 +295,6 @@ impl SimServer {
         let recovery = Recovery {
             from_snapshot: recovered.snapshot_zxid > Zxid::ZERO,
             last: recovered.last_zxid,
-            ends_at_snapshot: recovered.snapshot_zxid == recovered.last_zxid,
             report: database.report,
             torn_tail: recovered.notes.iter().any(torn),
         };

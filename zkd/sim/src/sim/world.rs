@@ -184,6 +184,8 @@ pub(super) enum Event {
     PowerCut(ServerId),
     /// The server loses power and its database.
     LoseData(ServerId),
+    /// One of the server's files is damaged.
+    DamageFile(ServerId),
     /// All hosts lose power, this many times in a row.
     PowerCutAll(u64),
     /// The server briefly loses its leader.
@@ -556,6 +558,11 @@ impl World {
                     self.power_cut_and_lose_database(id);
                 }
             }
+            Event::DamageFile(id) => {
+                if !self.is_fault_phase_over {
+                    self.damage_one_file(id);
+                }
+            }
             Event::PortsProbed(id, sid) => self.on_ports_probed(id, sid),
             Event::EndDegradation => self.end_degradation(),
             Event::ResumeLinks(a, b) => self.resume_links(a, b),
@@ -625,6 +632,7 @@ impl World {
             }
             Fault::SetClock(id, ahead_ms) => self.server(id).clock_ahead_ms = ahead_ms,
             Fault::Rot(id) => self.damage_files(id),
+            Fault::DamageFile(id) => self.damage_one_file(id),
             Fault::LoseData(id) => self.power_cut_and_lose_database(id),
             Fault::Diverge(id) => self.server(id).will_diverge = true,
             Fault::Purge(id) => self.purge(id),

@@ -41,7 +41,7 @@ pub enum DataReason {
     Intact,
     /// There is no snapshot or transaction log.
     NoDatabase,
-    /// A snapshot or transaction log is corrupt or missing.
+    /// A snapshot, transaction log or epoch file is corrupt or missing.
     Unreadable,
     /// The transaction log has a gap.
     MissingTxns,
@@ -113,6 +113,8 @@ impl StartFacts {
             (
                 !self.may_start(*reason),
                 is_conflict,
+                // It explains why transactions are missing.
+                *reason == DataReason::LostLogDir,
                 *reason != DataReason::DigestMismatch,
             )
         });

@@ -123,7 +123,8 @@ impl fmt::Display for DataReport {
             }
             _ => {
                 "This server will not lead until it has copied its leader's data. If no leader is \
-                 elected, stop it and run `zkd data keep`"
+                 elected, first start all other servers, which may have the missing writes. Only if \
+                 that is impossible or does not help, stop this one and run `zkd data keep`"
             }
         };
 

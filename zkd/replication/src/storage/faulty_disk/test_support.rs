@@ -68,6 +68,7 @@ impl FaultyDisk {
         for inode in state.inodes.values_mut() {
             *inode = Inode::with_durable_contents(inode.random_torn_contents(&mut prng));
         }
+        state.reboot_count += 1;
         state.mutating_call_count = 0;
         state.first_failing_call = None;
         let disk = Self {
@@ -75,6 +76,13 @@ impl FaultyDisk {
         };
         disk.simulate_process_crash();
         disk
+    }
+
+    /// Returns an independent disk with the same files, which keep their identities.
+    pub(crate) fn clone_with_identities(&self) -> Self {
+        Self {
+            state: Arc::new(Mutex::new(self.state.lock().clone())),
+        }
     }
 
     /// Durably creates or replaces a file.

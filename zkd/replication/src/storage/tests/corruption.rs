@@ -139,7 +139,10 @@ fn corrupt_or_missing_epochs() {
         &corrupt_variant("20"),
         "acceptedEpoch: contains 1, which is less than currentEpoch 2",
     );
-    assert_rejected(&corrupt_variant("23"), "currentEpoch: contains \"\"");
+    assert_rejected(
+        &corrupt_variant("23"),
+        "currentEpoch at offset 0: contains \"\"",
+    );
     // 21 and 22: one epoch file is missing. The server starts and writes it.
     for name in ["currentEpoch", "acceptedEpoch"] {
         let disk = captured_disk("K/base");

@@ -102,6 +102,7 @@ fn crash_at_every_write() {
                                 | RecoveryNote::UnfinishedLog { .. }
                                 | RecoveryNote::TmpRemoved { .. }
                                 | RecoveryNote::EpochFromTmp { .. }
+                                | RecoveryNote::EpochFromFloor { .. }
                                 | RecoveryNote::SyncCutOff { .. }
                         ),
                         "{context}: {note}"

@@ -255,6 +255,7 @@ fn a_copied_log_is_reported_only_if_it_ends_before_its_marker() {
         log_txns(&disk, 1..=9);
         open(&disk).unwrap().0.truncate(Zxid(marker_last)).unwrap();
         copy_files(&source, &disk, &["log."]);
+        floor::remove(&disk).unwrap();
         let (_, notes) = read_database(&disk, None).unwrap();
         let is_reported = matches!(notes[..], [RecoveryNote::Shorter(_)]);
         assert_eq!(is_reported, marker_last > 5, "{marker_last}: {notes:?}");

@@ -41,6 +41,12 @@ pub(super) fn nine_txns_with_zeros(options: &StorageOptions) -> FaultyDisk {
     disk
 }
 
+/// Restarts the host after everything has reached the disk.
+fn reboot(disk: &FaultyDisk) {
+    sync_marker::fsync_all(disk).unwrap();
+    disk.simulate_power_loss(&mut Prng::new(0));
+}
+
 /// Returns the offset at which the records of a log end.
 fn end_of(disk: &FaultyDisk, name: &str) -> usize {
     let records = raw_records(disk, name);
@@ -195,11 +201,12 @@ fn loss_of_the_only_log_is_untrusted() {
     assert!(matches!(refused, StorageError::Untrusted(_)), "{refused}");
 }
 
-/// After a kill, a disk that acknowledged an fsync too early may have lost the end of the last
-/// batch, which counts as a torn write. After a clean shutdown, the same loss is an error.
+/// After a power failure, a disk that acknowledged an fsync too early may have lost the end of the
+/// last batch, which counts as a torn write. After a clean shutdown or a kill, the same loss is an
+/// error, and stays one when the host restarts.
 #[test]
-fn the_end_of_the_last_batch_may_be_torn_after_a_kill() {
-    for closed in [false, true] {
+fn the_end_of_the_last_batch_may_be_torn_after_a_power_failure() {
+    for (closed, rebooted) in [(false, true), (false, false), (true, false), (true, true)] {
         for keep in [0, 2, 30] {
             let disk = FaultyDisk::with_unique_device_id();
             let (mut storage, _) = Storage::open(disk.clone(), standalone()).unwrap();
@@ -209,9 +216,14 @@ fn the_end_of_the_last_batch_may_be_torn_after_a_kill() {
             }
             let at = usize::try_from(raw_records(&disk, "log.1")[7].offset).unwrap() + keep;
             disk.edit(Dir::Log, "log.1", |log| log.truncate(at));
+            if rebooted {
+                reboot(&disk);
+            }
             let opened = Storage::open(disk.clone(), standalone());
-            if closed {
+            if closed || !rebooted {
                 opened.unwrap_err();
+                reboot(&disk);
+                Storage::open(disk, standalone()).unwrap_err();
                 continue;
             }
             let (_, recovered) = opened.unwrap();
@@ -403,8 +415,8 @@ fn digest_mismatch_is_rejected() {
     assert_eq!(Storage::open(disk, off).unwrap().1.last_zxid, Zxid(1));
 }
 
-/// Apache ZooKeeper ignores sync markers. On a TRUNC, it truncates a log, removes the later ones
-/// and takes a snapshot at that zxid.
+/// Apache ZooKeeper ignores sync markers. On a TRUNC in a new epoch, it truncates a log, removes the
+/// later ones and takes a snapshot at that zxid.
 #[test]
 fn directory_truncated_by_apache_is_accepted() {
     let disk = FaultyDisk::with_unique_device_id();
@@ -420,10 +432,10 @@ fn directory_truncated_by_apache_is_accepted() {
         let _ = tree.apply(&TxnRecord::from_slice(&record.txn).unwrap(), &mut ());
     }
     snapshot::write_tree(&disk, &tree, Zxid(5), &options()).unwrap();
+    disk.put(Dir::Snap, "acceptedEpoch", b"1");
     let continued = disk.copy_after_power_loss(0);
     assert_eq!(recover_clean(&disk).last_zxid, Zxid(5));
     // Variant: Apache ZooKeeper then logged a transaction of a later epoch.
-    continued.put(Dir::Snap, "acceptedEpoch", b"1");
     continued.put(Dir::Snap, "currentEpoch", b"1");
     let mut writer = LogWriter::new(continued.clone(), 0, false, Zxid(5));
     writer
@@ -645,6 +657,7 @@ fn marker_beyond_a_torn_write_is_removed() {
     let disk = nine_txns_with_zeros(&standalone());
     let end = end_of(&disk, "log.1");
     disk.edit(Dir::Log, "log.1", |log| log.truncate(end - 9));
+    reboot(&disk);
     // Without `forceSync`, recovery writes no new marker.
     Storage::open(
         disk.clone(),

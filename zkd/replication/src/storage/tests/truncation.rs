@@ -149,7 +149,7 @@ fn txns_in_an_installed_snapshot_are_not_logged_again() {
     }
     storage.sync().unwrap();
     assert_eq!(disk.txn_log_names(), ["log.1", "log.a", "log.c", "log.e"]);
-    let recovered = recover_clean(&disk);
+    let recovered = recover_clean(&disk.copy_after_power_loss(0));
     assert_eq!((recovered.last_zxid, recovered.replayed), (Zxid(15), 2));
     // After a truncation to the snapshot's zxid, later transactions are logged again.
     assert_eq!(storage.truncate(Zxid(13)).unwrap().last_zxid, Zxid(13));

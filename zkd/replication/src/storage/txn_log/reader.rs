@@ -296,13 +296,20 @@ pub(in crate::storage) struct ScannedLog {
     pub name: String,
     /// Offset at which the records end, or 0 if the file has no header.
     pub records_end: u64,
-    /// Whether the file ends exactly at `end`, without padding, as it does after a truncation.
-    pub is_unpadded: bool,
+    /// The file's length.
+    pub size: u64,
     pub ending: LogEnding,
     /// Zxid and offset of the last record.
     pub last_zxid_and_offset: Option<(Zxid, u64)>,
     /// The log's sync marker, if it has one.
     pub marker: Option<SyncMarker>,
+}
+
+impl ScannedLog {
+    /// Returns true if the file ends exactly after a record, as it does after a truncation.
+    pub(in crate::storage) fn is_unpadded(&self) -> bool {
+        self.last_zxid_and_offset.is_some() && self.records_end == self.size
+    }
 }
 
 /// Reader of the records in all transaction logs, starting with the file that may contain `from`.
@@ -433,6 +440,11 @@ impl<D: Disk> LogReader<D> {
         reader.marker.as_ref()
     }
 
+    /// Returns the files that have been read to their end so far.
+    pub(in crate::storage) fn scanned(&self) -> &[ScannedLog] {
+        &self.scanned
+    }
+
     /// Returns the files that were read to their end.
     pub(in crate::storage) fn into_scanned(self) -> Vec<ScannedLog> {
         self.scanned
@@ -443,7 +455,7 @@ impl<D: Disk> LogReader<D> {
             self.scanned.push(ScannedLog {
                 name,
                 records_end: end,
-                is_unpadded: end == reader.size,
+                size: reader.size,
                 ending,
                 last_zxid_and_offset: reader.last_zxid_and_offset,
                 marker: reader.marker,

@@ -63,6 +63,8 @@ enum MemberListOrigin {
     Configured,
     /// The configured list applies, and what is stored in `dataDir` is obsolete.
     ConfiguredOverStored,
+    /// The configured list applies, and replaces a state file that cannot be read.
+    ConfiguredOverDamaged,
     /// The stored list applies, because `zoo.cfg` could not be pointed to it.
     Stored,
     /// A list applies that an earlier release stored without pointing `zoo.cfg` to it.
@@ -111,8 +113,12 @@ impl StartupMemberList {
             list.origin = MemberListOrigin::Stored;
         } else if let Some(last) = migration::legacy_last_committed_list(config)? {
             list.migrate(&last)?;
-        } else if let Some(state) = StateFile::read(config)? {
-            list.compare_with(&state)?;
+        } else {
+            match StateFile::read(config) {
+                Ok(Some(state)) => list.compare_with(&state)?,
+                Ok(None) => {}
+                Err(error) => list.do_without_state_file(error)?,
+            }
         }
 
         list.warn_of_unused_dynamic_file();
@@ -149,7 +155,9 @@ impl StartupMemberList {
         match self.origin {
             MemberListOrigin::Configured => {}
             MemberListOrigin::ConfiguredOverStored => store::remove_stored_list(config),
-            MemberListOrigin::Stored | MemberListOrigin::Migrated => {
+            MemberListOrigin::ConfiguredOverDamaged
+            | MemberListOrigin::Stored
+            | MemberListOrigin::Migrated => {
                 let next = self.pending_reconfig.as_ref().map(View::members);
                 store(config, Some(&self.members), next)?;
             }
@@ -194,6 +202,23 @@ impl StartupMemberList {
         {
             self.keep_configured_list(&state.members, "the configuration was changed since");
         }
+        Ok(())
+    }
+
+    /// Keeps the configured list in place of a damaged state file, if `zoo.cfg` names the newest
+    /// dynamic file. The state file was then only a copy.
+    fn do_without_state_file(&mut self, error: MemberListError) -> Result<(), MemberListError> {
+        let newest = paths::versioned_files(&self.loaded_config).pop();
+        if newest.is_none_or(|(version, _)| version != self.members.version) {
+            return Err(error);
+        }
+
+        self.origin = MemberListOrigin::ConfiguredOverDamaged;
+        self.warnings.push(format!(
+            "{} is damaged; using the member list in {}",
+            StateFile::path(&self.loaded_config).display(),
+            self.source
+        ));
         Ok(())
     }
 
@@ -265,7 +290,9 @@ impl StartupMemberList {
         let is_dynamic = config.dynamic_config_file.is_some();
         let candidates: Vec<PathBuf> = match self.origin {
             MemberListOrigin::Stored => vec![stored],
-            MemberListOrigin::Migrated => vec![stored, beside],
+            MemberListOrigin::Migrated | MemberListOrigin::ConfiguredOverDamaged => {
+                vec![stored, beside]
+            }
             MemberListOrigin::Configured if is_dynamic => vec![stored, beside],
             MemberListOrigin::ConfiguredOverStored if is_dynamic => vec![beside],
             MemberListOrigin::Configured | MemberListOrigin::ConfiguredOverStored => Vec::new(),

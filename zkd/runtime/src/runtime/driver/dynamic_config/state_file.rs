@@ -1,16 +1,17 @@
 //! `zoo.cfg.dynamic.state` in `dataDir`: the member list that the server committed last.
 //!
 //! The file stands in for a `zoo.cfg` that cannot be rewritten, and it identifies the ensemble that
-//! the data belong to, which nothing in ZooKeeper's own files does. It is replaced atomically.
+//! the data belong to, which nothing in ZooKeeper's own files does. It is replaced atomically,
+//! and has a checksum.
 
 use std::io;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
 use super::error::{MemberListContentError, MemberListError};
-use super::paths::{in_data_dir, parse_list, read_text, write_atomically};
+use super::paths::{parse_list, read_text, write_atomically};
 use crate::config::{Config, Membership};
+use crate::config_files::stored_list::{STATE_FILE, StateJson};
+use crate::database::checked_json;
 
 /// Maximum number of earlier lists in the file.
 const EARLIER_MAX: usize = 64;
@@ -26,17 +27,9 @@ pub(super) struct StateFile {
     pub(super) overrides_config: bool,
 }
 
-/// The JSON form of [`StateFile`], with each list as its canonical text.
-#[derive(Serialize, Deserialize)]
-struct StateJson {
-    members: String,
-    earlier: Vec<String>,
-    overrides_config: bool,
-}
-
 impl StateFile {
     pub(super) fn path(config: &Config) -> PathBuf {
-        in_data_dir(config, ".dynamic.state")
+        config.data_dir.join(STATE_FILE)
     }
 
     /// Returns true if the stored list applies whatever the configuration lists.
@@ -52,7 +45,7 @@ impl StateFile {
     }
 
     fn parse(text: &str) -> Result<Self, MemberListContentError> {
-        let json: StateJson = serde_json::from_str(text)?;
+        let json: StateJson = checked_json::parse(text.as_bytes())?;
         let earlier = json.earlier.iter().map(|text| parse_list(text));
         Ok(Self {
             members: parse_list(&json.members)?,
@@ -87,7 +80,7 @@ impl StateFile {
                 .collect(),
             overrides_config: self.overrides_config,
         };
-        let text = serde_json::to_string_pretty(&json)? + "\n";
+        let text = checked_json::to_line(&json);
         write_atomically(&Self::path(config), &text, None)
     }
 

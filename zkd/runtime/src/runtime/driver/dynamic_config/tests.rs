@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
+use crate::config::ConfigError;
 use crate::config::dynamic_text;
+use crate::config_files::stored_list::apply_dynamic_file;
 use crate::ids::ServerId;
 
 const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
@@ -64,10 +66,9 @@ impl Installation {
         let text = fs::read_to_string(&file).unwrap();
         let (mut config, _) = Config::parse(&text, file.to_str().unwrap()).unwrap();
         if let Some(dynamic) = config.dynamic_config_file.clone() {
-            let text = fs::read_to_string(&dynamic).unwrap();
-            (config, _) = config
-                .with_dynamic(&text, dynamic.to_str().unwrap())
-                .unwrap();
+            let text = fs::read_to_string(&dynamic)
+                .map_err(|error| ConfigError::without_line_number("list", error.to_string()));
+            (config, _) = apply_dynamic_file(config, &dynamic, text).unwrap();
         }
         if self.layout == Layout::NoFile {
             config.file = self.path("none/zoo.cfg").display().to_string();
@@ -276,6 +277,55 @@ fn zoo_cfg_names_the_list_and_keeps_its_permissions() {
         assert!(fs::read_to_string(&path).unwrap().ends_with(ending));
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
+}
+
+#[test]
+fn no_truncation_or_flipped_bit_in_one_file_changes_the_voters() {
+    let server = Installation::new(Layout::Writable);
+    server.reconfigure(&[FOUR]);
+    let voters = members(FOUR, 16).voters();
+
+    for name in ["conf/zoo.cfg.dynamic.10", "data/zoo.cfg.dynamic.state"] {
+        let intact = fs::read(server.path(name)).unwrap();
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
+            flipped[at] ^= 1 << (at % 8);
+            for damaged in [&intact[..at], &flipped] {
+                fs::write(server.path(name), damaged).unwrap();
+                let list = StartupMemberList::resolve(&server.load()).unwrap();
+                assert_eq!(list.members.voters(), voters, "{name} at {at}");
+            }
+        }
+
+        fs::remove_file(server.path(name)).unwrap();
+        assert_list(&server.start(), FOUR, 16);
+        fs::write(server.path(name), intact).unwrap();
+    }
+}
+
+#[test]
+fn a_damaged_state_file_is_replaced_only_if_it_was_a_copy() {
+    for layout in LAYOUTS {
+        let server = Installation::new(layout);
+        server.reconfigure(&[FOUR]);
+        server.write("data/zoo.cfg.dynamic.state", "{");
+        if layout == Layout::Writable {
+            assert_warns(&server.start(), "is damaged");
+            assert_eq!(server.start().warnings, [""; 0]);
+        } else {
+            StartupMemberList::resolve(&server.load()).unwrap_err();
+        }
+    }
+}
+
+#[test]
+fn the_voters_of_a_dynamic_file_can_be_edited_without_the_state_file() {
+    let server = Installation::new(Layout::Writable);
+    server.reconfigure(&[FOUR]);
+    server.write("conf/zoo.cfg.dynamic.10", THREE);
+    assert_list(&server.start(), FOUR, 16);
+    fs::remove_file(server.path("data/zoo.cfg.dynamic.state")).unwrap();
+    assert_list(&server.start(), THREE, 16);
 }
 
 #[test]
