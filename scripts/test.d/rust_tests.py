@@ -39,6 +39,7 @@ EXECUTABLE_LIMIT_S = 2400
 GROUPS = {
     "zkd::simulation": "simulation",
     "zkd::fuzz": "fuzz",
+    "zkd::damage": "damage",
     "zkd::(cli|process)": "process",
     "zklab::broken": "broken",
     "zklab::scenario": "scenario",
@@ -54,7 +55,7 @@ TOOL_TESTS = {
 REPEATED_TESTS = {"zklab::netns": ["tun::common::"]}
 ALL_GROUPS = {*GROUPS.values(), "tools", "repeats"}
 # The groups whose tests use real processes and the real clock. Only these are repeated.
-REAL_TIME = {"process", "broken", "scenario", "lab", "repeats"}
+REAL_TIME = {"process", "damage", "broken", "scenario", "lab", "repeats"}
 
 
 @dataclass(frozen=True)
@@ -149,7 +150,7 @@ def read_executables(messages: Path) -> list[Executable]:
 
 def threads_for(group: str) -> int:
     # These tests mostly wait for their processes.
-    return 2 * CPUS if group in ("lab", "process", "repeats") else CPUS
+    return 2 * CPUS if group in ("lab", "process", "damage", "repeats") else CPUS
 
 
 def skip_lines(output: str) -> list[str]:

@@ -38,7 +38,7 @@ class TierTest(unittest.TestCase):
         first, _ = SCRIPT["select"]([])
         builds = [step.name for step in first if step.command.startswith(SCRIPT["BUILD_TESTS"])]
         self.assertEqual(builds, ["build"])
-        self.assertEqual(SCRIPT["unselected_groups"](first), {"simulation", "fuzz", "broken", "repeats"})
+        self.assertEqual(SCRIPT["unselected_groups"](first), {"simulation", "fuzz", "damage", "broken", "repeats"})
 
     def test_every_selection_runs_to_its_end(self):
         names = [step.name for step in SCRIPT["STEPS"]]
