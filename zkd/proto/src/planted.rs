@@ -111,8 +111,6 @@ bugs! {
     YieldsToAnyEpoch = "yields-to-any-epoch",
     /// A catch-up scans the transaction log from its first byte, however long that takes.
     IndexIgnored = "index-ignored",
-    /// The floor is lowered after a TRUNC or a SNAP has removed transactions, instead of before.
-    FloorAfterTruncation = "floor-after-truncation",
 
     // Released variants whose bugs are patches now. They cannot be planted.
     [retired]

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use crate::ids::{Epoch, Zxid};
-use crate::planted::{self, Planted};
 use crate::tree::DataTree;
 
 pub mod backup;
@@ -398,13 +397,8 @@ impl<D: Disk> Storage<D> {
         point: Option<&truncation::TruncatePoint>,
     ) -> Result<(), StorageError> {
         // A crash in between must not leave a floor above the history.
-        if !planted::is(Planted::FloorAfterTruncation) {
-            self.lower_floor_to(last)?;
-        }
+        self.lower_floor_to(last)?;
         truncation::discard_after(&self.disk, base, last, point, self.force_sync())?;
-        if planted::is(Planted::FloorAfterTruncation) {
-            self.lower_floor_to(last)?;
-        }
 
         let index = self.log.index.clone();
         self.log = log_writer(&self.disk, &self.options, last);
