@@ -21,8 +21,8 @@ macro_rules! shipped {
 }
 
 shipped! {
-    "all-disks-full" "bridge" "clean" "deposed-leader" "flapping-link" "full-disk" "half-proposed"
-    "isolated-leader" "leader-kill-loop" "members" "minority-pause" "one-way-leader"
+    "all-disks-full" "bridge" "clean" "damaged-disk" "deposed-leader" "flapping-link" "full-disk"
+    "half-proposed" "isolated-leader" "leader-kill-loop" "members" "minority-pause" "one-way-leader"
     "partial-failure" "power-cut" "ring" "rolling-restart" "swarm" "transient-failure" "wan3"
     "whole-ensemble" "write-burst" "wrong-clocks"
 }
