@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::effective::LineStatus;
-use super::error::{ConfigError, ConfigWarning, Problem, SourceLocation};
+use super::error::{ConfigError, ConfigWarning, SourceLocation};
 use super::launch_inputs::{self, InputKind, LaunchInput};
 use super::properties::{self, Property};
 use super::script::{Script, ShellVariables, UNKNOWN_TEXT_PLACEHOLDER};
@@ -36,15 +36,10 @@ pub const FLAG_VARIABLES: [&str; 8] = [
 
 /// Creates the error for flags that cannot be determined.
 pub fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
-    let (key, value) = (None, None);
     let what = format!("cannot determine the JVM flags: {reason}");
-    let problems = vec![Problem {
-        place,
-        key,
-        value,
-        what,
-    }];
-    ConfigError { problems }
+    let mut error = ConfigError::without_line_number(&place.name, what);
+    error.problems[0].place = place;
+    error
 }
 
 /// Settings for the server's process, which only an operator's script can make.
@@ -147,7 +142,7 @@ impl ServerLaunch {
         scripts: &[Script],
     ) -> Result<(), ConfigError> {
         let arguments = arguments_in(shell, name);
-        let arguments = launch_inputs::without_option_values(arguments.iter().map(String::as_str));
+        let arguments = launch_inputs::without_option_values(&arguments);
         for (argument, printable) in arguments.iter().zip(secrets::conceal_arguments(&arguments)) {
             let is_output = argument.starts_with(UNKNOWN_TEXT_PLACEHOLDER);
             let place = origin(scripts, if is_output { name } else { argument });
@@ -202,22 +197,19 @@ impl ServerLaunch {
             let mut words = split_jvm_arguments(value);
             words.retain(|word| !word.is_empty() && !applied.contains(word));
 
-            let flags = (words.iter()).filter_map(|word| env::parse_jvm_flag(word, place.clone()));
-            let stray = Vec::from_iter(flags.filter(|flag| {
-                let mut prefixes = CLIENT_FLAGS.split(' ');
-                let is_of_client =
-                    is_for_clients && prefixes.any(|start| flag.key.starts_with(start));
-                !is_of_client && !unknown_keys::is_ignored(flag)
-            }));
-            let is_used =
-                words.is_empty() || is_read && texts.iter().any(|text| text.contains(value));
+            let is_of_client = |key: &str| CLIENT_FLAGS.split(' ').any(|it| key.starts_with(it));
+            let to_flag = |word: &String| env::parse_jvm_flag(word, place.clone());
+            let mut stray = Vec::from_iter(words.iter().filter_map(to_flag));
+            stray.retain(|flag| !unknown_keys::is_ignored(flag));
+            stray.retain(|flag| !is_for_clients || !is_of_client(&flag.key));
+            let is_part = is_read && texts.iter().any(|text| text.contains(value));
 
             // Any other variable would not reach the JVM, or is already in zkd's environment.
             let input = LaunchInput::new(kind, name, place);
             let is_input = input.row().is_some() || is_changed && after.exported.contains(name);
             if !stray.is_empty() {
                 self.stray_flags.insert(name.clone(), stray);
-            } else if is_input && !is_used {
+            } else if is_input && !is_part && !words.is_empty() {
                 self.inputs.push(input);
             }
         }
@@ -283,9 +275,8 @@ fn origin(scripts: &[Script], argument: &str) -> Option<SourceLocation> {
 /// Returns the last line of `scripts` that contains `text`, or else the last script, which may have
 /// sourced another file.
 fn script_place(scripts: &[Script], text: &str) -> SourceLocation {
-    let name = scripts
-        .last()
-        .map_or("the environment", |script| &script.path);
+    let last = scripts.last();
+    let name = last.map_or("the environment", |script| &script.path);
     origin(scripts, text).unwrap_or_else(|| SourceLocation::without_line(name))
 }
 
@@ -298,10 +289,8 @@ fn parse_property_flag(
     if launch_inputs::option_file_refusal(argument).is_some() {
         return Err("names a file with more options, which zkd does not read");
     }
-    if argument
-        .trim_start_matches('-')
-        .starts_with(UNKNOWN_TEXT_PLACEHOLDER)
-    {
+    let name = argument.trim_start_matches('-');
+    if name.starts_with(UNKNOWN_TEXT_PLACEHOLDER) {
         return Err("contains the output of a command, and zkd cannot run this script with bash");
     }
     let names_setting = ["zookeeper.", "java.security."].map(|prefix| argument.contains(prefix));
@@ -347,8 +336,8 @@ pub fn compare_flags(
     own: &ParsedConfig,
     jaas: &str,
 ) -> Vec<FlagDifference> {
-    let to_flag =
-        |argument: &String| env::parse_jvm_flag(argument, SourceLocation::without_line(""));
+    let place = SourceLocation::without_line("");
+    let to_flag = |argument: &String| env::parse_jvm_flag(argument, place.clone());
     let flags = properties::keep_last_per_key(arguments.iter().filter_map(to_flag).collect());
     let lines = properties::parse(zoo_cfg, "").unwrap_or_default();
 
@@ -356,20 +345,16 @@ pub fn compare_flags(
     let mut report = |is_error, message| found.push(FlagDifference { is_error, message });
     for flag in &flags {
         let name = &flag.key;
-        let mut changed = own.config.clone();
+        let scope = unknown_keys::classify(flag);
+
         // A line of `zoo.cfg` overrides the property with the prefix.
-        if lines
-            .iter()
-            .any(|line| name.strip_prefix("zookeeper.") == Some(&line.key))
-            && matches!(unknown_keys::classify(flag), KeyScope::Key(_))
-        {
+        let overrides = |line: &Property| name.strip_prefix("zookeeper.") == Some(&line.key);
+        if lines.iter().any(overrides) && matches!(scope, KeyScope::Key(_)) {
             continue;
         }
 
-        match (
-            unknown_keys::classify(flag),
-            unsupported::startup_rejection_reason(flag, &changed),
-        ) {
+        let mut changed = own.config.clone();
+        match (scope, unsupported::startup_rejection_reason(flag, &changed)) {
             (KeyScope::Misplaced(..), _) | (KeyScope::NotForZooKeeper, None) => {}
             (_, Some(reason)) => report(true, format!("has -D{name}: {reason}")),
             (KeyScope::Key(key), None) => {
@@ -385,29 +370,20 @@ pub fn compare_flags(
         }
     }
 
-    let place = SourceLocation::without_line("");
-    let mut inputs = launch_inputs::option_inputs(arguments.iter().map(String::as_str), &place);
+    let mut inputs = launch_inputs::option_inputs(arguments, &place);
     inputs.retain(|input| !is_reported(input, &own.warnings) && !input.is_used_by(jaas));
     for (advice, members) in launch_inputs::group_ignored(&inputs) {
         let names = Vec::from_iter(members.iter().map(|input| input.name())).join(", ");
         report(false, format!("has {names}, which zkd ignores: {advice}"));
     }
 
-    for line in own
-        .lines
-        .iter()
-        .filter(|line| line.effect == LineStatus::Used)
-    {
-        let is_shared = (flags.iter().chain(&lines))
-            .any(|property| unknown_keys::canonical_name(&property.key) == line.key);
-        if !is_shared && unknown_keys::is_about_security(&line.key) {
-            report(
-                false,
-                format!(
-                    "lacks {}, which zkd would take from {}",
-                    line.key, line.place
-                ),
-            );
+    for line in &own.lines {
+        let key = &line.key;
+        let has_key = |property: &Property| unknown_keys::canonical_name(&property.key) == key;
+        let is_shared = flags.iter().chain(&lines).any(has_key);
+        if line.effect == LineStatus::Used && !is_shared && unknown_keys::is_about_security(key) {
+            let message = format!("lacks {key}, which zkd would take from {}", line.place);
+            report(false, message);
         }
     }
     found

@@ -177,15 +177,11 @@ pub(super) fn group_ignored(inputs: &[LaunchInput]) -> Vec<(String, Vec<&LaunchI
 
 /// Returns the arguments of `java` without empty ones, and without the values of options such as
 /// `-cp`.
-pub(super) fn without_option_values<'a>(
-    arguments: impl IntoIterator<Item = &'a str>,
-) -> Vec<&'a str> {
-    let mut arguments = arguments
-        .into_iter()
-        .filter(|argument| !argument.is_empty());
+pub(super) fn without_option_values(arguments: &[String]) -> Vec<&str> {
+    let mut arguments = arguments.iter().filter(|argument| !argument.is_empty());
     let mut kept = Vec::new();
     while let Some(argument) = arguments.next() {
-        kept.push(argument);
+        kept.push(argument.as_str());
         if OPTIONS_WITH_VALUE.split(' ').any(|name| name == argument) {
             arguments.next();
         }
@@ -194,15 +190,11 @@ pub(super) fn without_option_values<'a>(
 }
 
 /// Returns an input for each option among the `arguments` of `java`.
-pub(super) fn option_inputs<'a>(
-    arguments: impl IntoIterator<Item = &'a str>,
-    place: &SourceLocation,
-) -> Vec<LaunchInput> {
-    let words = secrets::conceal_arguments(&without_option_values(arguments)).into_iter();
-    let options = words.filter(|word| word.starts_with('-'));
-    let inputs =
-        options.map(|option| LaunchInput::new(InputKind::Argument, &option, place.clone()));
-    inputs.collect()
+pub(super) fn option_inputs(arguments: &[String], place: &SourceLocation) -> Vec<LaunchInput> {
+    let mut options = secrets::conceal_arguments(&without_option_values(arguments));
+    options.retain(|word| word.starts_with('-'));
+    let to_input = |option: &String| LaunchInput::new(InputKind::Argument, option, place.clone());
+    options.iter().map(to_input).collect()
 }
 
 /// Returns the reason for refusing `argument` if it names a file with more arguments.

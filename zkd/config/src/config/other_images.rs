@@ -209,7 +209,8 @@ impl ImageVariables {
     pub fn launch_inputs(&self) -> Vec<LaunchInput> {
         let inputs = FLAG_VARIABLES.iter().flat_map(|name| {
             let arguments = self.get(name).unwrap_or_default().split_whitespace();
-            launch_inputs::option_inputs(arguments, &SourceLocation::without_line(name))
+            let arguments = Vec::from_iter(arguments.map(str::to_owned));
+            launch_inputs::option_inputs(&arguments, &SourceLocation::without_line(name))
         });
         inputs.collect()
     }

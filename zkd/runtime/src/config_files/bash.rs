@@ -122,7 +122,9 @@ impl Bash {
         let mut fields = Vec::new();
         for field in self.socket.by_ref().split(0) {
             match field {
-                Ok(field) if !field.is_empty() => fields.push(lossy(&field)),
+                Ok(field) if !field.is_empty() => {
+                    fields.push(String::from_utf8_lossy(&field).into())
+                }
                 // A build of bash without `compgen` lists no variables.
                 Ok(_) if fields.len() > 4 => return Ok(fields),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -187,16 +189,12 @@ pub(super) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-fn lossy(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
 /// Returns the text of `file`, and empties the file.
 fn take_text(file: &mut File) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.rewind().and_then(|()| file.read_to_end(&mut bytes))?;
     file.rewind().and_then(|()| file.set_len(0))?;
-    Ok(lossy(&bytes))
+    Ok(String::from_utf8_lossy(&bytes).into())
 }
 
 /// Returns a command that runs bash as `account`, with no signal blocked. Another user's bash lacks

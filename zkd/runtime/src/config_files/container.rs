@@ -86,16 +86,6 @@ impl<'a> ContainerVariables<'a> {
         Self { own, replaced }
     }
 
-    /// Returns the variables with which a server would start. Loading its configuration reports an
-    /// unreadable file.
-    pub(super) fn of_start(own: EnvLookup<'a>) -> Self {
-        let mut variables = Self::new(own, None);
-        if own("ZOO_CONF_DIR").is_some() {
-            let _ = variables.read_files();
-        }
-        variables
-    }
-
     /// Gives each variable NAME the contents of the file in `NAME_FILE`, as Bitnami's image does.
     ///
     /// # Errors

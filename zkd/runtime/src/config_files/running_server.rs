@@ -30,13 +30,10 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
     let pid: u32 = process.file_name()?.to_str()?.parse().ok()?;
     let command = read_list(&process.join("cmdline"));
     // A wrapper such as sudo has the JVM's arguments too.
-    let is_java = Path::new(command.first()?)
-        .file_name()?
-        .to_str()?
-        .starts_with("java");
-    let main = command
-        .iter()
-        .position(|argument| is_java && MAIN_CLASSES.contains(&argument.as_str()))?;
+    let program = Path::new(command.first()?).file_name()?.to_str()?;
+    let is_main = |argument: &String| MAIN_CLASSES.contains(&argument.as_str());
+    let main = command.iter().position(is_main);
+    let main = main.filter(|_| program.starts_with("java"))?;
 
     let file = resolve(process, command.get(main + 1)?)?;
     let text = read_text(&file)?;
@@ -50,9 +47,8 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
 
     let environment = read_list(&process.join("environ"));
     let variable = |name| {
-        let value = environment
-            .iter()
-            .find_map(|entry| entry.strip_prefix(name));
+        let mut entries = environment.iter();
+        let value = entries.find_map(|entry| entry.strip_prefix(name));
         split_jvm_arguments(value.unwrap_or_default())
     };
     let arguments = [
@@ -62,16 +58,14 @@ fn compare_process(process: &Path, own: &ParsedConfig) -> Option<Vec<FlagDiffere
         variable("_JAVA_OPTIONS="),
     ];
     let arguments = arguments.into_iter().flatten();
-    let arguments: Vec<_> = arguments
-        .flat_map(|argument| expand_option_file(process, argument))
-        .collect();
+    let expand = |argument| expand_option_file(process, argument);
+    let arguments = Vec::from_iter(arguments.flat_map(expand));
 
     let mut differences = compare_flags(&arguments, &text, own, &super::jaas_text(&own.config));
     differences.extend(compare_umask(pid, own));
+    let subject = format!("the running Apache server (pid {pid}) ");
     for difference in &mut differences {
-        difference
-            .message
-            .insert_str(0, &format!("the running Apache server (pid {pid}) "));
+        difference.message.insert_str(0, &subject);
     }
     Some(differences)
 }
@@ -91,10 +85,8 @@ fn compare_umask(pid: u32, own: &ParsedConfig) -> Option<FlagDifference> {
 /// Returns the umask of `process`, which is a name in `/proc`.
 pub(super) fn process_umask(process: &str) -> Option<u32> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Umask:"))?;
-    u32::from_str_radix(mask.trim(), 8).ok()
+    let (_, rest) = status.split_once("\nUmask:")?;
+    u32::from_str_radix(rest.split_whitespace().next()?, 8).ok()
 }
 
 /// Returns the arguments in the file that `argument` names, or else `argument` itself.
@@ -127,10 +119,8 @@ fn read_text(path: &Path) -> Option<String> {
 /// Reads a file of strings that end with NUL. The result is empty if the file cannot be read.
 pub(super) fn read_list(path: &Path) -> Vec<String> {
     let bytes = fs::read(path).unwrap_or_default();
-    String::from_utf8_lossy(&bytes)
-        .split_terminator('\0')
-        .map(str::to_owned)
-        .collect()
+    let text = String::from_utf8_lossy(&bytes);
+    text.split_terminator('\0').map(str::to_owned).collect()
 }
 
 pub(super) fn is_same_file(a: &Path, b: &Path) -> bool {

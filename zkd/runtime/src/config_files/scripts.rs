@@ -4,7 +4,7 @@
 //! runs them only as a user who can trust all of them (`trust`). Otherwise they may contain only
 //! plain assignments. Counterpart: `zkEnv.sh`.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -57,7 +57,11 @@ pub fn evaluate_scripts(
     arguments: &[String],
     variables: EnvLookup<'_>,
 ) -> Result<String, ConfigError> {
-    let container = super::ContainerVariables::of_start(variables);
+    // In an image, JVMFLAGS may be in a file. Loading the configuration reports an unreadable one.
+    let mut container = super::ContainerVariables::new(variables, None);
+    if variables("ZOO_CONF_DIR").is_some() {
+        let _ = container.read_files();
+    }
     let variables = |name: &str| container.get_for_scripts(name);
     let evaluation = Evaluation::run(default_dir, None, arguments, &variables)?;
     let launch = evaluation.launch();
@@ -128,8 +132,9 @@ impl Evaluation {
         // Debian has this file in place of zkEnv.sh. A copy of it must not redirect a command for a
         // second server, whose directory the operator has named, to the first server.
         if run.source(&directory, "environment")? {
-            run.assign(DEBIAN_FLAGS_VARIABLE, &run.get("JAVA_OPTS"));
-            let other = run.get("ZOOCFGDIR");
+            let flags = run.shell.get("JAVA_OPTS").to_owned();
+            run.assign(DEBIAN_FLAGS_VARIABLE, &flags);
+            let other = run.shell.get("ZOOCFGDIR");
             let is_named = chosen_dir.is_some() || file.is_some();
             if is_named && !is_same_file(other.as_ref(), &directory) {
                 run.warn(format!("ZOOCFGDIR is {other}, but zkd was given {dir}"));
@@ -139,11 +144,12 @@ impl Evaluation {
         }
 
         // zkEnv.sh looks for java.env in the directory that zookeeper-env.sh selects.
-        let earlier_dir = run.get("ZOOCFGDIR");
+        let earlier_dir = run.shell.get("ZOOCFGDIR").to_owned();
         run.source(&directory, "zookeeper-env.sh")?;
-        let moved_dir = Some(run.get("ZOOCFGDIR")).filter(|dir| *dir != earlier_dir);
+        let moved_dir = Some(run.shell.get("ZOOCFGDIR")).filter(|dir| *dir != earlier_dir);
+        let java_env_dir = moved_dir.map_or(directory.clone(), PathBuf::from);
         run.select_config();
-        run.source(moved_dir.as_ref().map_or(&directory, Path::new), "java.env")?;
+        run.source(&java_env_dir, "java.env")?;
 
         let selected = run.select_config();
         let is_other = |path: &Path| path != selected && !is_same_file(path, &selected);
@@ -165,15 +171,11 @@ impl Evaluation {
         // Apache ZooKeeper finds its logging files on the class path, which has this directory.
         let dir = self.shell.get("ZOOCFGDIR");
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        let mut names = Vec::from_iter(entries.map(|entry| entry.file_name()));
-        names.sort();
-        let to_input = |name: &std::ffi::OsString| LaunchInput::config_file(dir, name.to_str()?);
-        launch.inputs.extend(names.iter().filter_map(to_input));
+        let names = BTreeSet::from_iter(entries.flat_map(|entry| entry.file_name().into_string()));
+        for name in names {
+            launch.inputs.extend(LaunchInput::config_file(dir, &name));
+        }
         Ok(launch)
-    }
-
-    fn get(&self, name: &str) -> String {
-        self.shell.get(name).to_owned()
     }
 
     fn assign(&mut self, name: &str, value: &str) {
@@ -240,14 +242,13 @@ fn inherited_variables(scripts: &[Script], variables: EnvLookup<'_>) -> ShellVar
     let mentioned = scripts.iter().flat_map(|script| identifiers(&script.text));
     let names = (mentioned.chain(FLAG_VARIABLES)).chain(own.iter().map(String::as_str));
     let names = names.filter(|name| !name.starts_with("ZKD_SCRIPT_"));
-    let values =
-        BTreeMap::from_iter(names.filter_map(|name| Some((name.into(), variables(name)?))));
-    ShellVariables {
-        exported: values.keys().cloned().collect(),
-        values,
-        umask: process_umask("self").unwrap_or_default(),
-        ..ShellVariables::default()
-    }
+    let values = names.filter_map(|name| Some((name.to_owned(), variables(name)?)));
+
+    let mut shell = ShellVariables::default();
+    shell.values.extend(values);
+    shell.exported.extend(shell.values.keys().cloned());
+    shell.umask = process_umask("self").unwrap_or_default();
+    shell
 }
 
 fn identifiers(text: &str) -> impl Iterator<Item = &str> {
@@ -271,10 +272,9 @@ fn read_script(directory: &Path, name: &str) -> Result<Option<Script>, ConfigErr
     let Some(path) = existing_path(directory, name) else {
         return Ok(None);
     };
-    let bytes = fs::read(&path).map_err(|error| {
-        let reason = format!("failed to read the script: {error}");
-        flags_error(SourceLocation::without_line(&path), &reason)
-    })?;
+    let place = SourceLocation::without_line(&path);
+    let bytes = fs::read(&path)
+        .map_err(|error| flags_error(place, &format!("failed to read the script: {error}")))?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let script = Script { path, text };
 

@@ -16,7 +16,7 @@ const APACHE_VARIABLES: &str = "BASH_REMATCH BASH_SOURCE CLASSPATH CLIENT_JVMFLA
 
 fn warnings(arguments: &str) -> Vec<String> {
     let place = SourceLocation::without_line("JVMFLAGS");
-    let inputs = option_inputs(arguments.split_whitespace(), &place);
+    let inputs = option_inputs(&crate::config::split_jvm_arguments(arguments), &place);
     Vec::from_iter(launch_warnings(&inputs).iter().map(ToString::to_string))
 }
 
