@@ -3,6 +3,8 @@
 
     ZKD=target/release/zkd ZKLAB=target/release/zklab scripts/test.d/readme.py
 
+The `console` blocks of the `MANUAL_SECTIONS` follow, and are checked in the same way.
+
 The shell runs in a copy of the tracked files, where `cargo build --release` copies $ZKD and $ZKLAB,
 and `scripts/test` does nothing. It has its own network, so its downloads are made beforehand.
 
@@ -26,6 +28,12 @@ import downloads
 from prerequisites import IS_CI, ROOT, SEARCH_PATH
 from restricted_hosts import EXIT_INCONCLUSIVE
 
+MANUAL_SECTIONS = [
+    ("docs/lab/ci.md", "Accept known bugs"),
+    ("docs/lab/testing-your-application.md", "Verifying each case"),
+    ("docs/lab/application-failover.md", "Follow your application's leader"),
+    ("docs/operate/server.md", "Starting a server"),
+]
 # The point of each example. Times, counts and the winners of elections differ between runs.
 OUTCOMES = [
     "5 leaders killed",
@@ -83,6 +91,16 @@ def read_examples(text: str) -> Iterator[Example]:
             sys.exit(f"README.md: a `{kind}` block is not a copy of a file in examples/")
 
 
+def read_section(page: str, heading: str) -> list[Example]:
+    """Returns the commands of the `console` blocks between a heading and the next one."""
+    _, _, rest = (ROOT / page).read_text().partition(f"# {heading}\n")
+    section, _, _ = rest.partition("\n##")
+    blocks = re.findall(r"(?ms)^```console\n.*?^```\n", section)
+    if not blocks:
+        sys.exit(f"{page} has no example under `{heading}`; update MANUAL_SECTIONS in {__file__}")
+    return list(read_examples("".join(blocks)))
+
+
 def download(examples: list[Example]) -> bool:
     """Caches kazoo and the releases of Apache ZooKeeper. Returns false if a download fails."""
     servers = re.findall(r"--server (apache:\S+)", " ".join(one.command for one in examples))
@@ -116,7 +134,7 @@ def run(shell: subprocess.Popen[str], command: str) -> tuple[int, str]:
         output += text
         if status:
             return int(status), output
-    sys.exit(f"README.md: `{command}` ended the shell")
+    sys.exit(f"`{command}` ended the shell")
 
 
 def check_examples(shell: subprocess.Popen[str], examples: list[Example]) -> None:
@@ -126,10 +144,10 @@ def check_examples(shell: subprocess.Popen[str], examples: list[Example]) -> Non
             if status != EXIT_INCONCLUSIVE:
                 break
         if problem := example.problem(status, output):
-            sys.exit(f"README.md: `{example.command}` {problem}")
+            sys.exit(f"`{example.command}` {problem}")
     run(shell, "wait")
     if run(shell, "ss --no-header --listening --tcp") != (0, ""):
-        sys.exit("README.md: a lab or a server is still running")
+        sys.exit("a lab or a server is still running")
 
 
 def check_in_clone(clone: Path, examples: list[Example]) -> None:
@@ -142,7 +160,7 @@ def check_in_clone(clone: Path, examples: list[Example]) -> None:
         PIP_FIND_LINKS=str(WHEELS),
     )
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"README.md: the last command timed out after {TIMEOUT_S} s"))
+    signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"the last command timed out after {TIMEOUT_S} s"))
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     pipe = subprocess.PIPE
     with subprocess.Popen(
@@ -161,8 +179,10 @@ def main() -> int:
         sys.exit(__doc__)
     os.environ.update({name: os.path.abspath(os.environ[name]) for name in ("ZKD", "ZKLAB")})
     examples = list(read_examples((ROOT / "README.md").read_text()))
+    for page, heading in MANUAL_SECTIONS:
+        examples += read_section(page, heading)
     if unused := [one for one in OUTCOMES if not any(one in example.shown for example in examples)]:
-        sys.exit(f"README.md no longer shows {unused}; update OUTCOMES in {__file__}")
+        sys.exit(f"no example shows {unused}; update OUTCOMES in {__file__}")
     if sys.argv[1:]:
         with tempfile.TemporaryDirectory() as clone:
             check_in_clone(Path(clone), examples)

@@ -67,7 +67,7 @@ def restrict_private_host(host: str) -> list[socket.socket]:
 
 def readme_commands(home: Path) -> list[str]:
     """Returns the README's commands for a running lab, and writes the scenario that they use."""
-    text = (ROOT / "README.md").read_text().split("## Find replication bugs")[0]
+    text = (ROOT / "README.md").read_text()
     commands: list[str] = re.findall(r"^\$ (zklab (?!down).*)", text, re.MULTILINE)
     (name,) = set(re.findall(r"\S+\.toml", " ".join(commands)))
     (scenario,) = re.findall(r"```toml\n(.*?)```", text, re.DOTALL)
