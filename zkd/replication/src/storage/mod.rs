@@ -309,6 +309,11 @@ impl<D: Disk> Storage<D> {
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|storage| {
             storage.log.close()?;
+            // A clean stop vouches for the whole history, and would make later markers look stale.
+            if storage.is_incomplete {
+                return Ok(());
+            }
+
             let floor = storage.floor_at_end_of_log();
             storage.store_floor(floor.map(|floor| Floor {
                 is_stopped: true,

@@ -2,8 +2,8 @@
 //! dynamic file.
 //!
 //! A version denotes one list. A file that has lost lines would make its server a quorum by itself,
-//! so the voters in the file must be those that the server stored under the same version. Addresses
-//! may be edited.
+//! so the servers in the file must be those that were stored under the same version. Addresses may be
+//! edited.
 
 use std::path::Path;
 
@@ -34,24 +34,29 @@ pub(crate) fn apply_dynamic_file(
     text: Result<String, ConfigError>,
 ) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
     let name = path.display().to_string();
-    let loaded = text.and_then(|text| config.clone().with_dynamic(&text, &name));
+    let loaded = text
+        .clone()
+        .and_then(|text| config.clone().with_dynamic(&text, &name));
     let Some(stored) = stored_list_for(&config, &name) else {
         return loaded;
     };
 
+    let stored_text = dynamic_text(stored.members());
+    let is_truncated = text.is_ok_and(|text| text != stored_text && stored_text.starts_with(&text));
     let problem = match &loaded {
-        Ok((with_file, _)) if has_same_voters(&with_file.servers, &stored) => return loaded,
-        Ok(_) => "has other voters than this server stored under that version",
+        _ if is_truncated => "is truncated",
+        Ok((with_file, _)) if has_same_members(&with_file.servers, &stored) => return loaded,
+        Ok(_) => "has other members than this server stored under that version",
         Err(_) => "is unreadable or invalid",
     };
 
     let state_file = config.data_dir.join(STATE_FILE);
-    let (config, mut warnings) = config.with_dynamic(&dynamic_text(stored.members()), &name)?;
+    let (config, mut warnings) = config.with_dynamic(&stored_text, &name)?;
     warnings.push(ConfigWarning {
         place: SourceLocation::without_line(&name),
         what: format!(
             "this file {problem}; using the member list in {0}. Copy the file from another \
-             server. To set the voters by hand instead, remove {0}",
+             server. To set the members by hand instead, remove {0}",
             state_file.display()
         ),
     });
@@ -68,6 +73,8 @@ fn stored_list_for(config: &Config, dynamic_file: &str) -> Option<View> {
     (config.reconfig_enabled && is_same_version).then_some(stored)
 }
 
-fn has_same_voters(members: &Membership, stored: &View) -> bool {
-    View::new(members.clone()).is_ok_and(|view| view.verifier() == stored.verifier())
+/// Returns true if the lists have the same server ids and the same quorums.
+fn has_same_members(members: &Membership, stored: &View) -> bool {
+    members.servers.keys().eq(stored.members().servers.keys())
+        && View::new(members.clone()).is_ok_and(|view| view.verifier() == stored.verifier())
 }

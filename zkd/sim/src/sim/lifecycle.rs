@@ -97,7 +97,13 @@ impl World {
         let server = self.server(id);
         server.undamaged_files = None;
         match server.expectation.take() {
-            _ if recovery.report.reason.state() == DataState::Incomplete => {
+            expectation if recovery.report.reason.state() == DataState::Incomplete => {
+                // A further restart must not hide the loss. A SNAP may drop uncommitted transactions.
+                let is_lasting = matches!(expectation,
+                    Some(Expectation::AtLeast(had)) if self.checks.is_committed(had));
+                let server = self.server(id);
+                server.expectation = expectation.filter(|_| is_lasting);
+
                 // A SNAP may contain later transactions. Until they are logged, the tree
                 // legitimately differs from what the log produces.
                 server.has_unreported_corruption |= last < server.last_snap_sender_zxid

@@ -79,7 +79,7 @@ fn any_damage_to_one_file_is_harmless_or_reported_at_every_start() {
             continue;
         }
 
-        for start in 0..2 {
+        for start in 0..3 {
             let context = format!("seed {seed}, start {start}: {damage:?} in {name}");
             let is_reported = match open(&disk) {
                 Ok((_, found)) if found.untrusted.is_none() => {
@@ -88,7 +88,12 @@ fn any_damage_to_one_file_is_harmless_or_reported_at_every_start() {
                     assert!(found.accepted_epoch >= EPOCH, "{context}");
                     false
                 }
-                Ok(_) => true,
+                Ok((mut storage, _)) => {
+                    if prng.one_in(2) {
+                        storage.close().unwrap();
+                    }
+                    true
+                }
                 Err(error) => {
                     assert!(error.is_damage(), "{context}: {error}");
                     true
@@ -101,6 +106,29 @@ fn any_damage_to_one_file_is_harmless_or_reported_at_every_start() {
         }
     }
     assert!(harmless_and_reported.iter().all(|count| *count > 200));
+}
+
+#[test]
+fn the_records_before_an_unreadable_block_can_be_kept() {
+    for seed in 0..50 {
+        let disk = FaultyDisk::with_unique_device_id();
+        let mut storage = open(&disk).unwrap().0;
+        join(&mut storage, 1);
+        log(&mut storage, 1, 1..=40);
+        let name = "log.100000001";
+        let records = raw_records(&disk, name);
+        let damage = FileDamage::UnreadableBlock;
+        disk.damage_file((Dir::Log, name), damage, &disk, &mut Prng::new(seed));
+
+        let file = disk.open(Dir::Log, name).unwrap();
+        let size = file.size().unwrap();
+        let is_readable =
+            |record: &&LogRecord| LogRecord::read_at(&file, size, record.offset).is_ok();
+        let last_readable = records.iter().take_while(is_readable).last();
+        let kept = salvage::read(&disk, &options(), ReadMode::Salvage).unwrap();
+        let expected = last_readable.map_or(Zxid::ZERO, |record| record.zxid);
+        assert_eq!(kept.last_zxid, expected, "seed {seed}");
+    }
 }
 
 /// The files of a stopped server belong together, so its floor also protects a copy of the volume.

@@ -143,8 +143,13 @@ impl<F: DiskFile> FileReader<F> {
         let wanted = self.file.read_chunk_bytes().max(count - buffered);
         let mut next = vec![0; buffered + left.min(wanted)];
         next[..buffered].copy_from_slice(&self.chunk[self.taken..]);
-        let read = read_full(&self.file, self.chunk_end, &mut next[buffered..])
-            .map_err(|e| StorageError::io("read", &self.path, e))?;
+        let read = read_at_least(
+            &self.file,
+            self.chunk_end,
+            &mut next[buffered..],
+            count - buffered,
+        )
+        .map_err(|e| StorageError::io("read", &self.path, e))?;
         next.truncate(buffered + read);
         self.chunk_end += read as u64;
         if next.len() < count {
@@ -288,6 +293,24 @@ impl<F: DiskFile> FileReader<F> {
             TailKind::Corrupt(what) => Err(StorageError::corrupt(&self.path, offset, what)),
         }
     }
+}
+
+/// Reads into `into` until it has `count_min` bytes or the file ends, and returns the number of bytes
+/// read. A read stops short before a bad sector, so the records in front of that stay readable.
+fn read_at_least(
+    file: &impl DiskFile,
+    offset: u64,
+    into: &mut [u8],
+    count_min: usize,
+) -> io::Result<usize> {
+    let mut done = 0;
+    while done < count_min.min(into.len()) {
+        match file.read_at(offset + done as u64, &mut into[done..])? {
+            0 => break,
+            count => done += count,
+        }
+    }
+    Ok(done)
 }
 
 /// Summary of a log file that was read to its end.

@@ -184,7 +184,8 @@ struct PeerEntry {
 struct ConnectionHandle {
     signals: Arc<ConnectionSignals>,
     task: AbortHandle,
-    remote_ip: Option<IpAddr>,
+    /// The addresses that the peer's names had after this connection was opened.
+    confirmed_ips: Vec<IpAddr>,
 }
 
 impl ElectionPort {
@@ -417,15 +418,15 @@ impl PortState {
             linked.notify_one();
         }
 
-        let remote = stream.socket().peer_addr().ok();
-        let remote_ip = remote.map(|address| address.ip().to_canonical());
         let signals = Arc::<ConnectionSignals>::default();
+        let confirming = confirm_addresses(Arc::clone(shared), sid, Arc::clone(&signals));
+        shared.runtime.spawn(confirming);
         let serving = serve_connection(Arc::clone(shared), sid, Arc::clone(&signals), stream);
         let task = shared.runtime.spawn(serving).abort_handle();
         if let Some(old) = peer.link.replace(ConnectionHandle {
             signals,
             task,
-            remote_ip,
+            confirmed_ips: Vec::new(),
         }) {
             if is_outgoing {
                 old.signals.replaced.notify_one();
@@ -507,12 +508,19 @@ impl PortState {
     }
 
     fn contact(&self, sid: ServerId) -> ElectionContact {
+        let facts = self.handshake.identity.status.facts();
+        let can_compare_ids = facts.ensemble_id.is_some() && facts.servers_with_id.contains(&sid);
+        drop(facts);
+
         let peers = self.peers.lock();
-        let contact = peers.by_id.get(&sid).map(|peer| ElectionContact {
+        let Some(peer) = peers.by_id.get(&sid) else {
+            return ElectionContact::default();
+        };
+        let link = peer.link.as_ref().filter(|_| !can_compare_ids);
+        ElectionContact {
             addresses: peer.addresses.clone(),
-            connected_ip: peer.link.as_ref().and_then(|link| link.remote_ip),
-        });
-        contact.unwrap_or_default()
+            confirmed_ips: link.map_or_else(Vec::new, |link| link.confirmed_ips.clone()),
+        }
     }
 
     fn is_connected(&self, sid: ServerId) -> bool {
@@ -551,6 +559,17 @@ impl PeerTable {
         self.by_id.retain(|&id, it| {
             id != sid || !it.addresses.is_empty() || it.link.is_some() || it.pending_dial.is_some()
         });
+    }
+}
+
+/// Records the addresses that a peer's names have while the connection with `signals` is open.
+async fn confirm_addresses(shared: Arc<PortState>, sid: ServerId, signals: Arc<ConnectionSignals>) {
+    let found = withdrawn::look_up_afresh(&shared.contact(sid).addresses).await;
+
+    let mut peers = shared.peers.lock();
+    let peer = peers.by_id.get_mut(&sid).filter(|peer| peer.uses(&signals));
+    if let Some(link) = peer.and_then(|peer| peer.link.as_mut()) {
+        link.confirmed_ips = found;
     }
 }
 

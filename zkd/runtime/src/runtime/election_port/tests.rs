@@ -693,7 +693,7 @@ async fn admits_withdrawn_address(
 
     let contact = ElectionContact {
         addresses,
-        connected_ip: is_connected.then_some(address.ip()),
+        confirmed_ips: Vec::from_iter(is_connected.then_some(address.ip())),
     };
     let (dialed, handshake) = (dialed.unwrap(), handshake(own));
     tokio::select! {

@@ -29,9 +29,9 @@ const LEN_WITHOUT_MEMBER_LIST: usize = 40;
 pub(in crate::runtime) struct ElectionContact {
     /// The member's configured election addresses.
     pub(super) addresses: Vec<HostPort>,
-    /// The remote address of the open election connection with the member. The member is still
-    /// there, even if it has no id to show, as in an ensemble with Apache ZooKeeper.
-    pub(super) connected_ip: Option<IpAddr>,
+    /// For a member without an id to show, such as Apache ZooKeeper: the addresses that its names
+    /// had while its current election connection was open. The member cannot have moved since.
+    pub(super) confirmed_ips: Vec<IpAddr>,
 }
 
 impl ElectionContact {
@@ -49,7 +49,7 @@ impl ElectionContact {
     ) -> io::Result<()> {
         let host = dialed.host();
         let ip = dialed.address.ip().to_canonical();
-        if !resolver.is_withdrawn(&host, dialed.address.ip()) || self.connected_ip == Some(ip) {
+        if !resolver.is_withdrawn(&host, dialed.address.ip()) || self.confirmed_ips.contains(&ip) {
             return Ok(());
         }
 
@@ -69,6 +69,20 @@ impl ElectionContact {
              this ensemble's id"
         )))
     }
+}
+
+/// Returns the addresses that a new lookup finds for the hosts of `addresses`.
+pub(super) async fn look_up_afresh(addresses: &[HostPort]) -> Vec<IpAddr> {
+    let resolver = Resolver::default();
+    let mut found = Vec::new();
+    for (host, _) in addresses {
+        resolver.refresh(host);
+        let known = resolver.wait(host).await;
+        if resolver.state(host).error.is_none() {
+            found.extend(known.iter().map(|address| address.ip().to_canonical()));
+        }
+    }
+    found
 }
 
 /// Returns the notification with which the election port at this address responds to an observer.

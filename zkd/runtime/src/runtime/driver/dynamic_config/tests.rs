@@ -294,6 +294,9 @@ fn no_truncation_or_flipped_bit_in_one_file_changes_the_voters() {
                 fs::write(server.path(name), damaged).unwrap();
                 let list = StartupMemberList::resolve(&server.load()).unwrap();
                 assert_eq!(list.members.voters(), voters, "{name} at {at}");
+                if damaged.len() < intact.len() {
+                    assert_list(&list, FOUR, 16);
+                }
             }
         }
 
