@@ -140,6 +140,13 @@ fn damage_a_member(case: Case) {
         lagging.await_serving();
         current.start();
     } else {
+        // A clean stop must not hide the loss.
+        damaged.await_log("now looking");
+        assert_eq!(damaged.stop(), Some(0));
+        damaged.spawn();
+        let state = damaged.await_log("data state: ");
+        assert!(state.contains("incomplete"), "{case:?}: {state}");
+
         current.start();
         damaged.await_serving();
         lagging.await_serving();

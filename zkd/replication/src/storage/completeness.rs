@@ -66,9 +66,10 @@ pub(super) fn assess(
 fn applicable_floor(history: &ReplayedHistory, evidence: &Evidence) -> Option<Floor> {
     let stored = evidence.floor?;
 
-    // This program would have updated the floor, so Apache ZooKeeper or an earlier release has run.
+    // This server would have updated the floor, so another program or server wrote the later files.
     let own_epoch = stored.floor.epochs.map(|epochs| epochs.accepted);
-    let has_later_epoch = own_epoch.is_some() && evidence.accepted_epoch > own_epoch;
+    let found_epoch = evidence.accepted_epoch.max(Some(history.last.epoch()));
+    let has_later_epoch = own_epoch.is_some() && found_epoch > own_epoch;
     let mut later_markers = markers_beyond(evidence, stored.floor.last_zxid);
     let is_outdated = has_later_epoch || stored.floor.is_stopped && later_markers.next().is_some();
 

@@ -214,6 +214,24 @@ fn a_later_current_epoch_stands_only_if_the_history_has_reached_it() {
 }
 
 #[test]
+fn a_later_log_of_another_server_needs_no_epoch_files() {
+    let [disk, leader] = [1, 2].map(|last_epoch| {
+        let disk = FaultyDisk::with_unique_device_id();
+        let mut storage = open(&disk).unwrap().0;
+        for epoch in 1..=last_epoch {
+            join(&mut storage, epoch);
+            log(&mut storage, epoch, 1..=3);
+            storage.start_log_chain();
+        }
+        disk
+    });
+
+    disk.copy_files(&leader, |name| name == "log.200000001");
+    disk.remove_files(|name| name.ends_with("Epoch"));
+    assert_eq!(recover_clean(&disk).current_epoch, Epoch(2));
+}
+
+#[test]
 fn a_write_needs_one_fsync_and_force_sync_off_keeps_no_floor() {
     let disk = FaultyDisk::with_unique_device_id();
     let mut storage = open(&disk).unwrap().0;

@@ -162,6 +162,7 @@ impl StartupMemberList {
                 store(config, Some(&self.members), next)?;
             }
         }
+        store::keep_copy_of_dynamic_file(config);
         migration::finish_migration(config, self.origin == MemberListOrigin::Configured);
         Ok(())
     }

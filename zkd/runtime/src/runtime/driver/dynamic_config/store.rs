@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use zkd_proto::log::{info, warn};
 
 use super::paths::{
-    BACKUP_SUFFIX, NEXT_SUFFIX, config_path_with_suffix, in_data_dir, remove_or_warn,
+    BACKUP_SUFFIX, NEXT_SUFFIX, config_path_with_suffix, in_data_dir, read_list, remove_or_warn,
     write_atomically,
 };
 use super::state_file::StateFile;
@@ -51,6 +51,30 @@ pub(super) fn remove_stored_list(config: &Config) {
         remove_or_warn(&next);
     }
     remove_or_warn(&StateFile::path(config));
+}
+
+/// Creates the state file from a versioned dynamic file if there is none, as after a migration from
+/// Apache ZooKeeper or an edit. Only this copy shows later whether the dynamic file is damaged.
+pub(super) fn keep_copy_of_dynamic_file(config: &Config) {
+    let path = StateFile::path(config);
+    let version = config.servers.version;
+    if !config.reconfig_enabled || !config.is_distributed() || version == 0 || path.exists() {
+        return;
+    }
+
+    // The configuration's own list has this server's client port filled in.
+    let dynamic_file = config.dynamic_config_file.as_deref();
+    let Some(members) = dynamic_file.and_then(|file| read_list(file).ok()?) else {
+        return;
+    };
+    let state = StateFile {
+        members: Membership { version, ..members },
+        earlier: Vec::new(),
+        overrides_config: false,
+    };
+    if let Err(error) = state.write(config) {
+        warn!(%error, "failed to write {}", path.display());
+    }
 }
 
 fn store_committed(config: &Config, members: &Membership) -> Result<(), StorageError> {

@@ -329,6 +329,10 @@ fn the_voters_of_a_dynamic_file_can_be_edited_without_the_state_file() {
     assert_list(&server.start(), FOUR, 16);
     fs::remove_file(server.path("data/zoo.cfg.dynamic.state")).unwrap();
     assert_list(&server.start(), THREE, 16);
+
+    // That start has stored the edited list.
+    server.write("conf/zoo.cfg.dynamic.10", FOUR);
+    assert_list(&server.start(), THREE, 16);
 }
 
 #[test]
