@@ -30,7 +30,7 @@ use std::io::{self, ErrorKind};
 
 use zkd_proto::log;
 
-use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::disk::{Dir, Disk, DiskFile, read_full, write_atomically};
 use super::{StorageError, snapshot};
 use crate::ids::{Epoch, Zxid};
 
@@ -107,6 +107,14 @@ impl Floor {
         }
     }
 
+    /// Durably replaces the file. Unlike [`Self::write`], this fails instead of giving up the old
+    /// floor.
+    pub(super) fn replace(&self, disk: &impl Disk) -> Result<(), StorageError> {
+        write_atomically(disk, Dir::Snap, FILE, |file| {
+            file.write_at(0, &self.to_bytes(file.identity()?))
+        })
+    }
+
     fn to_bytes(self, file_identity: u64) -> Vec<u8> {
         let epochs = self.epochs.map(|epochs| [epochs.accepted, epochs.current]);
         let [accepted, current] = epochs.unwrap_or([Epoch::NONE; 2]);
@@ -163,6 +171,11 @@ impl Floor {
 
 fn checksum(bytes: &[u8]) -> [u8; 8] {
     u64::from(crc32fast::hash(bytes)).to_be_bytes()
+}
+
+/// Returns true if `name` is the temporary file of [`Floor::replace`].
+pub(super) fn is_tmp(name: &str) -> bool {
+    name.strip_suffix(".tmp") == Some(FILE)
 }
 
 /// Reads the floor. Returns `None` if it is missing, unreadable or invalid.

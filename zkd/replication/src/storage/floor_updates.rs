@@ -1,8 +1,8 @@
 //! Keeps the [floor](super::floor) of a running server up to date.
 
 use super::floor::{self, Epochs, Floor};
-use super::{Dir, Disk, DiskFile, Storage, StorageError};
-use crate::ids::Zxid;
+use super::{Dir, Disk, DiskFile, Storage, StorageError, epoch};
+use crate::ids::{Epoch, Zxid};
 
 impl<D: Disk> Storage<D> {
     /// Returns the epochs for the floor, which are `None` on a standalone server.
@@ -21,6 +21,18 @@ impl<D: Disk> Storage<D> {
         };
         let floor = Floor::new(&self.disk, self.epochs(), last_zxid);
         self.options.force_sync.then_some(floor)
+    }
+
+    /// Durably stores `epoch` in the file `name`, together with the floor.
+    pub(super) fn store_epoch(&self, name: &str, epoch: Epoch) -> Result<(), StorageError> {
+        match &self.floor {
+            // The floor may be the only proof of the loss, so no failure may destroy or void it.
+            Some(floor) if self.is_incomplete => {
+                floor.replace(&self.disk)?;
+                epoch::store(&self.disk, name, epoch)
+            }
+            floor => epoch::store_with_floor(&self.disk, name, epoch, floor.as_ref()),
+        }
     }
 
     /// Durably lowers the floor if it is above `last_zxid`.

@@ -423,12 +423,7 @@ impl<D: Disk> Storage<D> {
             storage.accepted_epoch = epoch;
             let epochs = storage.epochs();
             storage.floor = storage.floor.map(|floor| Floor { epochs, ..floor });
-            epoch::store_with_floor(
-                &storage.disk,
-                epoch::ACCEPTED,
-                epoch,
-                storage.floor.as_ref(),
-            )
+            storage.store_epoch(epoch::ACCEPTED, epoch)
         })
     }
 
@@ -458,7 +453,7 @@ impl<D: Disk> Storage<D> {
 
             storage.current_epoch = epoch;
             storage.floor = storage.floor_at_end_of_log();
-            epoch::store_with_floor(&storage.disk, epoch::CURRENT, epoch, storage.floor.as_ref())
+            storage.store_epoch(epoch::CURRENT, epoch)
         })
     }
 

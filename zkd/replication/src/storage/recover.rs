@@ -1,7 +1,7 @@
 //! Recovery: reads a data directory, has [`super::completeness`] judge it, and acts on the verdict.
 //!
 //! Invariants:
-//! - The snapshots and logs of an incomplete history stay as they are until a leader's data replaces
+//! - The snapshots, logs and floor of an incomplete history stay as they are until a leader's data replaces
 //!   them, so that a restart does not hide the loss.
 //! - Recovery removes no valid record without keeping a copy.
 //!
@@ -129,7 +129,7 @@ impl<D: Disk> Storage<D> {
             _ => Some(Floor::new(&disk, epochs, last)),
         };
         let floor = floor.filter(|_| options.force_sync);
-        epoch::store_recovered(&disk, epochs, floor.as_ref())?;
+        epoch::store_recovered(&disk, epochs, floor.as_ref().filter(|_| !is_incomplete))?;
 
         remove_tmp(&disk, &mut notes)?;
         backup::mark_in_use(&disk)?;
@@ -205,13 +205,13 @@ fn create_database_if_allowed<D: Disk>(
     Ok(Zxid::NONE)
 }
 
-/// Removes the temporary snapshot and epoch files that a crash left.
+/// Removes the temporary files that a crash left.
 fn remove_tmp<D: Disk>(disk: &D, notes: &mut Vec<RecoveryNote>) -> Result<(), StorageError> {
     let names = disk
         .list(Dir::Snap)
         .map_err(|e| StorageError::io("list", &disk.path(Dir::Snap, ""), e))?;
     for name in names {
-        if snapshot::is_tmp(&name) || epoch::is_tmp(&name) {
+        if snapshot::is_tmp(&name) || epoch::is_tmp(&name) || floor::is_tmp(&name) {
             let path = disk.path(Dir::Snap, &name);
             disk.remove(Dir::Snap, &name)
                 .map_err(|e| StorageError::io("remove", &path, e))?;

@@ -108,6 +108,31 @@ fn any_damage_to_one_file_is_harmless_or_reported_at_every_start() {
     assert!(harmless_and_reported.iter().all(|count| *count > 200));
 }
 
+/// Only the floor shows that the snapshot of a SNAP is gone.
+#[test]
+fn no_disk_failure_hides_a_reported_loss() {
+    for (at, is_full) in (0..30).flat_map(|at| [(at, false), (at, true)]) {
+        let disk = FaultyDisk::with_unique_device_id();
+        let mut storage = open(&disk).unwrap().0;
+        let mut tree = DataTree::new();
+        tree.set_last_processed_zxid(zxid(1, 50));
+        let name = storage.write_snapshot(&tree).unwrap();
+        join(&mut storage, 1);
+        disk.remove_files(|file| file == name);
+
+        match is_full {
+            true => disk.fill_up_after(at as usize * 8),
+            false => disk.fail_from_nth_call(at, at),
+        }
+        let _interrupted =
+            open(&disk).and_then(|(mut storage, _)| storage.set_accepted_epoch(EPOCH));
+        for seed in 0..4 {
+            let recovered = open(&disk.copy_after_power_loss(seed)).unwrap().1;
+            assert!(recovered.untrusted.is_some(), "{at} {is_full} {seed}");
+        }
+    }
+}
+
 #[test]
 fn the_records_before_an_unreadable_block_can_be_kept() {
     for seed in 0..50 {
