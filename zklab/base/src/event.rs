@@ -307,7 +307,14 @@ pub const KINDS: [&str; 33] = [
 pub const DISK_ERROR_KIND: &str = "disk.error";
 
 /// Serialized names of the events that are recorded for the account of a lab.
-pub const ACCOUNT_KINDS: [&str; 5] = [
+pub const ACCOUNT_KINDS: [&str; 12] = [
+    "link.silent",
+    "link.contact",
+    "node.suspended",
+    "node.continued",
+    "node.removing",
+    "txn.committed",
+    "client.unmeasured",
     "lab.started",
     "net.cut",
     "catchup.goal",
@@ -525,7 +532,7 @@ pub enum LabEventKind {
         /// Reason for leaving the role.
         why: String,
     },
-    /// The epoch of the ensemble increased.
+    /// A new leader has established its epoch, which is higher unless the servers lost their data.
     #[serde(rename = "epoch.bumped")]
     EpochBumped {
         /// The previous epoch.
@@ -618,11 +625,49 @@ pub enum LabEventKind {
         /// The last zxid that the server has applied.
         zxid: HexZxid,
     },
-    /// A write pause of the lab's own clients has ended.
+    /// A write pause has ended.
     #[serde(rename = "client.write_pause")]
     WritePause {
         /// Length of the pause.
         took_us: u64,
+    },
+    /// The lab cannot see whether the writes of the user's clients wait.
+    #[serde(rename = "client.unmeasured")]
+    WritesUnmeasured {
+        /// What hides the writes.
+        why: String,
+    },
+    /// A follower and its leader have missed two heartbeats, although no fault separates them.
+    #[serde(rename = "link.silent")]
+    LinkSilent {
+        /// The follower's leader.
+        leader: NodeId,
+        /// Time since their last contact.
+        silent_us: u64,
+    },
+    /// A silent follower and its leader exchange messages again.
+    #[serde(rename = "link.contact")]
+    LinkContact {
+        /// The follower's leader.
+        leader: NodeId,
+    },
+    /// A signal that the lab did not send has suspended the server's process.
+    #[serde(rename = "node.suspended")]
+    NodeSuspended,
+    /// A suspended process runs again, and no fault's heal has resumed it.
+    #[serde(rename = "node.continued")]
+    NodeContinued,
+    /// The reconfiguration that removes the node has started, or has failed.
+    #[serde(rename = "node.removing")]
+    NodeRemoving {
+        /// Whether the node stays a member.
+        has_failed: bool,
+    },
+    /// An election has started, and this was the last commit that the packets showed.
+    #[serde(rename = "txn.committed")]
+    LastCommit {
+        /// The zxid of the transaction.
+        zxid: HexZxid,
     },
 }
 

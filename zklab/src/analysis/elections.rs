@@ -1,9 +1,10 @@
 //! Adds the message sequences to the elections and rejoins that the election recorder finds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
+use crate::account::Account;
 use crate::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
 use crate::event::election::ElectionRecord;
 use crate::event::{EventSource, LabEventKind};
@@ -81,6 +82,11 @@ pub struct Election {
     pub from_us: u64,
     /// Time of the fault that hit the previous leader, if one did.
     pub(crate) fault_us: Option<u64>,
+    /// Index of the election's record, if a new leader was established.
+    pub(crate) record: Option<usize>,
+    /// Number of the election among those that the account counts, from 1. The first leader and
+    /// that of a run's final restart have none.
+    pub(crate) number: Option<usize>,
     /// Time of the election's last event.
     pub to_us: u64,
     /// Reason why the election started.
@@ -101,6 +107,11 @@ impl Election {
         self.fault_us.unwrap_or(self.from_us)
     }
 
+    /// Returns the election's number, or a dash if the account does not count it.
+    pub(crate) fn label(&self) -> String {
+        (self.number).map_or_else(|| "–".to_owned(), |number| number.to_string())
+    }
+
     /// Returns true if a new leader was established, unlike in a rejoin.
     pub(crate) fn is_won(&self) -> bool {
         matches!(self.end, ElectionOutcome::Won { .. })
@@ -111,10 +122,26 @@ impl Election {
         &self,
         records: &'r [ElectionRecord],
     ) -> Option<&'r ElectionRecord> {
-        let ElectionOutcome::Won { epoch, .. } = self.end else {
-            return None;
-        };
-        records.iter().find(|record| record.epoch == epoch)
+        records.get(self.record?)
+    }
+}
+
+/// Gives each election the number that it has in `account`.
+pub(crate) fn number_as_in(account: &Account, elections: &mut [Election]) {
+    let first = account.first_leader.iter().map(|first| (None, first));
+    let counted = (1..).map(Some).zip(account.elections());
+
+    let mut by_epoch: BTreeMap<i64, Vec<(u64, Option<usize>)>> = BTreeMap::new();
+    for (number, election) in first.chain(counted) {
+        (by_epoch.entry(election.epoch).or_default()).push((election.at_us, number));
+    }
+
+    for election in elections {
+        if let ElectionOutcome::Won { epoch, at_us, .. } = election.end {
+            let same_epoch = by_epoch.get(&epoch).into_iter().flatten();
+            let nearest = same_epoch.min_by_key(|(other_us, _)| other_us.abs_diff(at_us));
+            election.number = nearest.and_then(|(_, number)| *number);
+        }
     }
 }
 
@@ -153,6 +180,11 @@ pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
                 PeriodEnd::Elected { record, .. } => records[record].fault_us,
                 PeriodEnd::Joined | PeriodEnd::Unresolved => None,
             },
+            record: match period.end {
+                PeriodEnd::Elected { record, .. } => Some(record),
+                PeriodEnd::Joined | PeriodEnd::Unresolved => None,
+            },
+            number: None,
             to_us: period.to_us,
             reason: period
                 .started_by

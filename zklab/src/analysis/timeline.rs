@@ -3,8 +3,11 @@
 
 use std::ops::Range;
 
+use serde::Deserialize;
+
 use super::elections::{self, Election};
 use crate::account::Account;
+use crate::event::LabEventKind;
 use crate::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
 
 /// State of a node, as a timeline lane displays it.
@@ -149,12 +152,6 @@ impl FaultSpan {
     /// Creates a fault from its `fault.on` event. The fault is active until `end_us`.
     #[must_use]
     pub fn of(event: &RecordedEvent, end_us: u64) -> Self {
-        let text = event.text("fault");
-        let mut what = event.text("what");
-        if what.is_empty() {
-            what = infer_fault_kind(&text);
-        }
-
         let mut nodes = event.name_list_field("nodes");
         if nodes.is_empty() && !event.node.is_empty() {
             nodes.push(event.node.clone());
@@ -163,8 +160,8 @@ impl FaultSpan {
         let at_us = event.rest["effective_us"].as_u64();
         Self {
             id: event.text("id"),
-            what,
-            text,
+            what: event.text("what"),
+            text: event.text("fault"),
             nodes,
             links: event.name_list_field("links"),
             // The event is emitted after the fault took effect, so prefer `effective_us` if it is
@@ -288,10 +285,11 @@ impl RunTimeline {
     #[must_use]
     pub fn of(run_dir: &RunData) -> Self {
         let end_us = timeline_end_us(run_dir);
+        let faults = faults(&run_dir.events, end_us);
         let nodes = nodes_of(run_dir);
         let lanes = nodes
             .iter()
-            .map(|node| lane(run_dir, node, end_us))
+            .map(|node| lane(run_dir, &faults, node, end_us))
             .collect();
 
         let is_live = run_dir.run.is_live();
@@ -305,15 +303,21 @@ impl RunTimeline {
             _ => run_dir.replay().account(0..end_us),
         };
 
+        let mut elections = elections::list(&run_dir.events);
+        elections::number_as_in(
+            run_dir.run.account.as_ref().unwrap_or(&account),
+            &mut elections,
+        );
+
         Self {
             begin_us,
             end_us,
             lanes,
-            faults: faults(&run_dir.events, end_us),
+            faults,
             epochs: epochs(&account, begin_us),
             stalls: stalls(&run_dir.events),
             lags: lags(&run_dir.samples),
-            elections: elections::list(&run_dir.events),
+            elections,
             account,
         }
     }
@@ -387,7 +391,7 @@ fn state_of_sample(sample: &RecordedSample) -> Option<NodeDisplayState> {
 
 /// Builds a node's lane from its own event feed, which is exact, or else from packets and periodic
 /// samples.
-fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
+fn lane(run_dir: &RunData, faults: &[FaultSpan], node: &str, end_us: u64) -> TimelineLane {
     let of_node = || run_dir.events.iter().filter(|event| event.node == node);
     let has_feed = of_node().any(|event| event.src == "zkd" && event.kind == "node.serving");
     let is_used = |event: &&RecordedEvent| !has_feed || event.src != "wire";
@@ -401,7 +405,7 @@ fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
         changes.sort_by_key(|(t_us, _)| *t_us);
     }
 
-    let mut pauses = pauses(&run_dir.events, node, end_us);
+    let mut pauses = pauses(&run_dir.events, faults, node);
     let mut spans: Vec<StateSpan> = Vec::new();
     let mut add = |from_us: u64, to_us: u64, state: NodeDisplayState| {
         if from_us >= to_us {
@@ -439,26 +443,28 @@ fn lane(run_dir: &RunData, node: &str, end_us: u64) -> TimelineLane {
     }
 }
 
-/// Returns the intervals during which `node` was paused.
-fn pauses(events: &[RecordedEvent], node: &str, end_us: u64) -> Vec<(u64, u64)> {
-    let all = faults(events, end_us).into_iter();
-    all.filter(|fault| fault.what == "pause" && fault.affects(node))
-        .map(|fault| (fault.from_us, fault.to_us))
-        .collect()
-}
+/// Returns the intervals during which a fault or a signal from outside had paused `node`.
+fn pauses(events: &[RecordedEvent], faults: &[FaultSpan], node: &str) -> Vec<(u64, u64)> {
+    let of_faults = (faults.iter()).filter(|fault| fault.what == "pause" && fault.affects(node));
+    let mut pauses = Vec::from_iter(of_faults.map(|fault| (fault.from_us, fault.to_us)));
 
-/// Infers the kind of a fault from its description, for events that do not name it.
-fn infer_fault_kind(text: &str) -> String {
-    let first = text.split_whitespace().next().unwrap_or_default();
-    let kind = match first {
-        "pause" | "partition" | "link" | "drop" | "hold" | "disk" | "clock" | "restart" => first,
-        "isolate" | "halves" | "bridge" | "ring" | "majority" | "minority" | "one-way" | "flap" => {
-            "partition"
+    let mut suspended_us = None;
+    for event in events
+        .iter()
+        .filter(|event| event.node == node && event.src == "proc")
+    {
+        match LabEventKind::deserialize(&event.rest) {
+            Ok(LabEventKind::NodeSuspended) => suspended_us = Some(event.t_us),
+            Ok(LabEventKind::NodeContinued | LabEventKind::NodeExited { .. }) => {
+                pauses.extend(suspended_us.take().map(|from_us| (from_us, event.t_us)));
+            }
+            _ => {}
         }
-        word if word.eq_ignore_ascii_case("kill") || word.starts_with("SIG") => "kill",
-        _ => "",
-    };
-    kind.to_owned()
+    }
+    pauses.extend(suspended_us.map(|from_us| (from_us, u64::MAX)));
+
+    pauses.sort_unstable();
+    pauses
 }
 
 /// Pairs the events that inject and end each fault.

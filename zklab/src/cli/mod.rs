@@ -222,7 +222,7 @@ pub enum Command {
     },
     /// Check a recorded history for consistency violations
     Check(CheckArgs),
-    /// Write HTML, JUnit or Markdown reports, or compare runs
+    /// Print the account of a lab or a run; write or compare reports
     Report(ReportArgs),
     /// Watch a lab live and inject faults from the keyboard
     Watch(WatchArgs),

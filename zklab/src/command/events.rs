@@ -341,6 +341,7 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::FirstCommit { zxid }
         | K::WriteAcked { zxid }
         | K::CatchUpGoal { zxid }
+        | K::LastCommit { zxid }
         | K::NodeZxid { zxid } => format!("zxid {zxid}"),
         K::SteppedDown { role, why } => format!("no longer {role}: {why}"),
         K::EpochBumped { from, to } => format!("{from} → {to}"),
@@ -358,6 +359,14 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::LinksCut { links } if links.is_empty() => "no link is cut".to_owned(),
         K::LinksCut { links } => links.join(" "),
         K::WritePause { took_us } => format_span(*took_us),
+        K::WritesUnmeasured { why } => why.clone(),
+        K::LinkSilent { leader, silent_us } => {
+            format!("no contact with {leader} for {}", format_span(*silent_us))
+        }
+        K::LinkContact { leader } => format!("in contact with {leader} again"),
+        K::NodeSuspended | K::NodeContinued => "by a signal that the lab did not send".to_owned(),
+        K::NodeRemoving { has_failed: false } => "the reconfiguration has started".to_owned(),
+        K::NodeRemoving { has_failed: true } => "the reconfiguration has failed".to_owned(),
     }
 }
 

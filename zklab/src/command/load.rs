@@ -122,9 +122,9 @@ fn report_write_pauses(lab: &str, handle: &LoadHandle) -> JoinHandle<()> {
 
     let lab = lab.to_owned();
     thread::spawn(move || {
-        for during_us in pauses {
+        for (during_us, is_open) in pauses {
             // Ignore the error: another thread reports that the lab has stopped.
-            let _ = call_supervisor::<()>(&lab, &Request::WritePause { during_us });
+            let _ = call_supervisor::<()>(&lab, &Request::WritePause { during_us, is_open });
         }
     })
 }

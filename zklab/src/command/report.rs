@@ -11,11 +11,11 @@ use serde_json::json;
 use super::Context;
 use crate::cli::ReportArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::report::account::{self, FailureAccount};
+use crate::report::account::{self, FailureAccount, RowStyle};
 use crate::report::run::{
     self, CaseEntry, DiscardedRuns, InconclusiveMapping, RunData, RunIndex, RunJson, RunOutcome,
-    cause_of, compare, comparison, comparison_markdown, discarded_runs, find, junit, markdown,
-    page, table, write_index_as,
+    cause_of, compare, comparison, comparison_markdown, discarded_runs, find, junit,
+    markdown_in_style, page, table, write_index_as,
 };
 use crate::report::{Printer, format_uptime};
 
@@ -69,7 +69,12 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
 }
 
 fn print_markdown(context: &Context, runs: &[RunData]) {
-    let (out, text) = (&context.out, markdown(runs));
+    let out = &context.out;
+    let style = runs
+        .first()
+        .map(|first| RowStyle::of_terminal(out, &first.run));
+    let text = markdown_in_style(runs, style.unwrap_or_default());
+
     let account = match runs {
         [one] => one.run.account.as_ref(),
         _ => None,
@@ -123,7 +128,7 @@ fn print_lab_account(out: &Printer, run: &RunJson) {
     for line in [title, account.summary(), format!("now: {}", run.message)] {
         out.line(&out.wrap(&line, 2));
     }
-    account::print_steps(out, account);
+    account::print_steps(out, account, RowStyle::of_terminal(out, run));
 }
 
 /// Writes the running lab's report, opened at the election of `epoch`.
@@ -314,7 +319,7 @@ fn print_run_account(out: &Printer, run: &RunJson) {
     if let Some(recovery) = &run.recovery {
         out.line(&out.wrap(&recovery.describe_convergence(), 2));
     }
-    account::print_steps(out, account);
+    account::print_steps(out, account, RowStyle::of_terminal(out, run));
 }
 
 fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {

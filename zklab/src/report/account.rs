@@ -20,21 +20,62 @@ pub(crate) struct AccountRow {
     /// The time since the start of the lab, such as `4.4 s`.
     pub(crate) time: String,
     pub(crate) heading: String,
-    pub(crate) findings: Vec<String>,
+    /// The time and the text of each finding.
+    pub(crate) findings: Vec<(String, String)>,
+}
+
+/// How much of an account is shown, and on which clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RowStyle {
+    /// Whether every finding has a line, however many there are.
+    pub(crate) is_complete: bool,
+    /// The start of the lab in milliseconds since the Unix epoch, if times are times of day.
+    start_unix_ms: Option<u64>,
+}
+
+impl RowStyle {
+    /// The style that omits nothing.
+    pub(crate) const COMPLETE: Self = Self {
+        is_complete: true,
+        start_unix_ms: None,
+    };
+
+    /// Returns the style of a terminal. With `-v`, it has the times of day, if the run knows them.
+    pub(crate) fn of_terminal(out: &Printer, run: &RunJson) -> Self {
+        Self {
+            is_complete: out.verbose,
+            start_unix_ms: Some(run.lab_start_unix_ms).filter(|ms| out.verbose && *ms > 0),
+        }
+    }
+
+    fn format_time(self, us: u64) -> String {
+        let Some(start_ms) = self.start_unix_ms else {
+            return format_time(us);
+        };
+        let ms = (start_ms + us / 1000) % 86_400_000;
+        let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+        format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
+    }
 }
 
 /// Returns the rows of some steps.
 pub(crate) fn rows_of<'a>(
     account: &Account,
     steps: impl IntoIterator<Item = &'a IncidentStep>,
+    style: RowStyle,
 ) -> Vec<AccountRow> {
     let mut rows: Vec<AccountRow> = Vec::new();
     for step in steps {
+        let findings = step
+            .timed_findings(account.end_us, style.is_complete)
+            .into_iter();
+        let findings = findings.map(|finding| (style.format_time(finding.at_us), finding.text));
         let row = AccountRow {
-            time: format_time(step.at_us),
-            heading: step.heading(),
-            findings: step.findings(account.end_us),
+            time: style.format_time(step.at_us),
+            heading: step.heading_with(|us| style.format_time(us)),
+            findings: findings.collect(),
         };
+
         // One command can inject several faults, or start several servers.
         let verb = |row: &AccountRow| row.heading.split(' ').next().map(str::to_owned);
         match rows.last_mut() {
@@ -49,17 +90,39 @@ pub(crate) fn rows_of<'a>(
 }
 
 /// Returns the rows of the first leader and of all steps.
-pub(crate) fn all_rows(account: &Account) -> Vec<AccountRow> {
+pub(crate) fn all_rows(account: &Account, style: RowStyle) -> Vec<AccountRow> {
     let first = account.first_leader.iter().map(|election| AccountRow {
-        time: format_time(election.at_us),
+        time: style.format_time(election.at_us),
         heading: election.describe(),
         findings: Vec::new(),
     });
-    first.chain(rows_of(account, account.steps())).collect()
+    first
+        .chain(rows_of(account, account.steps(), style))
+        .collect()
 }
 
-/// Returns the steps with the longest outage, write pause and catch-up, the first crash, and the
-/// last step.
+/// Returns all rows, or else those of the worst steps and a sentence that introduces them, if
+/// `line_count` finds that all would not fit a screen.
+pub(crate) fn screen_rows(
+    account: &Account,
+    style: RowStyle,
+    line_count: impl Fn(&[AccountRow]) -> usize,
+) -> (Option<String>, Vec<AccountRow>) {
+    let rows = all_rows(account, style);
+    if style.is_complete || line_count(&rows) <= COMPLETE_LINES_MAX {
+        return (None, rows);
+    }
+
+    let intro = format!(
+        "{} faults, starts and other events; -v and the HTML file list all. These had the \
+         longest outage, write pause or catch-up, or came last:",
+        account.steps().count()
+    );
+    (Some(intro), rows_of(account, worst_steps(account), style))
+}
+
+/// Returns the steps with the longest outage, write pause, catch-up and time without an owner, the
+/// first crash, the first loss of history, and the last step.
 fn worst_steps(account: &Account) -> Vec<&IncidentStep> {
     let steps = Vec::from_iter(account.steps());
     let end_us = account.end_us;
@@ -78,7 +141,18 @@ fn worst_steps(account: &Account) -> Vec<&IncidentStep> {
                 .map(|catch_up| catch_up.length_us(end_us))
                 .max()
         }),
+        longest(&|step| {
+            step.owner_gaps
+                .iter()
+                .map(|gap| length_us(&gap.during_us))
+                .max()
+        }),
         steps.iter().position(|step| step.is_crash),
+        steps.iter().position(|step| {
+            step.elections
+                .iter()
+                .any(|election| election.lost_history.is_some())
+        }),
         steps.len().checked_sub(1),
     ];
     let chosen: BTreeSet<usize> = chosen.into_iter().flatten().collect();
@@ -92,13 +166,18 @@ fn longest_outage_us(step: &IncidentStep, end_us: u64) -> Option<u64> {
 
 /// Formats rows as lines. `fit` breaks a line, whose continuation has the given indentation.
 pub(crate) fn format_rows(rows: &[AccountRow], fit: impl Fn(&str, usize) -> String) -> Vec<String> {
-    let width = rows.iter().map(|row| row.time.len()).max().unwrap_or(0);
+    let findings = rows.iter().flat_map(|row| &row.findings);
+    let times = findings
+        .map(|(time, _)| time)
+        .chain(rows.iter().map(|row| &row.time));
+    let width = times.map(String::len).max().unwrap_or(0);
+
     let mut lines = Vec::new();
     for row in rows {
         let heading = format!("{:>width$}  {}", row.time, row.heading);
         lines.extend(fit(&heading, width + 2).lines().map(str::to_owned));
-        for finding in &row.findings {
-            let finding = format!("{:width$}    {finding}", "");
+        for (time, finding) in &row.findings {
+            let finding = format!("{time:>width$}    {finding}");
             lines.extend(fit(&finding, width + 6).lines().map(str::to_owned));
         }
     }
@@ -106,19 +185,15 @@ pub(crate) fn format_rows(rows: &[AccountRow], fit: impl Fn(&str, usize) -> Stri
 }
 
 /// Prints the steps of an account, or the worst ones if all would not fit a screen.
-pub(crate) fn print_steps(out: &Printer, account: &Account) {
+pub(crate) fn print_steps(out: &Printer, account: &Account, style: RowStyle) {
     let fit = |text: &str, indent| out.wrap(text, indent);
-    let mut lines = format_rows(&all_rows(account), fit);
-    if lines.len() > COMPLETE_LINES_MAX && !out.verbose {
-        let intro = format!(
-            "{} faults, starts and other events; -v and the HTML file list all. These had the \
-             longest outage, write pause or catch-up, or came last:",
-            account.steps().count()
-        );
-        lines = vec![fit(&intro, 0)];
-        lines.extend(format_rows(&rows_of(account, worst_steps(account)), fit));
-    }
+    let (intro, rows) = screen_rows(account, style, |rows| format_rows(rows, fit).len());
+    let intro = intro.or(style
+        .start_unix_ms
+        .map(|_| "times of day are in UTC".to_owned()));
 
+    let mut lines = Vec::from_iter(intro.map(|intro| fit(&intro, 0)));
+    lines.extend(format_rows(&rows, fit));
     if !lines.is_empty() {
         out.line(&format!("\n{}\n", lines.join("\n")));
     }
@@ -171,7 +246,7 @@ impl FailureAccount {
 
         Some(Self {
             intro,
-            rows: rows_of(account, steps),
+            rows: rows_of(account, steps, RowStyle::default()),
             settings: account.describe_settings(),
         })
     }
@@ -231,7 +306,8 @@ fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
             let outage = account
                 .outages()
                 .max_by_key(|outage| outage.regain_us(end_us));
-            outage.map(|outage| outage.during(end_us))
+            let outage = outage.map(|outage| outage.during(end_us));
+            account.unexplained_pause_us.clone().or(outage)
         }
         "converge_within" | "all serve" => Some(account.healed_us?..end_us),
         _ => run.program_failed_us.map(|us| us..us),

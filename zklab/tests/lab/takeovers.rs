@@ -58,6 +58,15 @@ fn example_passes_and_every_report_has_the_takeover() {
     assert!(zklab(&lab, 0, "report runs/last --md").contains(outcome));
     let page = fs::read_to_string(lab.dir.path().join("runs/last/report.html"));
     assert!(page.unwrap().contains(outcome));
+
+    // The account and the limit have the same time, from the fault's beginning.
+    let run = fs::read_to_string(lab.dir.path().join("runs/last/run.json"));
+    let run: Value = serde_json::from_str(&run.unwrap()).unwrap();
+    let gap = &run["account"]["incidents"][0]["steps"][0]["owner_gaps"][0];
+    let takeover = &run["applications"]["takeovers"][0];
+    let [start_us, end_us] = ["start", "end"].map(|end| gap["during_us"][end].as_u64().unwrap());
+    assert_eq!(takeover["fault"]["t_us"], start_us);
+    assert_eq!(takeover["observed_us"], end_us - start_us);
 }
 
 #[test]

@@ -36,13 +36,9 @@ pub enum DiskEffect {
 }
 
 impl FaultDetails {
-    /// Returns true if this power cut has changed a file. An event of release 0.7 or earlier has
-    /// that only in its description.
+    /// Returns true if this is a power cut that has changed a file.
     pub fn has_lost_data(&self) -> bool {
-        match self.outcome {
-            Some(FaultOutcome::PowerCut(has_lost_data)) => has_lost_data,
-            _ => !self.fault.ends_with("no un-synced data to drop"),
-        }
+        self.outcome == Some(FaultOutcome::PowerCut(true))
     }
 }
 
@@ -60,12 +56,13 @@ impl DiskEffect {
         match fault.outcome {
             Some(FaultOutcome::Disk(effect)) => Some(effect),
             Some(FaultOutcome::PowerCut(_)) => Some(Self::PowerCut),
+            // Chaos Mesh reports no outcome.
             None if fault.what == FaultKind::Disk => Some(Self::from_description(&fault.fault)),
             _ => None,
         }
     }
 
-    /// Returns the effect in an event of release 0.6 or earlier, which has only its description.
+    /// Returns the effect of a fault of which only the description is known.
     pub fn from_description(text: &str) -> Self {
         if text.starts_with("power cut") {
             Self::PowerCut

@@ -1,52 +1,68 @@
 //! Builds the account from a lab's events, without I/O.
 //!
-//! Invariant: the work for an event does not grow with the number of earlier events.
+//! Invariant: the work for an event does not grow with the number of earlier incidents.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::catch_ups::CatchUpTracker;
+use super::causes::{Cause, CauseId, Causes};
+use super::election_recorder::ElectionRecorder;
+use super::elections::{ElectionFacts, is_transfer};
 use super::state::{EnsembleState, parse_link};
-use super::{Account, Election, Incident, IncidentStep, Outage, length_us};
-use crate::account::election_recorder::ElectionRecorder;
+use super::steps::StepList;
+use super::{Account, Election, Outage, format_span, length_us};
 use crate::event::election::ElectionRecord;
-use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use crate::event::fault_class::FaultGroup;
+use crate::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::node::process::ExitReason;
 
 const UNRECORDED_LINKS_NOTE: &str =
     "the state of the links was not recorded, so times around a partition may be inexact";
 
+const UNSEEN_SILENCE_NOTE: &str = "the packets were not observed, so an outage behind a link fault \
+                                   counts from the fault, and may have been shorter";
+
+/// Time by which the followers can report a leader's exit before the lab does, in microseconds.
+const EXIT_DELAY_MAX_US: u64 = 500_000;
+
+/// The step of a server that has left its role, although nothing has certainly made it do so.
+#[derive(Clone, Copy, Debug)]
+struct Dropout {
+    step: usize,
+    node: NodeId,
+    leader: Option<NodeId>,
+}
+
 /// State machine that turns events, in the order of their times, into an [`Account`].
 #[derive(Debug, Default)]
 pub struct AccountBuilder {
     recorder: ElectionRecorder,
+    elections: ElectionFacts,
     state: EnsembleState,
     catch_ups: CatchUpTracker,
+    causes: Causes,
+    list: StepList,
     settings: Option<Vec<String>>,
+    notes: Vec<String>,
     /// Whether a quorum has ever formed. The account starts then.
     has_started: bool,
     first_leader: Option<Election>,
-    /// The steps of all incidents. Other fields refer to them by their indexes.
-    steps: Vec<IncidentStep>,
-    /// For each incident, its first step and its end.
-    incidents: Vec<(usize, Option<u64>)>,
-    /// The step of the last fault, heal or start, while an incident is open.
-    current_step: Option<usize>,
-    /// The active faults by id, each with its step.
-    faults: BTreeMap<String, (FaultDetails, usize)>,
-    /// The step and the position of each outage, in time order.
-    outages: Vec<(usize, usize)>,
-    /// The step of the last outage, or of the last start or heal during it, until its election.
+    /// The step of the last outage, or of the last start or heal without which it could not end.
     recovery_step: Option<usize>,
+    last_dropout: Option<Dropout>,
+    last_fault_step: Option<usize>,
+    /// When the leader was last in contact with its quorum, if it is not now, and the likely step.
+    lost_contact: Option<(u64, Option<usize>)>,
     /// The servers whose current process has received an injected disk error.
     disk_errors: BTreeSet<NodeId>,
-    /// The leader of each epoch.
-    leaders: BTreeMap<i64, NodeId>,
     healed_us: Option<u64>,
     caught_up_us: Option<u64>,
-    /// The longest write pause outside of all incidents.
-    quiet_pause_us: Option<Range<u64>>,
+    application_events: Vec<LabEvent>,
+    has_owners: bool,
+    /// Whether an event has come from the packets between the servers.
+    sees_packets: bool,
 }
 
 impl AccountBuilder {
@@ -75,64 +91,125 @@ impl AccountBuilder {
         self.recorder.records()
     }
 
+    /// Returns the events from which the takeovers between applications follow, if a path has had
+    /// an owner.
+    pub fn application_events(&self) -> &[LabEvent] {
+        if self.has_owners {
+            &self.application_events
+        } else {
+            &[]
+        }
+    }
+
     /// Returns true if a server has been started or healed, and has not caught up yet.
     pub(crate) fn is_catching_up(&self, node: NodeId) -> bool {
-        self.catch_ups.is_pending(node)
+        self.catch_ups.pending_step(node).is_some()
     }
 
     /// Processes one event.
     pub fn observe(&mut self, event: &LabEvent) {
         let t_us = event.t_us;
         (self.recorder).observe(t_us, event.node, event.src, &event.kind);
+        self.keep_for_applications(event);
+        self.sees_packets |= event.src == EventSource::Wire;
 
         let was_running = event.node.is_some_and(|node| self.state.is_running(node));
         let was_serving = (event.node).is_some_and(|node| self.state.claims_to_serve(node));
         let has_changed = self.state.observe(event);
-        if let Some((epoch, leader)) = self.state.epoch().zip(self.state.leader()) {
-            self.leaders.insert(epoch, leader);
-        }
+        self.elections.observe(event, &self.state);
 
         let records = self.recorder.records();
-        let has_progressed = (self.catch_ups).observe(event, records, &mut self.steps);
+        let has_progressed = (self.catch_ups).observe(event, records, &mut self.list.steps);
+        let mut leaving_step = None;
         match &event.kind {
             LabEventKind::LabStarted { settings, .. } => self.settings = Some(settings.clone()),
-            LabEventKind::EpochBumped { to, .. } => self.on_new_epoch(t_us, *to),
+            LabEventKind::EpochBumped { from, to } => self.on_new_epoch(t_us, *from, *to),
             LabEventKind::WritePause { took_us } => {
                 self.add_write_pause(t_us.saturating_sub(*took_us)..t_us);
             }
-            _ if self.has_started => self.on_action(event, was_running, was_serving),
+            LabEventKind::WritesUnmeasured { why } => self.notes.push(format!(
+                "writes were not measured, apart from those of the lab's own clients: {why}"
+            )),
+            _ if self.has_started => leaving_step = self.on_action(event, was_running, was_serving),
             _ => {}
         }
 
-        if has_changed || has_progressed {
-            self.update(event);
+        let is_step = matches!(
+            event.kind,
+            LabEventKind::AppEnded { .. } | LabEventKind::NodeRemoving { .. }
+        );
+        if has_changed || has_progressed || is_step {
+            self.update(event, leaving_step);
         }
     }
 
-    /// Adds the step that an event stands for, if any, and records heals.
-    fn on_action(&mut self, event: &LabEvent, was_running: bool, was_serving: bool) {
+    fn keep_for_applications(&mut self, event: &LabEvent) {
+        match event.kind {
+            LabEventKind::OwnerChanged(_) => self.has_owners = true,
+            LabEventKind::FaultOn(_)
+            | LabEventKind::FaultOff(_)
+            | LabEventKind::NodeSpawned { .. }
+            | LabEventKind::NodeRemoved { .. }
+            | LabEventKind::NodeServing {
+                role: Role::Observer,
+                ..
+            } => {}
+            _ => return,
+        }
+        self.application_events.push(event.clone());
+    }
+
+    /// Adds the step that an event stands for, if any, and records heals. If a server has reported
+    /// that it left its role, returns the step that explains this.
+    fn on_action(
+        &mut self,
+        event: &LabEvent,
+        was_running: bool,
+        was_serving: bool,
+    ) -> Option<usize> {
         let t_us = event.t_us;
         match (&event.kind, event.node) {
             (LabEventKind::FaultOn(fault), _) => self.on_fault_injected(t_us, fault),
             (LabEventKind::FaultOff(fault), _) => self.on_fault_healed(t_us, fault),
             (LabEventKind::FaultFlipped { id, on }, _) => {
-                self.current_step = self.faults.get(id).map(|(_, step)| *step);
-                if !on {
-                    self.on_heal(t_us);
+                let cause = self.causes.active(&CauseId::Fault(id.clone()))?;
+                let step = cause.step;
+                if *on {
+                    cause.from_us = t_us;
+                } else {
+                    self.on_heal(t_us, Some(step));
                 }
             }
+            (
+                &LabEventKind::AppEnded {
+                    ref app,
+                    code,
+                    signal,
+                    expected: false,
+                },
+                _,
+            ) => self.on_app_exit(t_us, app, ExitReason { code, signal }),
             (LabEventKind::NodeAdded { .. }, Some(node)) => {
-                self.add_step(t_us, format!("add {node}"));
+                self.list.add(t_us, format!("add {node}"));
+            }
+            (LabEventKind::NodeRemoving { has_failed }, Some(node)) => {
+                let step = self.begin_removal(t_us, node);
+                if *has_failed {
+                    self.list.steps[step].what.push_str(", which failed");
+                    self.causes.end(&CauseId::Removal(node));
+                }
             }
             (LabEventKind::NodeRemoved { .. }, Some(node)) => {
-                self.add_step(t_us, format!("remove {node}"));
+                self.begin_removal(t_us, node);
+                for id in [CauseId::Removal, CauseId::Signal, CauseId::Exit] {
+                    self.causes.end(&id(node));
+                }
             }
             (_, Some(node)) if self.state.is_removed(node) => {}
             (LabEventKind::DiskError { .. }, Some(node)) => _ = self.disk_errors.insert(node),
-            (LabEventKind::NodeSpawned { .. }, Some(node)) => {
-                self.disk_errors.remove(&node);
-                self.on_start(t_us, node);
-            }
+            (LabEventKind::NodeSpawned { .. }, Some(node)) => self.on_start(t_us, node),
+            (LabEventKind::NodeSuspended, Some(node)) => self.on_suspended(t_us, node),
+            (LabEventKind::NodeContinued, Some(node)) => self.on_continued(t_us, node),
             (
                 &LabEventKind::NodeExited {
                     code,
@@ -140,63 +217,78 @@ impl AccountBuilder {
                     expected,
                 },
                 Some(node),
-            ) if !expected || was_running && self.step_ending(node).is_none() => {
-                let how = ExitReason { code, signal };
-                let is_crash = !(expected || how.is_orderly() && self.disk_errors.contains(&node));
-                let manner = if is_crash { " unexpectedly" } else { "" };
-                let step = self.add_step(t_us, format!("{node} exited{manner} ({how})"));
-                self.steps[step].is_crash = is_crash;
+            ) => {
+                self.end_suspension(node);
+                if !expected || was_running && self.causes.ending(node).is_none() {
+                    self.on_exit(
+                        t_us,
+                        node,
+                        ExitReason { code, signal },
+                        expected,
+                        was_serving,
+                    );
+                }
             }
             (_, Some(node)) if was_serving && !self.state.claims_to_serve(node) => {
-                self.on_role_left(node, event);
+                return Some(self.on_role_left(node, event));
             }
             _ => {}
         }
+        None
     }
 
     fn on_fault_injected(&mut self, t_us: u64, fault: &FaultDetails) {
         // A fault's event is repeated whenever the fault changes.
-        let step = match self.faults.get(&fault.id) {
-            Some((_, step)) => *step,
-            None => self.add_step(t_us, fault.fault.clone()),
-        };
-        self.steps[step].is_active = true;
-        self.current_step = Some(step);
+        let id = CauseId::Fault(fault.id.clone());
+        if let Some(cause) = self.causes.active(&id) {
+            let step = cause.step;
+            let earlier = std::mem::replace(&mut cause.links, fault.links.clone());
+            if fault.links.len() < earlier.len() {
+                self.on_heal(t_us, can_prevent_election(fault).then_some(step));
+            }
+            return;
+        }
 
-        let earlier = self.faults.insert(fault.id.clone(), (fault.clone(), step));
-        if earlier.is_some_and(|(earlier, _)| fault.links.len() < earlier.links.len()) {
-            self.on_heal(t_us);
+        let step = self.list.add(t_us, fault.fault.clone());
+        self.list.steps[step].fault = Some(fault.id.clone());
+        self.list.steps[step].is_active = true;
+        self.last_fault_step = Some(step);
+        self.causes.insert(id, Cause::of_fault(fault, step, t_us));
+
+        let hits_only_apps = fault.what.is_of_process() && fault.nodes.is_empty();
+        if hits_only_apps || fault.what.group() == FaultGroup::Clock {
+            self.list.mark_harmless(step);
         }
     }
 
     fn on_fault_healed(&mut self, t_us: u64, fault: &FaultDetails) {
-        let Some((_, step)) = self.faults.remove(&fault.id) else {
+        let Some(step) = self.causes.end(&CauseId::Fault(fault.id.clone())) else {
             return;
         };
-        self.steps[step].is_active = false;
+        let record = &mut self.list.steps[step];
+        record.is_active = false;
         if fault.what.ends_processes() && !fault.nodes.is_empty() {
             return;
         }
 
-        self.steps[step].healed_us = Some(t_us).filter(|us| *us > self.steps[step].at_us);
-        self.current_step = Some(step);
-        self.on_heal(t_us);
+        record.healed_us = Some(t_us).filter(|us| *us > record.at_us);
+        self.on_heal(t_us, can_prevent_election(fault).then_some(step));
 
         if super::may_delay_replication(fault) {
-            let delayed = self.nodes_delayed_by(fault);
+            let delayed = self.nodes_delayed_by(&fault.nodes, &fault.links);
             self.catch_ups.on_heal(t_us, &delayed, step);
         }
     }
 
     /// Returns the servers whose own state or whose link to the leader a fault has affected.
-    fn nodes_delayed_by(&self, fault: &FaultDetails) -> Vec<NodeId> {
+    fn nodes_delayed_by(&self, nodes: &[NodeId], links: &[String]) -> Vec<NodeId> {
         let leader = self.state.leader();
-        if leader.is_some_and(|leader| fault.nodes.contains(&leader)) {
+        if leader.is_some_and(|leader| nodes.contains(&leader)) {
             return self.state.nodes();
         }
 
-        let mut nodes = fault.nodes.clone();
-        for (from, to) in fault.links.iter().filter_map(|name| parse_link(name)) {
+        let mut nodes = nodes.to_vec();
+        for (from, to) in links.iter().filter_map(|name| parse_link(name)) {
             if leader == Some(from) || leader == Some(to) {
                 nodes.extend([from, to]);
             }
@@ -204,299 +296,435 @@ impl AccountBuilder {
         nodes
     }
 
-    fn on_start(&mut self, t_us: u64, node: NodeId) {
-        let step = match self.step_ending(node) {
-            Some((FaultKind::Restart, step)) => step,
-            _ => self.add_step(t_us, format!("start {node}")),
+    fn on_suspended(&mut self, t_us: u64, node: NodeId) {
+        let what = format!("{node} was suspended from outside the lab");
+        let step = self.list.add(t_us, what);
+        self.list.steps[step].is_active = true;
+
+        let cause = Cause::on_node(FaultKind::Pause, node, step, t_us);
+        self.causes.insert(CauseId::Signal(node), cause);
+    }
+
+    fn on_continued(&mut self, t_us: u64, node: NodeId) {
+        let step = match self.end_suspension(node) {
+            Some(step) => {
+                self.list.steps[step].healed_us = Some(t_us);
+                step
+            }
+            None => (self.list).add(t_us, format!("{node} was resumed from outside the lab")),
         };
-        self.current_step = Some(step);
-        self.on_heal(t_us);
+        self.on_heal(t_us, Some(step));
+
+        let delayed = self.nodes_delayed_by(&[node], &[]);
+        self.catch_ups.on_heal(t_us, &delayed, step);
+    }
+
+    fn end_suspension(&mut self, node: NodeId) -> Option<usize> {
+        let step = self.causes.end(&CauseId::Signal(node))?;
+        self.list.steps[step].is_active = false;
+        Some(step)
+    }
+
+    /// Returns the step of a node's removal, and adds it unless the removal has begun.
+    fn begin_removal(&mut self, t_us: u64, node: NodeId) -> usize {
+        let id = CauseId::Removal(node);
+        if let Some(cause) = self.causes.active(&id) {
+            return cause.step;
+        }
+
+        let step = self.list.add(t_us, format!("remove {node}"));
+        (self.causes).insert(id, Cause::on_node(FaultKind::Stop, node, step, t_us));
+        step
+    }
+
+    fn on_start(&mut self, t_us: u64, node: NodeId) {
+        self.disk_errors.remove(&node);
+        self.causes.end(&CauseId::Exit(node));
+
+        let step = match self.causes.ending(node) {
+            Some(cause) if cause.kind == FaultKind::Restart => cause.step,
+            _ => self.list.add(t_us, format!("start {node}")),
+        };
+        let is_needed = self.state.is_voter(node) && !self.state.can_elect_without(node);
+        self.on_heal(t_us, is_needed.then_some(step));
         self.catch_ups.on_start(node, step);
     }
 
-    /// Returns the kind and the step of an active fault that ends the node's process.
-    fn step_ending(&self, node: NodeId) -> Option<(FaultKind, usize)> {
-        let mut faults = self.faults.values();
-        let (fault, step) =
-            faults.find(|(fault, _)| fault.what.ends_processes() && fault.nodes.contains(&node))?;
-        Some((fault.what, *step))
+    /// Handles an exit that no fault has caused.
+    fn on_exit(
+        &mut self,
+        t_us: u64,
+        node: NodeId,
+        how: ExitReason,
+        expected: bool,
+        was_serving: bool,
+    ) {
+        let is_crash = !(expected || how.is_orderly() && self.disk_errors.contains(&node));
+        let manner = if is_crash { " unexpectedly" } else { "" };
+        let what = format!("{node} exited{manner} ({how})");
+
+        // The followers lose their connections before the lab can reap the leader's process.
+        let noticed = self.last_dropout.take_if(|dropout| {
+            let delay_us = t_us.saturating_sub(self.list.steps[dropout.step].at_us);
+            was_serving && dropout.leader == Some(node) && delay_us <= EXIT_DELAY_MAX_US
+        });
+        let step = match noticed {
+            Some(Dropout { step, .. }) => {
+                self.list.parents.remove(&step);
+                self.list.steps[step].what = what;
+                for outage in &mut self.list.steps[step].outages {
+                    outage.from_us = outage.noticed_us.unwrap_or(outage.from_us);
+                }
+                step
+            }
+            None => self.list.add(t_us, what),
+        };
+
+        self.list.steps[step].is_crash = is_crash;
+        let cause = Cause::on_node(FaultKind::Kill, node, step, t_us);
+        self.causes.insert(CauseId::Exit(node), cause);
     }
 
-    fn on_heal(&mut self, t_us: u64) {
+    /// Adds a step for an application's exit. The lab cannot tell its cause, only its order.
+    fn on_app_exit(&mut self, t_us: u64, app: &str, how: ExitReason) {
+        let mut what = format!("application {app} exited ({how})");
+        if let Some(fault) = self.last_fault_step.map(|step| &self.list.steps[step]) {
+            let delay = format_span(t_us.saturating_sub(fault.at_us));
+            what += &format!(", {delay} after {}", fault.what);
+        }
+
+        let step = self.list.add(t_us, what);
+        self.list.steps[step].exited_app = Some(app.to_owned());
+        self.list.mark_harmless(step);
+    }
+
+    /// Records a start or a heal. `recovery_step` is its step if an election can have needed it.
+    fn on_heal(&mut self, t_us: u64, recovery_step: Option<usize>) {
         self.healed_us = Some(t_us);
         self.caught_up_us = None;
 
-        if let Some(outage) = self.open_outage() {
+        if let Some(outage) = self.list.open_outage() {
             outage.healed_us = Some(t_us);
-            self.recovery_step = self.current_step.or(self.recovery_step);
+            self.recovery_step = recovery_step.or(self.recovery_step);
         }
     }
 
-    fn on_role_left(&mut self, node: NodeId, event: &LabEvent) {
-        if let Some(outage) = self.open_outage() {
+    /// Handles a server's report that it has left its role. Returns the step that explains it.
+    fn on_role_left(&mut self, node: NodeId, event: &LabEvent) -> usize {
+        if let Some(outage) = self.list.open_outage() {
             outage.noticed_us.get_or_insert(event.t_us);
         }
-        if let Some((_, step)) = self.step_ending(node) {
-            self.current_step = Some(step);
-            return;
+        if let Some(cause) = self.causes.ending(node) {
+            return cause.step;
         }
 
-        // An active fault may explain it. Otherwise it is an unexpected event.
-        if self.current_step.is_none() {
-            let why = match &event.kind {
-                LabEventKind::SteppedDown { why, .. } | LabEventKind::NodeStopping { why, .. } => {
-                    format!(": {why}")
-                }
-                _ => String::new(),
-            };
-            self.add_step(event.t_us, format!("{node} stopped serving{why}"));
-        }
-        self.catch_ups.on_dropout(node);
+        let step = match self.certain_step(node) {
+            Some(step) => step,
+            None => self.add_dropout(node, event),
+        };
+        self.catch_ups.on_dropout(node, step);
+        step
     }
 
-    fn on_new_epoch(&mut self, at_us: u64, epoch: i64) {
-        let election = Election {
-            at_us,
-            epoch,
-            leader: None,
-            decided_by: None,
+    /// Returns the step that has certainly made a server leave its role, if there is one.
+    fn certain_step(&mut self, node: NodeId) -> Option<usize> {
+        if self.list.open_outage().is_some() {
+            return self.recovery_step;
+        }
+
+        let obstacle = self.state.obstacle(node);
+        let leader = self.state.leader();
+        let keeping_away = obstacle.and_then(|obstacle| self.causes.of_obstacle(node, obstacle));
+        let hitting = self.causes.hitting(node, leader);
+        let hitting = hitting.filter(|cause| cause.kind.is_of_process());
+
+        let step = keeping_away.or(hitting).map(|cause| cause.step);
+        step.or(self
+            .catch_ups
+            .pending_step(node)
+            .filter(|_| leader != Some(node)))
+    }
+
+    /// Returns the step for a server that has left its role by itself. A fault that has hit the
+    /// server takes over the findings of that step.
+    fn add_dropout(&mut self, node: NodeId, event: &LabEvent) -> usize {
+        let leader = self.state.leader();
+        if is_transfer(&event.kind) {
+            return match self.causes.on_disk_of(node) {
+                Some(cause) => cause.step,
+                None => (self.list).add(event.t_us, format!("{node} transferred its leadership")),
+            };
+        }
+
+        // The servers of one leader leave one after another.
+        let parent = self.causes.hitting(node, leader).map(|cause| cause.step);
+        if let Some(last) = self.last_dropout
+            && last.leader == leader
+            && !self.state.claims_to_serve(last.node)
+            && self.list.parents.get(&last.step).copied() == parent
+        {
+            return last.step;
+        }
+
+        let why = match &event.kind {
+            LabEventKind::SteppedDown { why, .. } | LabEventKind::NodeStopping { why, .. } => {
+                format!(": {why}")
+            }
+            _ => String::new(),
         };
-        if self.first_leader.is_none() && self.steps.is_empty() {
+        let step = (self.list).add(event.t_us, format!("{node} stopped serving{why}"));
+        self.list
+            .parents
+            .extend(parent.map(|parent| (step, parent)));
+        self.last_dropout = Some(Dropout { step, node, leader });
+        step
+    }
+
+    fn on_new_epoch(&mut self, at_us: u64, from: i64, epoch: i64) {
+        let election = self.elections.on_new_epoch(at_us, from, epoch);
+        if self.first_leader.is_none() && self.list.steps.is_empty() {
             self.first_leader = Some(election);
             return;
         }
 
-        let step = match self.recovery_step.or(self.current_step) {
+        // A busy host can report an election just after the end of its outage.
+        let outage = self.list.last_outage();
+        let is_recovering = outage.is_some_and(|outage| {
+            outage.to_us.is_none_or(|us| us >= at_us) || self.catch_ups.has_pending()
+        });
+        let step = match self.recovery_step.filter(|_| is_recovering) {
             Some(step) => step,
-            None => self.add_step(at_us, "an election whose start was not observed".to_owned()),
+            None => self.step_of_leader(at_us, "an election whose start was not observed"),
         };
-        self.steps[step].elections.push(election);
+        self.list.steps[step].elections.push(election);
+    }
+
+    /// Returns the step that has hit the leader, or else adds one with this description.
+    fn step_of_leader(&mut self, at_us: u64, what: &str) -> usize {
+        let leader = self.state.leader();
+        match leader.and_then(|leader| self.causes.hitting(leader, None)) {
+            Some(cause) => cause.step,
+            None => self.list.add(at_us, what.to_owned()),
+        }
     }
 
     /// Records what follows from the new state: outages, catch-ups and the end of the incident.
-    fn update(&mut self, event: &LabEvent) {
-        let t_us = event.t_us;
-        let has_quorum = self.state.has_quorum();
+    fn update(&mut self, event: &LabEvent, leaving_step: Option<usize>) {
         if !self.has_started {
-            self.has_started = has_quorum;
+            self.has_started = self.state.has_quorum();
             return;
         }
 
-        match self.open_outage() {
-            Some(outage) if has_quorum => {
-                outage.to_us = Some(t_us.max(outage.from_us));
-                self.catch_ups.on_quorum(self.recovery_step);
-            }
-            None if !has_quorum => self.begin_outage(event),
-            _ => {}
-        }
+        let has_quorum = self.update_outage(event, leaving_step);
+        let last_step = self.list.last_open();
+        let step_of = |node, obstacle| {
+            let cause = self.causes.of_obstacle(node, obstacle);
+            cause.map(|cause| cause.step)
+        };
+        let steps = &mut self.list.steps;
+        (self.catch_ups).update(event, &self.state, has_quorum, step_of, last_step, steps);
 
-        let step = self.current_step;
-        (self.catch_ups).update(event, &self.state, step, &mut self.steps);
-        if !has_quorum || self.catch_ups.has_pending() {
-            self.caught_up_us = self.caught_up_us.filter(|_| self.healed_us < Some(t_us));
-            return;
+        if has_quorum && !self.catch_ups.has_pending() {
+            self.settle(event.t_us);
+        } else {
+            self.caught_up_us = (self.caught_up_us).filter(|_| self.healed_us < Some(event.t_us));
         }
+    }
 
-        let outage_end_us = self.last_outage().and_then(|outage| outage.to_us);
+    /// Handles a state in which there is a quorum, and all reachable servers have caught up.
+    fn settle(&mut self, t_us: u64) {
+        let outage_end_us = self.list.last_outage().and_then(|outage| outage.to_us);
         let settled_us = (self.catch_ups.last_end_us)
             .max(outage_end_us)
             .max(self.healed_us);
         self.caught_up_us = self.caught_up_us.or(self.healed_us.and(settled_us));
 
-        let is_complete = self.faults.is_empty() && !self.catch_ups.has_absent_nodes();
-        if let Some(step) = self.current_step.take_if(|_| is_complete)
-            && let Some((_, end_us)) = self.incidents.last_mut()
-        {
-            *end_us = settled_us.max(Some(self.steps[step].at_us));
-            self.recovery_step = None;
+        self.causes.forget_ended();
+        self.list
+            .settle(t_us, |step| self.causes.of_step(step).is_some());
+        if self.causes.is_empty() && !self.catch_ups.has_absent_nodes() {
+            self.list.end_incident(settled_us);
+            self.last_dropout = None;
         }
     }
 
-    fn begin_outage(&mut self, event: &LabEvent) {
-        let t_us = event.t_us;
-        let step = match self.current_step {
-            Some(step) => step,
-            None => self.add_step(t_us, "the leader lost its quorum".to_owned()),
+    /// Begins or ends an outage. Returns true if there is none now.
+    fn update_outage(&mut self, event: &LabEvent, leaving_step: Option<usize>) -> bool {
+        let is_connected = self.state.has_quorum();
+        if is_connected {
+            // The followers that leave one by one do not move the last contact into the past.
+            let known_us = self.lost_contact.map_or(0, |(since_us, _)| since_us);
+            let found = self.find_lost_contact();
+            self.lost_contact = found.map(|(since_us, step)| (since_us.max(known_us), step));
+        }
+
+        let is_open = self.list.open_outage().is_some();
+        let last_end_us = self.list.last_outage().and_then(|outage| outage.to_us);
+
+        // After a heal, the servers may turn out never to have been in contact again.
+        let continues =
+            (self.lost_contact).is_some_and(|(since_us, _)| Some(since_us) < last_end_us);
+        let is_silent = (self.lost_contact).is_some_and(|(_, step)| step.is_some() || is_open);
+        let has_quorum = is_connected && !is_silent && !continues;
+
+        match self.list.open_outage() {
+            Some(outage) if has_quorum => {
+                outage.to_us = Some(event.t_us.max(outage.from_us));
+                self.catch_ups.on_quorum(self.recovery_step);
+            }
+            None if continues => {
+                self.list.reopen_last_outage();
+                self.caught_up_us = None;
+            }
+            None if !has_quorum => self.begin_outage(event, leaving_step),
+            _ => {}
+        }
+        has_quorum
+    }
+
+    /// Returns since when the leader has been without contact to its quorum, and the likely step.
+    fn find_lost_contact(&self) -> Option<(u64, Option<usize>)> {
+        let since_us = self.state.contact_lost_us()?;
+        let Some(silencing) = self.causes.of_silence(&self.state) else {
+            return Some((since_us, None));
         };
-        let is_own_report = !matches!(
+
+        // The leader may have needed the silent followers only since a later fault.
+        let absent = self.causes.of_absent_voters(&self.state);
+        let later = absent.filter(|cause| cause.from_us > silencing.from_us);
+        let cause = later.unwrap_or(silencing);
+
+        // The last heartbeat can precede the fault.
+        Some((since_us.max(cause.from_us), Some(cause.step)))
+    }
+
+    fn begin_outage(&mut self, event: &LabEvent, leaving_step: Option<usize>) {
+        let t_us = event.t_us;
+        let (contact_us, silent_step) = self.lost_contact.unzip();
+        let contact_us = contact_us.or_else(|| self.find_reported_contact(event, leaving_step?));
+        let step = match silent_step.flatten().or(leaving_step) {
+            Some(step) => step,
+            None => self.step_of_absence(event),
+        };
+
+        let earliest_us = self.list.last_outage().and_then(|outage| outage.to_us);
+        let from_us = contact_us.map_or(t_us, |us| us.max(earliest_us.unwrap_or(0)).min(t_us));
+        self.list.add_outage(
+            step,
+            Outage {
+                from_us,
+                noticed_us: leaving_step.map(|_| t_us),
+                healed_us: self.healed_us.filter(|us| *us > from_us),
+                to_us: None,
+            },
+        );
+        self.recovery_step = Some(step);
+    }
+
+    /// Returns the last contact according to the server that has left its role in `step`, if a
+    /// link fault has hit that server and the lab cannot see the packets.
+    fn find_reported_contact(&mut self, event: &LabEvent, step: usize) -> Option<u64> {
+        let fault_step = *self.list.parents.get(&step)?;
+        let cause = self.causes.of_step(fault_step)?;
+        if cause.kind != FaultKind::Link || self.sees_packets {
+            return None;
+        }
+
+        let Some(silent_us) = reported_silence_us(&event.kind) else {
+            if !self.notes.iter().any(|note| note == UNSEEN_SILENCE_NOTE) {
+                self.notes.push(UNSEEN_SILENCE_NOTE.to_owned());
+            }
+            return Some(cause.from_us);
+        };
+        Some(event.t_us.saturating_sub(silent_us).max(cause.from_us))
+    }
+
+    /// Returns the step of an outage that the lab has seen before the servers did.
+    fn step_of_absence(&mut self, event: &LabEvent) -> usize {
+        let is_obstacle = matches!(
             event.kind,
             LabEventKind::FaultOn(_)
                 | LabEventKind::LinksCut { .. }
                 | LabEventKind::WireMessage(_)
+                | LabEventKind::NodeSuspended
                 | LabEventKind::NodeExited { .. }
         );
-
-        let outages = &mut self.steps[step].outages;
-        self.outages.push((step, outages.len()));
-        outages.push(Outage {
-            from_us: t_us,
-            noticed_us: is_own_report.then_some(t_us),
-            healed_us: None,
-            to_us: None,
-        });
-        self.recovery_step = Some(step);
-    }
-
-    fn last_outage(&self) -> Option<&Outage> {
-        let (step, index) = self.outages.last()?;
-        Some(&self.steps[*step].outages[*index])
-    }
-
-    fn open_outage(&mut self) -> Option<&mut Outage> {
-        let (step, index) = self.outages.last()?;
-        Some(&mut self.steps[*step].outages[*index]).filter(|outage| outage.to_us.is_none())
-    }
-
-    /// Adds a step, which opens an incident if none is open. Returns the step's index.
-    fn add_step(&mut self, at_us: u64, what: String) -> usize {
-        let index = self.steps.len();
-        if self.incidents.last().is_none_or(|(_, end)| end.is_some()) {
-            self.incidents.push((index, None));
+        match self.causes.of_absent_voters(&self.state) {
+            Some(cause) if is_obstacle => cause.step,
+            _ => self.step_of_leader(event.t_us, "the leader lost its quorum"),
         }
-        if self.open_outage().is_none() {
-            self.recovery_step = None;
-        }
-
-        self.steps.push(IncidentStep {
-            at_us,
-            what,
-            ..IncidentStep::default()
-        });
-        self.current_step = Some(index);
-        index
     }
 
     /// Adds a write pause to the outage or the step during which it occurred. Pauses may be added
     /// at any time after their steps.
     pub fn add_write_pause(&mut self, pause: Range<u64>) {
-        let outage_at = |(step, index): &(usize, usize)| &self.steps[*step].outages[*index];
-        let begun = (self.outages).partition_point(|place| outage_at(place).from_us < pause.end);
-        let overlapping = self.outages[..begun].iter().rev();
-        let overlapping =
-            overlapping.take_while(|place| outage_at(place).during(u64::MAX).end > pause.start);
-        let (step, outage_end_us) = match overlapping.last() {
-            Some(place) => (Some(place.0), outage_at(place).to_us),
-            None => (self.step_during(&pause), None),
-        };
-        let known = match step {
-            Some(step) => &mut self.steps[step].write_pause_us,
-            None => &mut self.quiet_pause_us,
-        };
-
-        // Several commands can report the same pause. The first acknowledgement has ended it.
-        let spans_end = |pause: &Range<u64>| outage_end_us.is_some_and(|us| pause.contains(&us));
-        let is_better = known.as_ref().is_none_or(|known| {
-            if spans_end(known) && spans_end(&pause) && pause.end != known.end {
-                return pause.end < known.end;
-            }
-            length_us(&pause) > length_us(known)
-        });
-        if is_better {
-            *known = Some(pause);
-        }
+        self.list.add_write_pause(pause);
     }
 
-    /// Returns the last step before the end of `period`, unless its incident had ended before.
-    fn step_during(&self, period: &Range<u64>) -> Option<usize> {
-        let begun = self.steps.partition_point(|step| step.at_us < period.end);
-        let step = begun.checked_sub(1)?;
-        let incidents = self.incidents.partition_point(|(first, _)| *first <= step);
-        let (_, end_us) = self.incidents[incidents - 1];
-        end_us.is_none_or(|us| us > period.start).then_some(step)
+    /// Sets the write pause that has not ended, as far as it has been observed.
+    pub fn set_open_write_pause(&mut self, pause: Option<Range<u64>>) {
+        self.list.open_pause_us = pause;
     }
 
     /// Returns the account of a period. What had ended before the period is left out.
     pub fn account(&self, period: Range<u64>) -> Account {
+        let explain = |election: &mut Election| self.elections.explain(election, &self.recorder);
+        let (incidents, quiet_pause_us) = self.list.incidents_since(period.start, |index, step| {
+            step.catch_ups.extend(self.catch_ups.pending_of_step(index));
+            step.elections.iter_mut().for_each(explain);
+        });
+
+        let elections = self.list.steps.iter().flat_map(|step| &step.elections);
+        let earlier = elections.filter(|election| election.at_us < period.start);
+        let first_leader = earlier.max_by_key(|election| election.at_us);
+        let mut first_leader = first_leader.or(self.first_leader.as_ref()).cloned();
+        first_leader.iter_mut().for_each(explain);
+
         let mut account = Account {
             settings: self.settings.clone(),
-            first_leader: self.first_leader.clone(),
-            incidents: Vec::new(),
+            first_leader,
+            incidents,
             healed_us: self.healed_us.filter(|us| *us >= period.start),
             caught_up_us: self.caught_up_us,
-            longest_write_pause_us: None,
-            last_election: None,
-            notes: Vec::new(),
+            notes: self.notes.clone(),
             end_us: period.end,
+            ..Account::default()
         };
-        let elections = self.steps.iter().flat_map(|step| &step.elections);
-        let earlier = elections.filter(|election| election.at_us < period.start);
-        if let Some(last) = earlier.max_by_key(|election| election.epoch) {
-            account.first_leader = Some(last.clone());
-        }
-        if let Some(election) = &mut account.first_leader {
-            self.explain(election);
-        }
 
-        let ends = self.incidents.iter().skip(1).map(|(first, _)| *first);
-        for (&(first, to_us), end) in self.incidents.iter().zip(ends.chain([self.steps.len()])) {
-            if to_us.is_some_and(|us| us < period.start) {
-                continue;
-            }
-            let steps = (first..end).filter_map(|index| self.step_since(index, period.start));
-            account.incidents.push(Incident {
-                from_us: self.steps[first].at_us,
-                to_us,
-                steps: steps.collect(),
-            });
-        }
-        account
-            .incidents
-            .retain(|incident| !incident.steps.is_empty());
-
-        let quiet = self.quiet_pause_us.iter();
-        let quiet = quiet.filter(|pause| pause.end >= period.start);
         let pauses = account.steps().flat_map(|step| &step.write_pause_us);
-        let longest = pauses.chain(quiet).max_by_key(|pause| length_us(pause));
-        account.longest_write_pause_us = longest.cloned();
+        let longest = pauses
+            .chain(&quiet_pause_us)
+            .max_by_key(|pause| length_us(pause));
+        let longest = longest.cloned();
+        account.is_write_pending = self.list.is_open(longest.as_ref());
+        account.longest_write_pause_us = longest;
 
         let last = account.elections().pop();
-        account.last_election = last.and_then(|last| self.record_of(last.epoch)).cloned();
+        let record = last.and_then(|last| self.recorder.record_near(last.at_us, last.epoch));
+        account.last_election = record.cloned();
         if self.settings.is_none() && !account.incidents.is_empty() {
             account.notes.push(UNRECORDED_LINKS_NOTE.to_owned());
         }
         account
     }
+}
 
-    /// Returns a step without the parts that ended before `from_us`, unless nothing is left.
-    fn step_since(&self, index: usize, from_us: u64) -> Option<IncidentStep> {
-        let is_recent = |end_us: Option<u64>| end_us.is_none_or(|us| us >= from_us);
-        let mut step = self.steps[index].clone();
-        step.catch_ups.extend(self.catch_ups.pending_of_step(index));
+/// Returns true if a fault can keep the servers from electing a leader until it is healed.
+fn can_prevent_election(fault: &FaultDetails) -> bool {
+    let is_blocking = fault.what != FaultKind::Link
+        && matches!(
+            fault.what.group(),
+            FaultGroup::Network | FaultGroup::Process
+        );
+    is_blocking && super::may_delay_replication(fault)
+}
 
-        step.outages.retain(|outage| is_recent(outage.to_us));
-        step.elections.retain(|election| election.at_us >= from_us);
-        step.catch_ups.retain(|catch_up| is_recent(catch_up.to_us));
-
-        // A pause that also occurs without any incident says nothing about this step.
-        let usual_us = self
-            .quiet_pause_us
-            .as_ref()
-            .filter(|pause| pause.end >= from_us);
-        let usual_us = usual_us.filter(|_| step.outages.is_empty()).map(length_us);
-        (step.write_pause_us)
-            .take_if(|pause| pause.end < from_us || Some(length_us(pause)) <= usual_us);
-
-        for election in &mut step.elections {
-            self.explain(election);
-        }
-
-        let has_findings =
-            !(step.outages.is_empty() && step.elections.is_empty() && step.catch_ups.is_empty());
-        (has_findings || step.healed_us.unwrap_or(step.at_us) >= from_us).then_some(step)
-    }
-
-    fn record_of(&self, epoch: i64) -> Option<&ElectionRecord> {
-        let records = self.recorder.records();
-        let index = records.binary_search_by_key(&epoch, |record| record.epoch);
-        Some(&records[index.ok()?])
-    }
-
-    /// Fills in the leader of an election, and why it won.
-    fn explain(&self, election: &mut Election) {
-        let record = self.record_of(election.epoch);
-        let served = self.leaders.get(&election.epoch).copied();
-        election.leader = record.map(|record| record.leader).or(served);
-        election.decided_by = record.and_then(|record| record.decided_by);
-    }
+/// Returns for how long a follower of zkd has received nothing, if it stepped down for that reason.
+fn reported_silence_us(kind: &LabEventKind) -> Option<u64> {
+    let LabEventKind::SteppedDown { why, .. } = kind else {
+        return None;
+    };
+    let (_, rest) = why.split_once("silent for ")?;
+    let (number, _) = rest.split_once(" ms")?;
+    number.parse::<u64>().ok()?.checked_mul(1000)
 }

@@ -101,12 +101,12 @@ impl CatchUpTracker {
         }
     }
 
-    pub(super) fn on_dropout(&mut self, node: NodeId) {
+    pub(super) fn on_dropout(&mut self, node: NodeId, step: usize) {
         let progress = self.node(node);
         progress.sync = None;
         match &mut progress.pending {
             Some(pending) => pending.record.has_rejoined = true,
-            None => progress.next = Some((CatchUpCause::Dropout, None)),
+            None => progress.next = Some((CatchUpCause::Dropout, Some(step))),
         }
     }
 
@@ -117,11 +117,14 @@ impl CatchUpTracker {
         }
     }
 
-    /// Begins, interrupts and completes catch-ups according to the state. `step` is the last step.
+    /// Begins, interrupts and completes catch-ups according to the state. `step_of` returns the
+    /// step that causes an obstacle, and `step` is the last step.
     pub(super) fn update(
         &mut self,
         event: &LabEvent,
         state: &EnsembleState,
+        has_quorum: bool,
+        step_of: impl Fn(NodeId, Obstacle) -> Option<usize>,
         step: Option<usize>,
         steps: &mut [IncidentStep],
     ) {
@@ -129,7 +132,6 @@ impl CatchUpTracker {
         let members = state.nodes();
         self.nodes.retain(|node, _| members.contains(node));
 
-        let has_quorum = state.has_quorum();
         for node in members {
             let progress = self.nodes.entry(node).or_default();
             let next = progress.next.take();
@@ -139,10 +141,8 @@ impl CatchUpTracker {
                 progress.interrupt(t_us, steps);
                 // Without a quorum, the last leader's links say nothing about the next one's.
                 let is_cut_off = matches!(obstacle, Some(Obstacle::CutOff { .. }));
-                if obstacle.is_some() && (has_quorum || !is_cut_off) {
-                    let started = next.filter(|(cause, _)| *cause == CatchUpCause::Start);
-                    let started_step = started.and_then(|(_, step)| step);
-                    progress.away_step = started_step.or(progress.away_step).or(step);
+                if let Some(obstacle) = obstacle.filter(|_| has_quorum || !is_cut_off) {
+                    progress.away_step = step_of(node, obstacle).or(progress.away_step).or(step);
                 }
                 continue;
             }
@@ -171,9 +171,9 @@ impl CatchUpTracker {
         self.nodes.entry(node).or_default()
     }
 
-    pub(super) fn is_pending(&self, node: NodeId) -> bool {
-        let progress = self.nodes.get(&node);
-        progress.is_some_and(|progress| progress.pending.is_some())
+    /// Returns the step of a server's catch-up, unless that has ended.
+    pub(super) fn pending_step(&self, node: NodeId) -> Option<usize> {
+        Some(self.nodes.get(&node)?.pending.as_ref()?.step)
     }
 
     pub(super) fn has_pending(&self) -> bool {

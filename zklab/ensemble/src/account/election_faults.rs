@@ -3,23 +3,19 @@
 //! The descriptions state only what happened and in which order. A fault is attributed to the
 //! leader only if it hit that server while it led.
 
-use super::join_names;
-use crate::event::{FaultDetails, FaultKind};
-use crate::id::NodeId;
+use std::collections::BTreeMap;
 
-#[derive(Debug)]
-struct FaultPeriod {
-    details: FaultDetails,
-    on_us: u64,
-    off_us: Option<u64>,
-    /// The leader that the fault has killed, stopped, paused or cut off from a server.
-    hit_leader: Option<NodeId>,
-}
+use super::fault_periods::{FaultChange, FaultPeriod, FaultPeriods};
+use super::join_names;
+use crate::event::{FaultDetails, FaultKind, LabEventKind};
+use crate::id::NodeId;
 
 /// The faults that are active, or have been since the last election.
 #[derive(Debug, Default)]
 pub(super) struct FaultHistory {
-    periods: Vec<FaultPeriod>,
+    periods: FaultPeriods,
+    /// By a fault's id, the leader that it has killed, stopped, paused or cut off from a server.
+    hit_leaders: BTreeMap<String, NodeId>,
 }
 
 /// Returns the servers to which a partition blocks a link from or to `node`.
@@ -42,52 +38,38 @@ pub(super) fn cut_peers(fault: &FaultDetails, node: NodeId) -> Vec<NodeId> {
 }
 
 impl FaultHistory {
-    /// Adds or updates a fault. Returns true if it is new and hits `leader`.
-    pub(super) fn begin(
+    /// Applies an event. Returns true if it is a new fault that hits `leader`.
+    pub(super) fn observe(
         &mut self,
         t_us: u64,
-        fault: &FaultDetails,
+        kind: &LabEventKind,
         leader: Option<NodeId>,
     ) -> bool {
-        if let Some(known) = self.find_active(&fault.id) {
-            known.details = fault.clone();
+        let Some((FaultChange::Injected, period)) = self.periods.observe(t_us, kind) else {
             return false;
-        }
+        };
+
+        let fault = &period.details;
         let hit_leader = leader.filter(|leader| {
             fault.what.is_of_process() && fault.nodes.contains(leader)
                 || !cut_peers(fault, *leader).is_empty()
         });
-        self.periods.push(FaultPeriod {
-            details: fault.clone(),
-            on_us: t_us,
-            off_us: None,
-            hit_leader,
-        });
+        (self.hit_leaders).extend(hit_leader.map(|leader| (fault.id.clone(), leader)));
         hit_leader.is_some()
     }
 
-    pub(super) fn end(&mut self, t_us: u64, id: &str) {
-        if let Some(known) = self.find_active(id) {
-            known.off_us = Some(t_us);
-        }
-    }
-
-    fn find_active(&mut self, id: &str) -> Option<&mut FaultPeriod> {
-        let mut periods = self.periods.iter_mut();
-        periods.rfind(|one| one.off_us.is_none() && one.details.id == id)
-    }
-
     pub(super) fn active(&self) -> impl Iterator<Item = &FaultDetails> {
-        let active = self.periods.iter().filter(|one| one.off_us.is_none());
-        active.map(|one| &one.details)
+        self.periods.active().map(|period| &period.details)
     }
 
     /// Forgets the healed faults, and which leader the others have hit.
     pub(super) fn on_elected(&mut self) {
-        self.periods.retain(|one| one.off_us.is_none());
-        self.periods
-            .iter_mut()
-            .for_each(|one| one.hit_leader = None);
+        self.periods.forget_healed();
+        self.hit_leaders.clear();
+    }
+
+    fn hit_leader(&self, fault: &FaultPeriod) -> Option<NodeId> {
+        self.hit_leaders.get(&fault.details.id).copied()
     }
 
     /// Describes the faults before an election that started at `start_us`. Also returns the time of
@@ -96,21 +78,21 @@ impl FaultHistory {
         // A restart ends a kill, but does not give the leader its role back.
         let applies = |fault: &&FaultPeriod| {
             let has_ended_leader =
-                fault.hit_leader.is_some() && fault.details.what.ends_processes();
-            let is_active = fault.off_us.is_none_or(|off_us| off_us >= start_us);
-            fault.on_us <= start_us
+                self.hit_leader(fault).is_some() && fault.details.what.ends_processes();
+            let is_active = fault.to_us.is_none_or(|to_us| to_us >= start_us);
+            fault.from_us <= start_us
                 && fault.details.what != FaultKind::Client
                 && (is_active || has_ended_leader)
         };
-        let faults = Vec::from_iter(self.periods.iter().filter(applies));
+        let faults = Vec::from_iter(self.periods.all().iter().filter(applies));
 
         let stops_leader = |fault: &&&FaultPeriod| {
-            fault.hit_leader.is_some() && fault.details.what.is_of_process()
+            self.hit_leader(fault).is_some() && fault.details.what.is_of_process()
         };
         let Some(last) = faults.iter().find(stops_leader).or(faults.last()) else {
             return (None, None);
         };
-        let Some(leader) = last.hit_leader else {
+        let Some(leader) = self.hit_leader(last) else {
             let name =
                 |fault: &&FaultPeriod| format!("{} {}", fault.details.id, fault.details.fault);
             let names = Vec::from_iter(faults.iter().map(name)).join(", ");
@@ -128,6 +110,6 @@ impl FaultHistory {
             ),
         };
         let text = format!("the leader {leader} was {what} ({})", last.details.id);
-        (Some(text), Some(last.on_us))
+        (Some(text), Some(last.from_us))
     }
 }

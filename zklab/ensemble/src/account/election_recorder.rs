@@ -63,6 +63,8 @@ struct ServerView {
     down: Option<&'static str>,
     is_observer: bool,
     has_feed: bool,
+    /// Number of elections before the process started.
+    elections_before: usize,
     /// When and why the server stopped serving and entered an election.
     looking_since: Option<LookingStart>,
     /// The winner of its last election.
@@ -97,6 +99,8 @@ pub struct ElectionRecorder {
     proposed_epochs: BTreeMap<i64, Option<NodeId>>,
     /// The records so far. The last one still grows as learners join its leader.
     records: Vec<ElectionRecord>,
+    /// The time of each record's election.
+    elected_us: Vec<u64>,
     /// The reachable servers that do not serve under the last leader yet.
     pending: BTreeSet<NodeId>,
     periods: Vec<LookingPeriod>,
@@ -127,6 +131,15 @@ impl ElectionRecorder {
         &self.records
     }
 
+    /// Returns the record of the election of `epoch` that is nearest to `at_us`.
+    pub(super) fn record_near(&self, at_us: u64, epoch: i64) -> Option<&ElectionRecord> {
+        let next = self.elected_us.partition_point(|us| *us < at_us);
+        let neighbors = next.saturating_sub(2)..(next + 2).min(self.records.len());
+        let matching = neighbors.filter(|index| self.records[*index].epoch == epoch);
+        let index = matching.min_by_key(|index| self.elected_us[*index].abs_diff(at_us))?;
+        Some(&self.records[index])
+    }
+
     /// Returns the records, and all periods without a leader in the order of their starts.
     pub fn finish(mut self) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
         for node in Vec::from_iter(self.servers.keys().copied()) {
@@ -146,12 +159,11 @@ impl ElectionRecorder {
     ) {
         self.last_event_us = self.last_event_us.max(t_us);
         match kind {
-            LabEventKind::FaultOn(fault) => {
-                if self.faults.begin(t_us, fault, self.leader) {
+            LabEventKind::FaultOn(_) | LabEventKind::FaultOff(_) => {
+                if self.faults.observe(t_us, kind, self.leader) {
                     self.leader_fault_us = t_us;
                 }
             }
-            LabEventKind::FaultOff(fault) => self.faults.end(t_us, &fault.id),
             LabEventKind::ElectionResult(published) => self.adopt_configuration(published),
             LabEventKind::WireMessage(message) => {
                 self.has_wire_events = true;
@@ -217,6 +229,7 @@ impl ElectionRecorder {
         let server = self.servers.entry(node).or_default();
         *server = ServerView {
             down: has_exited.then_some("down"),
+            elections_before: if has_exited { 0 } else { self.records.len() },
             is_observer: server.is_observer,
             ..ServerView::default()
         };
@@ -357,7 +370,10 @@ impl ElectionRecorder {
 
     fn on_elected(&mut self, t_us: u64, leader: NodeId, epoch: i64) {
         let previous_epoch = self.records.last().map(|record| record.epoch);
-        if previous_epoch >= Some(epoch) {
+        // Only a process that started after the last election can use an epoch again.
+        let server = self.servers.entry(leader).or_default();
+        let is_new_process = server.elections_before == self.records.len();
+        if previous_epoch >= Some(epoch) && !(is_new_process && server.looking_since.is_some()) {
             return;
         }
 
@@ -385,7 +401,7 @@ impl ElectionRecorder {
         }
 
         let mut record = ElectionRecord::new(leader, epoch, candidates);
-        record.previous_epoch = previous_epoch;
+        record.previous_epoch = previous_epoch.filter(|previous| *previous < epoch);
         record.absent = absent;
         record.observers = observers;
         record.skipped_epochs = Vec::from_iter(std::mem::take(&mut self.proposed_epochs));
@@ -400,6 +416,7 @@ impl ElectionRecorder {
         self.faults.on_elected();
         let winner = self.servers.entry(leader).or_default();
         self.records.push(record);
+        self.elected_us.push(t_us);
         for kind in std::mem::take(&mut winner.syncs) {
             add_catch_up(&mut self.records, &kind);
         }

@@ -4,18 +4,26 @@
 //! recorded events, and leaves out what they do not show. Times are in microseconds since the start
 //! of the lab.
 //!
-//! - **Without quorum:** from the moment that no leader has a running, connected quorum, until a
-//!   leader serves again (`state`).
+//! - **Without quorum:** from the moment that the leader was last in contact with a running quorum,
+//!   until a leader serves again (`state`). A silent link counts if a fault has hit it, or once a
+//!   server notices it.
 //! - **Caught up:** the server serves, and has applied what the leader had when the server was
 //!   started or healed. Time in which a fault keeps the server away or there is no quorum does not
 //!   count (`catch_ups`).
 //! - **Write pause:** a write was waiting, and no write was acknowledged (`write_pause`).
+//!
+//! Each finding belongs to a step that has hit the servers concerned (`causes`), or else has a step
+//! of its own.
 
 mod builder;
 mod catch_ups;
+mod causes;
 mod election_faults;
 pub mod election_recorder;
+mod elections;
+pub mod fault_periods;
 pub(crate) mod state;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -27,10 +35,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::builder::AccountBuilder;
 pub use self::text::{
-    describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
+    Finding, describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
 };
 use crate::event::election::{CatchUp, Criterion, ElectionRecord};
-use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use crate::event::{FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind};
 use crate::id::NodeId;
 
 /// What happened in a lab during some period.
@@ -49,6 +57,13 @@ pub struct Account {
     pub caught_up_us: Option<u64>,
     /// The longest write pause, whether in an incident or not.
     pub longest_write_pause_us: Option<Range<u64>>,
+    /// Whether that pause had not ended at the end of the observation.
+    pub is_write_pending: bool,
+    /// The longest time in which a run's writers waited although the faults permitted writes, if
+    /// the outages do not explain its length.
+    pub unexplained_pause_us: Option<Range<u64>>,
+    /// For a run: the time after the last heal until all servers had caught up and served requests.
+    pub convergence_us: Option<u64>,
     /// The votes and the synchronizations of the period's last election.
     pub last_election: Option<ElectionRecord>,
     /// What the account lacks, as sentences.
@@ -76,6 +91,12 @@ pub struct IncidentStep {
     pub at_us: u64,
     /// Description of the step, such as `kill leader (n3)`.
     pub what: String,
+    /// Id of the step's fault, if it is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    /// The application whose exit the step is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exited_app: Option<String>,
     /// Whether the step is a server's exit that the lab did not cause.
     pub is_crash: bool,
     /// Whether the step is a fault that has not been healed.
@@ -88,14 +109,34 @@ pub struct IncidentStep {
     pub elections: Vec<Election>,
     /// The catch-ups after this step or its heal.
     pub catch_ups: Vec<NodeCatchUp>,
-    /// The longest write pause after this step, if the lab's clients were writing.
+    /// The longest write pause after this step, if one was observed.
     pub write_pause_us: Option<Range<u64>>,
+    /// Whether that pause had not ended at the end of the observation.
+    pub is_write_pending: bool,
+    /// The ephemeral znodes and the locks that lost their owner after this step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub owner_gaps: Vec<OwnerGap>,
+}
+
+/// Time from a step until a path that has lost its owner has the next one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct OwnerGap {
+    /// Path of the ephemeral znode or the lock.
+    pub path: String,
+    /// The owner that lost the path.
+    pub previous: String,
+    /// The next owner, if there is one.
+    pub successor: Option<String>,
+    /// From the start of the step until there was a next owner, or the observation ended.
+    pub during_us: Range<u64>,
+    /// The longest part of that time in which no running application was the owner.
+    pub vacant_us: u64,
 }
 
 /// Time without quorum.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Outage {
-    /// When no leader had a running, connected quorum any more.
+    /// When the leader was last in contact with a running quorum.
     pub from_us: u64,
     /// When a server was first seen to leave its role during the outage.
     pub noticed_us: Option<u64>,
@@ -116,6 +157,21 @@ pub struct Election {
     pub leader: Option<NodeId>,
     /// Why the leader won, if all votes were observed.
     pub decided_by: Option<Criterion>,
+    /// The previous leader, if it transferred its leadership.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transferred_by: Option<NodeId>,
+    /// What the leader lacked of the ensemble's history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_history: Option<LostHistory>,
+}
+
+/// Evidence that a new leader started below a committed zxid.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LostHistory {
+    /// The newest zxid that the ensemble was seen to have committed before the election.
+    pub committed: HexZxid,
+    /// The leader's last zxid, if its vote was observed.
+    pub leader_zxid: Option<HexZxid>,
 }
 
 /// One server's way to the leader's state.
@@ -186,7 +242,7 @@ pub fn length_us(period: &Range<u64>) -> u64 {
 pub(crate) fn is_heal(event: &LabEvent) -> bool {
     match &event.kind {
         LabEventKind::FaultOff(fault) => may_delay_replication(fault),
-        LabEventKind::LinksCut { .. } => true,
+        LabEventKind::LinksCut { .. } | LabEventKind::NodeContinued => true,
         _ => false,
     }
 }
@@ -215,16 +271,17 @@ impl Account {
         self.steps().flat_map(|step| &step.catch_ups)
     }
 
-    /// Returns the elections after that of [`Self::first_leader`], ordered by epoch.
+    /// Returns the elections after that of [`Self::first_leader`], in time order.
     pub fn elections(&self) -> Vec<&Election> {
         let mut elections = Vec::from_iter(self.steps().flat_map(|step| &step.elections));
-        elections.sort_by_key(|election| election.epoch);
+        elections.sort_by_key(|election| (election.at_us, election.epoch));
         elections
     }
 
-    /// Returns the longest [`Outage::regain_us`], or `None` if the quorum is still missing.
+    /// Returns the longest [`Outage::regain_us`] or the length of
+    /// [`Self::unexplained_pause_us`], or `None` if the quorum is still missing.
     pub fn longest_quorum_regain_us(&self) -> Option<u64> {
-        let mut longest_us = 0;
+        let mut longest_us = self.unexplained_pause_us.as_ref().map_or(0, length_us);
         for outage in self.outages() {
             longest_us = longest_us.max(outage.regain_us(outage.to_us?));
         }

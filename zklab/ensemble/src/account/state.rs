@@ -14,6 +14,9 @@ use crate::event::{
 use crate::id::{NodeId, VotingRole};
 use crate::net::link::LinkFaults;
 
+/// Takes the place of a fault's id for a pause that the lab did not inject.
+const FOREIGN_SIGNAL: &str = "";
+
 /// What keeps a server away from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
@@ -72,6 +75,10 @@ struct ServerState {
     has_feed: bool,
     /// Ids of the faults that pause the process.
     pauses: BTreeSet<String>,
+    /// Number of epochs in which the process has served as the leader.
+    epochs_led: u32,
+    /// The last contact with the leader, while the server's link is silent.
+    silent_since_us: Option<u64>,
     /// Whether the process has ever reported that it serves.
     has_served: bool,
     serving_epoch: Option<i64>,
@@ -183,6 +190,7 @@ impl EnsembleState {
     }
 
     fn on_node_event(&mut self, node: NodeId, event: &LabEvent) -> bool {
+        let current_leader = self.leader;
         let server = self.server(node);
         server.has_feed |= event.src == EventSource::Zkd;
         let is_outdated = match event.src {
@@ -212,8 +220,15 @@ impl EnsembleState {
             {
                 server.left_epoch = server.serving_epoch.take().or(server.left_epoch);
                 server.is_seen_in_packets = false;
+                server.silent_since_us = None;
                 self.forget_blocked_connections(node);
             }
+            LabEventKind::NodeSuspended => _ = server.pauses.insert(FOREIGN_SIGNAL.to_owned()),
+            LabEventKind::NodeContinued => server.pauses.clear(),
+            LabEventKind::LinkSilent { leader, silent_us } if Some(leader) == current_leader => {
+                server.silent_since_us = Some(event.t_us.saturating_sub(silent_us));
+            }
+            LabEventKind::LinkContact { .. } => server.silent_since_us = None,
             LabEventKind::LeaderElected { epoch } => {
                 self.elected = Some((node, epoch));
                 if self.epoch == Some(epoch) {
@@ -257,7 +272,11 @@ impl EnsembleState {
     }
 
     fn on_serving(&mut self, node: NodeId, leads: bool, epoch: i64) {
-        self.server(node).serving_epoch = Some(epoch);
+        let server = self.server(node);
+        if server.serving_epoch.replace(epoch) != Some(epoch) {
+            server.epochs_led += u32::from(leads);
+            server.silent_since_us = None;
+        }
 
         // A standalone server has no epoch, so a leader also counts if there is no other.
         if leads && (Some(epoch) >= self.epoch || !self.has_serving_leader()) {
@@ -283,6 +302,11 @@ impl EnsembleState {
     }
 
     fn establish(&mut self, epoch: i64, leader: Option<NodeId>) {
+        if self.epoch != Some(epoch) {
+            for server in self.servers.values_mut() {
+                server.silent_since_us = None;
+            }
+        }
         self.epoch = Some(epoch);
         self.leader = leader;
         self.is_forming = true;
@@ -385,6 +409,13 @@ impl EnsembleState {
 
     /// Returns true if a leader serves, and has a running, connected quorum.
     pub(crate) fn has_quorum(&self) -> bool {
+        let members = self.quorum_members();
+        self.epoch.is_some()
+            && members.len() >= self.quorum_size()
+            && self.leader.is_none_or(|leader| members.contains(&leader))
+    }
+
+    fn quorum_members(&self) -> Vec<NodeId> {
         let is_in_quorum = |node: NodeId, server: &ServerState| {
             let may_be_unobserved = self.is_forming || self.leader == Some(node);
             let has_joined =
@@ -394,10 +425,70 @@ impl EnsembleState {
         let members = self
             .voters()
             .filter(|(node, server)| is_in_quorum(*node, server));
-        let members = Vec::from_iter(members.map(|(node, _)| node));
+        members.map(|(node, _)| node).collect()
+    }
 
-        self.epoch.is_some()
-            && members.len() >= self.quorum_size()
-            && self.leader.is_none_or(|leader| members.contains(&leader))
+    /// Returns when the leader was last in contact with a quorum, if its quorum includes a silent
+    /// follower that it cannot do without.
+    pub(super) fn contact_lost_us(&self) -> Option<u64> {
+        self.silent_nodes().next()?;
+
+        let members = self.quorum_members().into_iter();
+        let contact_us = |node| self.servers[&node].silent_since_us.unwrap_or(u64::MAX);
+        let mut contacts_us = Vec::from_iter(members.map(contact_us));
+        contacts_us.sort_unstable();
+
+        let needed_us = contacts_us.into_iter().nth_back(self.quorum_size() - 1)?;
+        (needed_us != u64::MAX).then_some(needed_us)
+    }
+
+    /// Returns the followers whose links to the leader are silent.
+    pub(super) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let servers = self.servers.keys().copied();
+        servers.filter(|node| self.is_silent(*node))
+    }
+
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        let server = self.servers.get(&node);
+        server.is_some_and(|server| server.silent_since_us.is_some())
+    }
+
+    /// Returns each voter that follows the leader without a known obstacle, with that leader.
+    pub(crate) fn connected_followers(&self) -> Vec<[NodeId; 2]> {
+        let is_connected = |node: &NodeId| self.is_serving(*node) && self.obstacle(*node).is_none();
+        let Some(leader) = self.leader.filter(is_connected) else {
+            return Vec::new();
+        };
+
+        let voters = self.voters().map(|(node, _)| node);
+        let followers = voters.filter(|node| *node != leader && is_connected(node));
+        followers.map(|follower| [follower, leader]).collect()
+    }
+
+    /// Returns true if a quorum of the other voters runs and is not paused.
+    pub(super) fn can_elect_without(&self, node: NodeId) -> bool {
+        let is_active = |server: &ServerState| server.is_running && server.pauses.is_empty();
+        let others = (self.voters()).filter(|(other, server)| *other != node && is_active(server));
+        others.count() >= self.quorum_size()
+    }
+
+    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+        self.voters().any(|(voter, _)| voter == node)
+    }
+
+    /// Returns true if a signal that the lab did not send has suspended the server.
+    pub(crate) fn is_suspended(&self, node: NodeId) -> bool {
+        let server = self.servers.get(&node);
+        server.is_some_and(|server| server.pauses.contains(FOREIGN_SIGNAL))
+    }
+
+    /// Returns true if the server's process reports its own events, as zkd does.
+    pub(crate) fn has_feed(&self, node: NodeId) -> bool {
+        (self.servers.get(&node)).is_some_and(|server| server.has_feed)
+    }
+
+    /// Returns the number of epochs in which the server's process has served as the leader.
+    pub(crate) fn epochs_led(&self, node: NodeId) -> u32 {
+        (self.servers.get(&node)).map_or(0, |server| server.epochs_led)
     }
 }

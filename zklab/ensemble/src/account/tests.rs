@@ -1,5 +1,7 @@
 //! Tests of the account on constructed events. `scripts/accounts` tests it on real labs.
 
+mod causes;
+
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
 
@@ -165,7 +167,8 @@ fn failover_is_one_incident_until_the_old_leader_has_caught_up() {
     assert_eq!(account.incidents[0].to_us, Some(5_500_000));
     assert_eq!(
         account.summary(),
-        "1 election since the start, epoch 1 → 2; no quorum once, for 116 ms"
+        "1 election since the start, epoch 1 → 2; no quorum once, for 116 ms; longest write pause \
+         183 ms"
     );
 }
 
@@ -211,7 +214,8 @@ fn split_counts_from_the_fault_whether_the_servers_notice_it_or_not() {
 
         let (line, regain_us) = match notices {
             true => (
-                "no quorum for 16.2 s, of which 10.0 s until the servers noticed",
+                "no quorum for 16.2 s, of which 10.0 s until the servers noticed, regained 200 ms \
+                 after the last start or heal",
                 200_000,
             ),
             false => ("no quorum for 16.0 s", 0),

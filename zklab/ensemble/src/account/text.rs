@@ -1,15 +1,28 @@
 //! The sentences of the account, which all views share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use zkd_proto::event::SyncMode;
 
-use super::{Account, CatchUpCause, Election, IncidentStep, NodeCatchUp, length_us};
+use super::{
+    Account, CatchUpCause, Election, IncidentStep, NodeCatchUp, Outage, OwnerGap, length_us,
+};
 use crate::clock::ms;
 use crate::event::election::Criterion;
 
-/// Number of a step's elections up to which each has a line.
-const ELECTIONS_LISTED_MAX: usize = 3;
+/// Number of a step's findings of one kind up to which each has a line in a short account.
+const FINDINGS_LISTED_MAX: usize = 4;
+/// Difference up to which two times are alike however short they are, in microseconds.
+const ALIKE_US: u64 = 10_000;
+
+/// One line about what followed a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// When an outage or a pause began, an election ended, or a server had caught up.
+    pub at_us: u64,
+    /// The description.
+    pub text: String,
+}
 
 /// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
 #[must_use]
@@ -76,6 +89,10 @@ fn format_times(count: usize) -> String {
     }
 }
 
+fn so_far(is_open: bool) -> &'static str {
+    if is_open { " so far" } else { "" }
+}
+
 impl Account {
     /// Describes the settings, such as `settings: syncLimit=8`, if they were recorded.
     pub fn describe_settings(&self) -> Option<String> {
@@ -103,33 +120,106 @@ impl Account {
         let outages = self.outages().map(|outage| outage.during(self.end_us));
         let lengths_us = Vec::from_iter(outages.map(|outage| length_us(&outage)));
         let total = format_span(lengths_us.iter().sum());
-        match lengths_us.len() {
-            0 => format!("{text}; no loss of the quorum was seen"),
-            1 => format!("{text}; no quorum once, for {total}"),
-            count => format!("{text}; no quorum {}, {total} in all", format_times(count)),
+        text += &match lengths_us.len() {
+            0 => "; no loss of the quorum was seen".to_owned(),
+            1 => format!("; no quorum once, for {total}"),
+            count => format!("; no quorum {}, {total} in all", format_times(count)),
+        };
+        text += so_far(self.outages().any(|outage| outage.to_us.is_none()));
+
+        if let Some(pause) = &self.longest_write_pause_us {
+            let length = format_span(length_us(pause));
+            text += &format!(
+                "; longest write pause {length}{}",
+                so_far(self.is_write_pending)
+            );
         }
+        if let Some(pause) = &self.unexplained_pause_us {
+            let length = format_span(length_us(pause));
+            text += &format!("; no write for {length} although the faults permitted writes");
+        }
+        if (elections.iter()).any(|election| election.lost_history.is_some()) {
+            text += "; history was lost";
+        }
+        text
     }
 }
 
 impl Election {
     /// Describes the result, such as `n5 leads epoch 2: highest id in a tie`.
     pub fn describe(&self) -> String {
-        let Some(leader) = self.leader else {
-            return format!("epoch {} began; its leader was not observed", self.epoch);
+        let mut text = match self.leader {
+            Some(leader) => format!("{leader} leads epoch {}", self.epoch),
+            None => format!("epoch {} began; its leader was not observed", self.epoch),
         };
-        let why = match self.decided_by {
-            Some(Criterion::Epoch) => ": newest epoch",
-            Some(Criterion::Zxid) => ": newest zxid",
-            Some(Criterion::Id) => ": highest id in a tie",
-            None => "",
+
+        match (self.transferred_by, self.decided_by) {
+            (Some(previous), _) => text += &format!(": leadership transferred from {previous}"),
+            (None, Some(Criterion::Epoch)) => text += ": newest epoch",
+            (None, Some(Criterion::Zxid)) => text += ": newest zxid",
+            (None, Some(Criterion::Id)) => text += ": highest id in a tie",
+            (None, None) => {}
+        }
+
+        if let Some(lost) = self.lost_history {
+            text += &format!(
+                "; history was lost: the ensemble had reached {}",
+                lost.committed
+            );
+            text.extend((lost.leader_zxid).map(|zxid| format!(", but this leader only {zxid}")));
+        }
+        text
+    }
+}
+
+impl Outage {
+    /// Describes the outage until `end_us`, such as `no quorum for 116 ms`.
+    fn describe(&self, end_us: u64) -> String {
+        let total_us = length_us(&self.during(end_us));
+        let mut text = format!("no quorum for {}", format_span(total_us));
+        text += so_far(self.to_us.is_none());
+
+        // The detection is worth a remark if it takes most of the time.
+        let detection_us = self.noticed_us.map(|us| us.saturating_sub(self.from_us));
+        if let Some(us) = detection_us.filter(|us| us * 2 > total_us) {
+            text += &format!(", of which {} until the servers noticed", format_span(us));
+        }
+        if self.healed_us.is_some() && self.healed_us < self.to_us {
+            let regain = format_span(self.regain_us(end_us));
+            text += &format!(", regained {regain} after the last start or heal");
+        }
+        text
+    }
+}
+
+impl OwnerGap {
+    /// Describes the gap, such as `/lock: b took over from a after 4.1 s; no owner for 4.0 s`.
+    fn describe(&self) -> String {
+        let Self { path, previous, .. } = self;
+        let length = format_span(length_us(&self.during_us));
+        let text = match &self.successor {
+            None => format!("{path}: no successor of {previous} for {length} so far"),
+            Some(next) if next == previous => {
+                format!("{path}: {next} was the owner again after {length}")
+            }
+            Some(next) => format!("{path}: {next} took over from {previous} after {length}"),
         };
-        format!("{leader} leads epoch {}{why}", self.epoch)
+
+        if self.vacant_us == 0 {
+            return text;
+        }
+        format!("{text}; no owner for {}", format_span(self.vacant_us))
     }
 }
 
 impl IncidentStep {
     /// Describes the step itself, such as `isolate leader (n5), healed at 26.3 s`.
     pub fn heading(&self) -> String {
+        self.heading_with(format_time)
+    }
+
+    /// Like [`Self::heading`], with another format of times.
+    pub fn heading_with(&self, format_time: impl Fn(u64) -> String) -> String {
         match self.healed_us {
             Some(us) => format!("{}, healed at {}", self.what, format_time(us)),
             None if self.is_active => format!("{}, not healed", self.what),
@@ -137,74 +227,156 @@ impl IncidentStep {
         }
     }
 
-    /// Describes what followed the step, until `end_us`.
+    /// Describes the most important of what followed the step until `end_us`, without the times.
     pub fn findings(&self, end_us: u64) -> Vec<String> {
-        let mut lines = Vec::from_iter(self.describe_outages(end_us));
-
-        let mut elections = &self.elections[..];
-        if elections.len() > ELECTIONS_LISTED_MAX {
-            lines.push(format!("{} elections; the last:", elections.len()));
-            elections = &elections[elections.len() - 1..];
-        }
-        lines.extend(elections.iter().map(Election::describe));
-
-        lines.extend(describe_catch_ups(&self.catch_ups, end_us));
-        lines
+        let findings = self.timed_findings(end_us, false).into_iter();
+        findings.map(|finding| finding.text).collect()
     }
 
-    /// Describes the time without quorum and the write pause, if there is either.
-    pub fn describe_outages(&self, end_us: u64) -> Option<String> {
-        let pause = (self.write_pause_us.as_ref()).map(|pause| format_span(length_us(pause)));
-        let Some(last) = self.outages.last() else {
-            return pause.map(|pause| format!("longest write pause {pause}"));
-        };
+    /// Describes what followed the step until `end_us`, in time order. Unless `is_complete` is set,
+    /// many findings of one kind are reduced to the worst.
+    pub fn timed_findings(&self, end_us: u64, is_complete: bool) -> Vec<Finding> {
+        let mut outages = Vec::from_iter(self.outages.iter().map(|outage| {
+            let weight = (outage.to_us.is_none(), outage.regain_us(end_us));
+            (
+                weight,
+                Finding::new(outage.from_us, outage.describe(end_us)),
+            )
+        }));
+        let pause = self.describe_pause(&mut outages, end_us);
 
-        let outages = self.outages.iter().map(|outage| outage.during(end_us));
-        let total_us: u64 = outages.map(|outage| length_us(&outage)).sum();
-        let total = format_span(total_us);
-        let mut text = match self.outages.len() {
-            1 => format!("no quorum for {total}"),
-            count => format!("no quorum {}, {total} in all", format_times(count)),
-        };
-        if last.to_us.is_none() {
-            text += " so far";
+        let elections = self.elections.iter().map(|election| {
+            let weight = (election.lost_history.is_some(), election.at_us);
+            (weight, Finding::new(election.at_us, election.describe()))
+        });
+        let catch_ups = group_catch_ups(&self.catch_ups, end_us);
+        let catch_ups = catch_ups.iter().map(|group| {
+            let ends_us = group
+                .iter()
+                .map(|catch_up| catch_up.to_us.unwrap_or(catch_up.from_us));
+            let finding = Finding::new(ends_us.max().unwrap_or(0), describe_group(group, end_us));
+            (
+                (group[0].to_us.is_none(), group[0].length_us(end_us)),
+                finding,
+            )
+        });
+        let gaps = self.owner_gaps.iter().map(|gap| {
+            let at_us = (gap.successor.as_ref()).map_or(gap.during_us.start, |_| gap.during_us.end);
+            let weight = (gap.successor.is_some(), length_us(&gap.during_us));
+            (weight, Finding::new(at_us, gap.describe()))
+        });
+
+        let mut findings = Vec::from_iter(pause);
+        for (kind, weighted) in [
+            ("outages", outages),
+            ("elections", elections.collect()),
+            ("catch-ups", catch_ups.collect()),
+            ("lost owners", gaps.collect()),
+        ] {
+            findings.extend(select(weighted, kind, is_complete));
         }
+        findings.sort_by_key(|finding| finding.at_us);
+        findings
+    }
 
-        // The detection is worth a remark if it takes most of the time.
-        let detection_us = last.noticed_us.map(|us| us.saturating_sub(last.from_us));
-        match detection_us {
-            _ if self.outages.len() > 1 => {}
-            Some(us) if us * 2 > total_us => {
-                text += &format!(", of which {} until the servers noticed", format_span(us));
+    /// Appends the write pause to the line of its outage, or else returns a line for it.
+    fn describe_pause(&self, outages: &mut [Weighted], end_us: u64) -> Option<Finding> {
+        let pause = self.write_pause_us.as_ref()?;
+        let length = format_span(length_us(pause)) + so_far(self.is_write_pending);
+
+        let overlapping = self.outages.iter().position(|outage| {
+            outage.from_us < pause.end && pause.start < outage.during(end_us).end
+        });
+        match overlapping {
+            Some(index) => {
+                outages[index].1.text += &format!("; write pause {length}");
+                None
             }
-            _ => {}
-        }
-
-        match (pause, self.outages.len()) {
-            (Some(pause), 1) => Some(format!("{text}; write pause {pause}")),
-            (Some(pause), _) => Some(format!("{text}; longest write pause {pause}")),
-            (None, _) => Some(text),
+            None => Some(Finding::new(
+                pause.start.max(self.at_us),
+                format!("longest write pause {length}"),
+            )),
         }
     }
 }
 
-/// Describes catch-ups. Those that ended in the same way, by the same means, share a line.
+impl Finding {
+    fn new(at_us: u64, text: String) -> Self {
+        Self { at_us, text }
+    }
+}
+
+/// A finding with its importance.
+type Weighted = ((bool, u64), Finding);
+
+/// Returns all findings of one kind, or the most important ones and a line that counts the others.
+fn select(mut weighted: Vec<Weighted>, kind: &str, is_complete: bool) -> Vec<Finding> {
+    let mut others = Vec::new();
+    if !is_complete && weighted.len() > FINDINGS_LISTED_MAX {
+        weighted.sort_by_key(|(weight, _)| std::cmp::Reverse(*weight));
+        others = weighted.split_off(FINDINGS_LISTED_MAX - 1);
+    }
+
+    let mut findings = Vec::from_iter(weighted.into_iter().map(|(_, finding)| finding));
+    if let Some(at_us) = others.iter().map(|(_, finding)| finding.at_us).min() {
+        let text = format!("the first of {} other {kind}", others.len());
+        findings.push(Finding::new(at_us, text));
+    }
+    findings
+}
+
+/// Describes catch-ups. Those that are alike share a line.
 pub fn describe_catch_ups<'c>(
     catch_ups: impl IntoIterator<Item = &'c NodeCatchUp>,
     end_us: u64,
 ) -> Vec<String> {
-    let mut groups: BTreeMap<_, Vec<&NodeCatchUp>> = BTreeMap::new();
+    let groups = group_catch_ups(catch_ups, end_us);
+    (groups.iter().map(|group| describe_group(group, end_us))).collect()
+}
+
+/// Groups the catch-ups that began together, ended in the same way, and have similar figures.
+fn group_catch_ups<'c>(
+    catch_ups: impl IntoIterator<Item = &'c NodeCatchUp>,
+    end_us: u64,
+) -> Vec<Vec<&'c NodeCatchUp>> {
+    let mut catch_ups = Vec::from_iter(catch_ups);
+    catch_ups.sort_by_key(|catch_up| (catch_up.from_us, catch_up.length_us(end_us)));
+
+    let mut groups: Vec<Vec<&NodeCatchUp>> = Vec::new();
     for catch_up in catch_ups {
-        let end = (catch_up.to_us.is_none(), catch_up.is_interrupted);
-        let means = (
-            catch_up.sync.map(|sync| sync.mode as u8),
-            catch_up.has_rejoined,
-        );
-        let group = groups.entry((end, catch_up.after, means)).or_default();
-        group.push(catch_up);
+        let recent = groups.iter_mut().rev();
+        let mut recent = recent.take_while(|group| catch_up.from_us - group[0].from_us <= ALIKE_US);
+        match recent.find(|group| are_alike(group[0], catch_up, end_us)) {
+            Some(group) => group.push(catch_up),
+            None => groups.push(vec![catch_up]),
+        }
     }
-    let describe = |group: &Vec<&NodeCatchUp>| describe_group(group, end_us);
-    groups.values().map(describe).collect()
+    groups
+}
+
+/// Returns true if two catch-ups differ only in their figures, by at most a factor of 2.
+fn are_alike(first: &NodeCatchUp, second: &NodeCatchUp, end_us: u64) -> bool {
+    let manner = |catch_up: &NodeCatchUp| {
+        let end = (catch_up.to_us.is_none(), catch_up.is_interrupted);
+        let mode = catch_up.sync.map(|sync| sync.mode);
+        (catch_up.after, end, mode, catch_up.has_rejoined)
+    };
+    let figures = |catch_up: &NodeCatchUp| {
+        [
+            Some(catch_up.length_us(end_us).max(ALIKE_US)),
+            catch_up.snapshot_bytes,
+            catch_up.lacked,
+            catch_up.sync.and_then(|sync| sync.received),
+            catch_up.sync.and_then(|sync| sync.discarded),
+        ]
+    };
+
+    let mut pairs = figures(first).into_iter().zip(figures(second));
+    manner(first) == manner(second)
+        && pairs.all(|pair| match pair {
+            (Some(one), Some(other)) => one.max(other) <= one.min(other).saturating_mul(2),
+            (one, other) => one == other,
+        })
 }
 
 fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome};
 
 /// What one client of a workload is waiting for.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct ClientWait {
     has_written: bool,
     has_closed: bool,
@@ -18,7 +18,7 @@ struct ClientWait {
 }
 
 /// Record of when writes waited, and when one was acknowledged. All times are on one clock.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct WriteWaits {
     /// The waits that have ended.
     waits: Vec<Range<u64>>,
@@ -77,7 +77,14 @@ impl WriteWaits {
         }
     }
 
-    fn end_wait(&mut self, client: u32, at_us: u64) {
+    /// Records that a client waits from `at_us` on, unless it already does.
+    pub(crate) fn begin_wait(&mut self, client: u32, at_us: u64) {
+        let client = self.clients.entry(client).or_default();
+        client.since_us.get_or_insert(at_us);
+    }
+
+    /// Records that a client no longer waits.
+    pub(crate) fn end_wait(&mut self, client: u32, at_us: u64) {
         let client = self.clients.get_mut(&client);
         if let Some(since_us) = client.and_then(|client| client.since_us.take()) {
             self.add_wait(since_us..at_us);
@@ -116,6 +123,12 @@ impl WriteWaits {
             pauses.push(rest);
         }
         pauses
+    }
+
+    /// Returns the pause that has not ended at `now_us`, if there is one.
+    pub(crate) fn open_pause(&self, now_us: u64) -> Option<Range<u64>> {
+        let mut pauses = self.pauses_within(&(self.taken_until_us..now_us));
+        pauses.pop_if(|pause| pause.end == now_us)
     }
 
     /// Returns the longest pause up to the last acknowledgement before `until_us`, and forgets

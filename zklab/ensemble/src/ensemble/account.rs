@@ -1,5 +1,6 @@
 //! Keeps the account of a running lab, and records the events that only the account needs.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::MutexGuard;
 use std::time::Duration;
@@ -11,8 +12,18 @@ use crate::account::election_recorder::ElectionRecorder;
 use crate::account::state::EnsembleState;
 use crate::account::{Account, AccountBuilder, length_us};
 use crate::event::{EventSource, LabEvent, LabEventKind};
+use crate::id::NodeId;
 use crate::net::dissect::REPORT_DELAY_MAX;
 use crate::node::NodeSpec;
+
+/// Observer of a write pause that has not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum WaitSource {
+    /// The servers' packets or their status.
+    Servers,
+    /// The clients of `zklab load`.
+    Workload,
+}
 
 /// The account so far, and the present state.
 #[derive(Debug)]
@@ -26,6 +37,10 @@ pub(crate) struct LiveAccount {
     last_seq: u64,
     /// The longest write pause that was offered since the state last changed.
     longest_pause_us: u64,
+    /// The last offered pause that was recorded, with its source.
+    last_pause: Option<(Range<u64>, EventSource)>,
+    /// The write pauses that have not ended, on the event timeline.
+    open_pauses: BTreeMap<WaitSource, Range<u64>>,
     /// The links that the active faults cut.
     cut_links: Option<watch::Receiver<Vec<String>>>,
 }
@@ -39,6 +54,8 @@ impl LiveAccount {
             state: EnsembleState::default(),
             last_seq: 0,
             longest_pause_us: 0,
+            last_pause: None,
+            open_pauses: BTreeMap::new(),
             cut_links: None,
         }
     }
@@ -92,7 +109,10 @@ impl Ensemble {
         self.await_accounted().await;
 
         let period = self.journal.since_start(since_us)..now_us;
-        self.live_account().builder.account(period)
+        let mut live = self.live_account();
+        let open_pause = live.open_pauses.values().cloned().max_by_key(length_us);
+        live.builder.set_open_write_pause(open_pause);
+        live.builder.account(period)
     }
 
     /// Sets the source of the links that [`Self::record_cut_links`] records.
@@ -120,19 +140,58 @@ impl Ensemble {
     }
 
     /// Records a write pause with times on the system clock.
-    pub(crate) fn record_write_pause(&self, pause: &Range<u64>) {
+    pub(crate) fn record_write_pause(&self, pause: &Range<u64>, src: EventSource) {
         let took_us = length_us(pause);
         let kind = LabEventKind::WritePause { took_us };
-        (self.journal).push(pause.end, None, EventSource::Client, kind);
+        self.journal.push(pause.end, None, src, kind);
     }
 
-    /// Records a workload's write pause, unless a longer one was offered since the last change of a
-    /// role or a fault. A workload thus adds few events, however long it runs.
-    pub(crate) fn offer_write_pause(&self, pause: &Range<u64>) {
+    /// Records a write pause, unless a longer one was offered since the last change of a role or a
+    /// fault. Clients thus add few events, however long they write.
+    pub(crate) fn offer_write_pause(&self, pause: &Range<u64>, src: EventSource) {
         let mut live = self.live_account();
-        if length_us(pause) > live.longest_pause_us {
+
+        // The packets and a client can show the same pause, whose first figure may have been printed.
+        let is_near =
+            |one: u64, other: u64| one.abs_diff(other) < REPORT_DELAY_MAX.as_micros() as u64;
+        let is_repeated = live.last_pause.as_ref().is_some_and(|(known, known_src)| {
+            *known_src != src && is_near(known.start, pause.start) && is_near(known.end, pause.end)
+        });
+
+        if length_us(pause) > live.longest_pause_us && !is_repeated {
+            live.last_pause = Some((pause.clone(), src));
             live.longest_pause_us = length_us(pause);
-            self.record_write_pause(pause);
+            self.record_write_pause(pause, src);
         }
+    }
+
+    /// Sets the write pause that `source` is observing, with times on the system clock.
+    pub(crate) fn set_open_write_pause(&self, source: WaitSource, pause: Option<Range<u64>>) {
+        let pauses = &mut self.live_account().open_pauses;
+        pauses.remove(&source);
+        if let Some(pause) = pause {
+            let [from_us, to_us] = [pause.start, pause.end].map(|us| self.journal.since_start(us));
+            pauses.insert(source, from_us..to_us);
+        }
+    }
+
+    /// Names what keeps the lab from decoding the packets between its servers, if anything does.
+    pub(crate) fn why_packets_are_hidden(&self) -> Option<&'static str> {
+        match self.net.links() {
+            None => Some("the loopback network does not show the packets"),
+            Some(links) if !links.has_dissector() => Some("the lab was started with --no-wire"),
+            Some(_) if self.spec.settings.has_quorum_tls() => {
+                Some("sslQuorum encrypts the packets")
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// Returns the `tickTime` of a server's last process, in microseconds.
+    pub(crate) fn tick_us(&self, node: NodeId) -> u64 {
+        let observed = self.observed();
+        let start = (observed.server_starts.iter()).rfind(|start| start.node == node);
+        let config = start.and_then(|start| start.config.as_ref());
+        config.map_or(self.spec.tick_ms * 1000, |config| config.tick_us)
     }
 }

@@ -4,40 +4,89 @@
 //! reports this, but a follower serving in the epoch, a captured packet or an acknowledged write is
 //! also evidence. Each epoch is reported once, even if its evidence arrives after that of a later
 //! epoch.
+//!
+//! A process can lead only an epoch that was established after its start. If it leads an earlier
+//! one, the servers have lost their data, and the numbers from there on are in use again.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use zkd_proto::ids::Zxid;
 
 use crate::event::{EventSource, LabEventKind, Role};
+use crate::id::NodeId;
 
 /// Set of the epochs that have been reported.
 #[derive(Debug, Default)]
-pub struct EpochTracker(BTreeSet<i64>);
+pub struct EpochTracker {
+    /// The time at which each epoch was first observed.
+    epochs: BTreeMap<i64, u64>,
+    /// The start of each server's last process.
+    starts_us: BTreeMap<NodeId, u64>,
+}
 
 impl EpochTracker {
+    /// Like [`Self::event_if_new_epoch`], but also detects an epoch whose number is used again.
+    pub(crate) fn observe(
+        &mut self,
+        at_us: u64,
+        node: NodeId,
+        src: EventSource,
+        kind: &LabEventKind,
+    ) -> Option<LabEventKind> {
+        if matches!(kind, LabEventKind::NodeSpawned { .. }) {
+            self.starts_us.insert(node, at_us);
+        }
+        let to = established_epoch(kind)?;
+
+        // A packet of the previous process can be reported after the start.
+        let newest = self.newest();
+        let start_us = self.starts_us.get(&node).copied().unwrap_or(0);
+        if to > 0 && is_of_leader(kind) && at_us > start_us {
+            (self.epochs).retain(|epoch, seen_us| *epoch < to || *seen_us >= start_us);
+        }
+        let forgotten = newest.filter(|_| self.newest() != newest);
+
+        let from = self.add_epoch(at_us, src, kind)?;
+        let from = forgotten.unwrap_or(from);
+        Some(LabEventKind::EpochBumped { from, to })
+    }
+
     /// Returns an `EpochBumped` event if `kind` shows an epoch that has not been reported yet.
     pub fn event_if_new_epoch(
         &mut self,
         src: EventSource,
         kind: &LabEventKind,
     ) -> Option<LabEventKind> {
-        let to = established_epoch(kind).filter(|epoch| *epoch > 0)?;
-        if src == EventSource::Probe && !self.is_probed_epoch_current(to, kind) {
-            return None;
-        }
-        let from = self.0.range(..to).next_back().copied().unwrap_or(0);
-        let bumped = LabEventKind::EpochBumped { from, to };
-        self.0.insert(to).then_some(bumped)
+        let from = self.add_epoch(0, src, kind)?;
+        let to = established_epoch(kind)?;
+        Some(LabEventKind::EpochBumped { from, to })
     }
 
-    /// Returns true if an epoch from a probe is current. A probe derives the epoch from the
-    /// server's zxid, and until the first write a follower's zxid may predate this lab.
-    fn is_probed_epoch_current(&self, epoch: i64, kind: &LabEventKind) -> bool {
-        let leads = matches!(kind, LabEventKind::NodeServing { role, .. } if role.leads())
-            || matches!(kind, LabEventKind::LeaderElected { .. });
-        self.0.last().map_or(leads, |newest| epoch > *newest)
+    /// Adds the epoch that `kind` shows. Returns the preceding epoch, or 0, if it is new.
+    fn add_epoch(&mut self, at_us: u64, src: EventSource, kind: &LabEventKind) -> Option<i64> {
+        let epoch = established_epoch(kind).filter(|epoch| *epoch > 0)?;
+
+        // A probe derives the epoch from the server's zxid, and until the first write a follower's
+        // zxid may predate this lab.
+        let is_current = (self.newest()).map_or(is_of_leader(kind), |newest| epoch > newest);
+        if src == EventSource::Probe && !is_current || self.epochs.contains_key(&epoch) {
+            return None;
+        }
+
+        self.epochs.insert(epoch, at_us);
+        let previous = self.epochs.range(..epoch).next_back();
+        Some(previous.map_or(0, |(previous, _)| *previous))
     }
+
+    fn newest(&self) -> Option<i64> {
+        self.epochs.keys().next_back().copied()
+    }
+}
+
+/// Returns true if the event shows that its node leads.
+fn is_of_leader(kind: &LabEventKind) -> bool {
+    matches!(kind, LabEventKind::NodeServing { role, .. } if role.leads())
+        || matches!(kind, LabEventKind::LeaderElected { .. })
 }
 
 /// Returns the epoch that the event shows to be established, if any.
@@ -114,6 +163,27 @@ mod tests {
             observe(EventSource::Zkd, &serving(Role::Standalone, 6)),
             None
         );
+    }
+
+    #[test]
+    fn epoch_counts_again_only_if_a_later_process_leads_it() {
+        for src in [EventSource::Zkd, EventSource::Probe] {
+            let mut epochs = EpochTracker::default();
+            let mut observe = |at_us, kind| match epochs.observe(at_us, NodeId(1), src, &kind) {
+                Some(LabEventKind::EpochBumped { from, to }) => Some((from, to)),
+                _ => None,
+            };
+            assert_eq!(observe(1, serving(Role::Leader, 1)), Some((0, 1)));
+            assert_eq!(observe(2, serving(Role::Leader, 2)), Some((1, 2)));
+            assert_eq!(observe(3, serving(Role::Leader, 2)), None);
+
+            observe(10, LabEventKind::NodeSpawned { pid: 1 });
+            assert_eq!(observe(9, serving(Role::Leader, 2)), None);
+            assert_eq!(observe(11, serving(Role::Follower, 2)), None);
+            assert_eq!(observe(12, serving(Role::Leader, 1)), Some((2, 1)));
+            assert_eq!(observe(13, serving(Role::Leader, 1)), None);
+            assert_eq!(observe(14, serving(Role::Follower, 2)), Some((1, 2)));
+        }
     }
 
     #[test]

@@ -227,6 +227,11 @@ impl Ensemble {
         }
     }
 
+    /// Returns true if a command is terminating the target.
+    pub(crate) fn is_terminating(&self, target: Target) -> bool {
+        self.terminating_targets.borrow().contains(&target)
+    }
+
     /// Waits until no command is terminating any of the targets.
     pub(crate) async fn wait_until_not_terminating(&self, targets: &[Target]) {
         let is_idle = |busy: &Vec<Target>| !busy.iter().any(|target| targets.contains(target));

@@ -36,6 +36,7 @@ use zkd_proto::event::FeedLine;
 use zkd_proto::log;
 
 use self::account::LiveAccount;
+pub(crate) use self::account::WaitSource;
 use self::apps::{App, AppRequest};
 use self::epochs::EpochTracker;
 use self::event_log::EventLog;
@@ -711,7 +712,7 @@ impl Ensemble {
     pub fn record(&self, at_us: u64, id: NodeId, src: EventSource, kind: LabEventKind) {
         // Hold the lock until all events are appended, so that derived events stay in order.
         let mut observed = self.observed();
-        let epoch_event = observed.epochs.event_if_new_epoch(src, &kind);
+        let epoch_event = observed.epochs.observe(at_us, id, src, &kind);
         match kind {
             LabEventKind::LeaderElected { epoch } if src == EventSource::Wire => {
                 observed.last_elected = Some((id, epoch))

@@ -121,7 +121,9 @@ impl Ensemble {
             let is_measurement = |kind: &LabEventKind| {
                 matches!(
                     kind,
-                    LabEventKind::HostStall { .. } | LabEventKind::WritePause { .. }
+                    LabEventKind::HostStall { .. }
+                        | LabEventKind::WritePause { .. }
+                        | LabEventKind::WritesUnmeasured { .. }
                 )
             };
             if !events.iter().all(|event| is_measurement(&event.kind)) {

@@ -5,6 +5,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,8 +72,10 @@ pub struct Disconnect {
 /// Observations of one canary. Times are on the system's monotonic clock.
 #[derive(Debug, Default)]
 pub struct CanaryLog {
-    /// Times at which writes were acknowledged.
-    pub acks_us: Vec<u64>,
+    /// For each acknowledged write, the time since it was due.
+    pub waits_us: Vec<Range<u64>>,
+    /// Since when a write has been due, if none has been acknowledged since.
+    pub due_us: Option<u64>,
     /// The connections that the canary lost.
     pub disconnects: Vec<Disconnect>,
     /// Number of writes of the burst that were sent.
@@ -295,6 +298,12 @@ impl Canary {
                 return self.log;
             }
             let at_us = now_us();
+            match self.activity {
+                Activity::Write => _ = self.log.due_us.get_or_insert(at_us),
+                // The writes that the burst has lost are not sent again.
+                Activity::Idle | Activity::Burst(_) => self.log.due_us = None,
+            }
+
             let node = self.client.node();
             let recorder = &self.client.context.recorder;
             recorder.add_disconnect(ClientRole::Canary, node, at_us);
@@ -414,7 +423,9 @@ impl Canary {
         let header = ReplyHeader::decode(&mut Reader::new(bytes)).ok()?;
         self.client.session.last_zxid = self.client.session.last_zxid.max(header.zxid);
         if header.err == 0 && header.xid.0 > 0 && Some(header.xid) != close_xid {
-            self.log.acks_us.push(at_us);
+            let due_us = self.log.due_us.take().unwrap_or(at_us);
+            self.log.waits_us.push(due_us.min(at_us)..at_us);
+
             match self.activity {
                 Activity::Burst(_) => self.log.burst_acked += 1,
                 _ => self.log.created.push(self.path(header.xid)),
@@ -424,6 +435,7 @@ impl Canary {
     }
 
     async fn send_write(&mut self, connection: &mut Connection) -> Result<(), SessionError> {
+        self.log.due_us.get_or_insert_with(now_us);
         let xid = self.client.next_xid();
         if let Activity::Burst(burst) = self.activity {
             self.log.burst_sent += 1;

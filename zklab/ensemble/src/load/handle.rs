@@ -18,7 +18,7 @@ pub struct LoadHandle {
     schedule: Arc<Mutex<Schedule>>,
     writes: Arc<AtomicU64>,
     pub(super) malformed: Arc<OnceLock<String>>,
-    write_pauses: Arc<Mutex<Option<Sender<Range<u64>>>>>,
+    write_pauses: Arc<Mutex<Option<Sender<(Range<u64>, bool)>>>>,
     /// The final state is read only when this channel has no receivers.
     final_read_delays: watch::Sender<()>,
     /// The history is complete when this channel has no receivers.
@@ -155,19 +155,19 @@ impl LoadHandle {
     }
 
     /// Sets the channel that receives the longest write pause of each interval, with times on the
-    /// monotonic clock.
-    pub fn set_write_pause_receiver(&self, sender: Option<Sender<Range<u64>>>) {
+    /// monotonic clock, and whether it has not ended yet.
+    pub fn set_write_pause_receiver(&self, sender: Option<Sender<(Range<u64>, bool)>>) {
         *self
             .write_pauses
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = sender;
     }
 
-    pub(super) fn report_write_pause(&self, pause: Range<u64>) {
+    pub(super) fn report_write_pause(&self, pause: Range<u64>, is_open: bool) {
         let sender = self.write_pauses.lock();
         if let Some(sender) = &*sender.unwrap_or_else(PoisonError::into_inner) {
             // Ignore the error: the receiver ends when its lab has stopped.
-            let _ = sender.send(pause);
+            let _ = sender.send((pause, is_open));
         }
     }
 

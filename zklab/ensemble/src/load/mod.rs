@@ -230,6 +230,7 @@ async fn count_write_pauses(recorder: &Recorder, handle: &LoadHandle) {
         let until_us = handle.stop_time_us();
         tokio::time::sleep(WRITE_PAUSE_INTERVAL).await;
         recorder.count_write_pause(|waits| waits.take_longest_before(until_us));
+        recorder.report_open_pause(until_us);
     }
 }
 

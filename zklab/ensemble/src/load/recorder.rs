@@ -131,7 +131,17 @@ impl Recorder {
             if let Some(pause) = take(&mut state.write_waits) {
                 let longest_us = &mut state.counts.longest_write_pause_us;
                 *longest_us = length_us(&pause).max(*longest_us);
-                self.handle.report_write_pause(pause);
+                self.handle.report_write_pause(pause, false);
+            }
+        });
+    }
+
+    /// Reports the pause that has not ended, if it began before `before_us`.
+    pub(super) fn report_open_pause(&self, before_us: u64) {
+        self.with_state(|state| {
+            let pause = state.write_waits.open_pause(self.handle.stop_time_us());
+            if let Some(pause) = pause.filter(|pause| pause.start < before_us) {
+                self.handle.report_write_pause(pause, true);
             }
         });
     }

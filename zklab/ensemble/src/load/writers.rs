@@ -20,9 +20,10 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::log;
 
 use crate::account::length_us;
+use crate::account::write_pause::WriteWaits;
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
-use crate::event::{HexZxid, Role};
+use crate::event::{EventSource, HexZxid, Role};
 use crate::id::NodeId;
 use crate::probe::session::{Session, SessionError};
 
@@ -154,16 +155,7 @@ pub struct ContinuousWriters {
     stop: watch::Sender<bool>,
     /// Counts acknowledgements, to wake up waiting tasks.
     ack_count: watch::Sender<u64>,
-    write_gap: Arc<Mutex<WriteGap>>,
-}
-
-/// Tracks the longest interval in which no write of any client was acknowledged.
-#[derive(Clone, Copy, Debug, Default)]
-struct WriteGap {
-    last_ack_us: u64,
-    longest_us: u64,
-    /// The acknowledgement that ended the longest interval.
-    longest_end_us: u64,
+    write_waits: Arc<Mutex<WriteWaits>>,
 }
 
 impl ContinuousWriters {
@@ -172,7 +164,7 @@ impl ContinuousWriters {
     pub fn start(lab: &Arc<Ensemble>) -> Self {
         let stop = watch::Sender::new(false);
         let ack_count = watch::Sender::new(0);
-        let pause = Arc::new(Mutex::new(WriteGap::default()));
+        let write_waits = Arc::<Mutex<WriteWaits>>::default();
         let mut clients = Vec::new();
         let mut tasks = Vec::new();
 
@@ -194,7 +186,7 @@ impl ContinuousWriters {
                 shared_state: record,
                 stop: stop.subscribe(),
                 ack_count: ack_count.clone(),
-                write_gap: Arc::clone(&pause),
+                write_waits: Arc::clone(&write_waits),
                 session_state: None,
             };
             tasks.push(tokio::spawn(client.run()));
@@ -206,7 +198,7 @@ impl ContinuousWriters {
             tasks,
             stop,
             ack_count,
-            write_gap: pause,
+            write_waits,
         }
     }
 
@@ -302,8 +294,7 @@ impl ContinuousWriters {
         self.clients.iter().map(|(_, record)| lock(record))
     }
 
-    /// Returns the longest interval without an acknowledged write of any client, in microseconds.
-    /// The time since the last such write counts too.
+    /// Returns the longest write pause in microseconds, including one that has not ended.
     ///
     /// # Panics
     /// Panics if the lock is poisoned.
@@ -316,21 +307,14 @@ impl ContinuousWriters {
     pub(crate) fn record_longest_pause(&self) -> u64 {
         let pause = self.longest_pause();
         if !pause.is_empty() {
-            self.lab.record_write_pause(&pause);
+            self.lab.record_write_pause(&pause, EventSource::Client);
         }
         length_us(&pause)
     }
 
     fn longest_pause(&self) -> Range<u64> {
-        let gap = self
-            .write_gap
-            .lock()
-            .expect("the write gap lock is not poisoned");
-        let open = gap.last_ack_us..now_us();
-        if gap.last_ack_us > 0 && length_us(&open) > gap.longest_us {
-            return open;
-        }
-        gap.longest_end_us - gap.longest_us..gap.longest_end_us
+        let pauses = lock(&self.write_waits).pauses_within(&(0..now_us()));
+        pauses.into_iter().max_by_key(length_us).unwrap_or_default()
     }
 
     /// Returns the counters summed over all clients.
@@ -412,7 +396,7 @@ impl Drop for ContinuousWriters {
     }
 }
 
-fn lock(record: &Mutex<WriterState>) -> std::sync::MutexGuard<'_, WriterState> {
+fn lock<T>(record: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     record
         .lock()
         .expect("the writer state lock is not poisoned")
@@ -501,7 +485,7 @@ struct Writer {
     shared_state: Arc<Mutex<WriterState>>,
     stop: watch::Receiver<bool>,
     ack_count: watch::Sender<u64>,
-    write_gap: Arc<Mutex<WriteGap>>,
+    write_waits: Arc<Mutex<WriteWaits>>,
     session_state: Option<SessionState>,
 }
 
@@ -577,6 +561,7 @@ impl Writer {
             };
 
             let begin_us = now_us();
+            lock(&self.write_waits).begin_wait(self.home.0.into(), begin_us);
             match session.set(&self.path, value.to_string().as_bytes()).await {
                 Ok((zxid, _)) => {
                     let mut record = lock(&self.shared_state);
@@ -615,18 +600,10 @@ impl Writer {
         }
         drop(record);
 
-        let mut pause = self
-            .write_gap
-            .lock()
-            .expect("the write gap lock is not poisoned");
-        if pause.last_ack_us > 0 {
-            let length_us = ack.at_us.saturating_sub(pause.last_ack_us);
-            if length_us > pause.longest_us {
-                (pause.longest_us, pause.longest_end_us) = (length_us, ack.at_us);
-            }
-        }
-        pause.last_ack_us = ack.at_us;
-        drop(pause);
+        let mut waits = lock(&self.write_waits);
+        waits.end_wait(self.home.0.into(), ack.at_us);
+        waits.add_ack(ack.at_us);
+        drop(waits);
 
         self.ack_count.send_modify(|count| *count += 1);
     }

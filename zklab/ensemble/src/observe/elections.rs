@@ -126,6 +126,7 @@ impl ElectionEventInferrer {
             ObservationKind::Closed(_)
             | ObservationKind::Opened
             | ObservationKind::Missed
+            | ObservationKind::Opaque
             | ObservationKind::Unreadable(_) => {}
         }
         events
@@ -220,6 +221,8 @@ impl ElectionEventInferrer {
         let others = self.servers.iter().filter(|s| s.vote.is_some()).count() as u64;
         let server = &mut self.servers[obs.from];
         if server.pid != pid {
+            // A process without data can lead an epoch that its predecessor has led.
+            self.epochs.remove(&obs.from);
             *server = ServerElection {
                 pid,
                 next_election_reason: Some("the node started"),

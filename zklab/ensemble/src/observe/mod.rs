@@ -1,6 +1,7 @@
 //! External observation of an ensemble: elections reconstructed from packets and split into phases,
 //! the messages about each transaction, and host stalls.
 
+pub(crate) mod broadcast;
 pub mod elections;
 pub mod ownership;
 pub mod stall;

@@ -417,7 +417,13 @@ pub(super) async fn rm(
     let begin_us = now_us();
     // An observer can be removed without a quorum, because its stale `server.N` line is harmless.
     let paused = if use_reconfig && status.quorum {
-        Some(reconfig::reconfigure(lab, &spec, false).await?)
+        let record = |has_failed| {
+            let kind = LabEventKind::NodeRemoving { has_failed };
+            (ensemble.journal).push(now_us(), Some(id), EventSource::Lab, kind);
+        };
+        record(false);
+        let paused = reconfig::reconfigure(lab, &spec, false).await;
+        Some(paused.inspect_err(|_| record(true))?)
     } else {
         None
     };

@@ -18,6 +18,7 @@ pub mod kill_leader;
 pub mod lab_dir;
 pub mod lab_facts;
 pub mod lifecycle;
+mod liveness;
 mod local_sockets;
 mod members;
 mod network_setup;
@@ -56,10 +57,12 @@ use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
 use crate::clock::{ms, now_us};
+use crate::ensemble::WaitSource;
 use crate::ensemble::{Ensemble, catch_up, status};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, LabEventKind};
 use crate::fault::network::new_link_fault_set;
+use crate::fault::takeover::add_owner_gaps;
 use crate::fault::{FaultContext, LinkProfile};
 use crate::id::NodeId;
 use crate::net::{self, NetKind};
@@ -327,7 +330,14 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             connection.stream_events(ensemble, skipped, false).await;
         }
         Request::Account { since_us } => {
-            let account = ensemble.account_since(since_us).await;
+            let mut account = ensemble.account_since(since_us).await;
+            let events = ensemble
+                .live_account()
+                .builder
+                .application_events()
+                .to_vec();
+            let from_us = ensemble.journal.since_start(since_us);
+            add_owner_gaps(&mut account, &events, from_us);
             connection.send_final_response(Ok(account)).await;
         }
         Request::CatchUp { nodes, timeout_ms } => {
@@ -335,8 +345,11 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             let work = async { Ok(ensemble.await_caught_up(&nodes, deadline).await) };
             connection.respond_unless_disconnected(work).await;
         }
-        Request::WritePause { during_us } => {
-            ensemble.offer_write_pause(&during_us);
+        Request::WritePause { during_us, is_open } => {
+            if !is_open {
+                ensemble.offer_write_pause(&during_us, EventSource::Client);
+            }
+            ensemble.set_open_write_pause(WaitSource::Workload, is_open.then_some(during_us));
             connection.send_final_response(Ok(())).await;
         }
         Request::Down { keep_data } => {
@@ -399,12 +412,13 @@ impl Lab {
         };
         let weak = Arc::downgrade(&ensemble);
         tokio::spawn(election_results::publish_until_down(weak.clone()));
-        tokio::spawn(catch_up::record_catch_ups_until_down(weak));
+        tokio::spawn(catch_up::record_catch_ups_until_down(weak.clone()));
 
         let wire = Arc::new(PacketObserverState::default());
         if !request.no_wire {
             packet_events::start_packet_observer(&ensemble, &wire)?;
         }
+        tokio::spawn(liveness::observe_until_down(weak, Arc::clone(&wire)));
         let faults = Arc::new(FaultContext {
             board: new_link_fault_set(&ensemble, request.seed, request.profile.as_deref())?,
             withheld: Arc::clone(&wire.rules),

@@ -19,6 +19,7 @@ use crate::id::NodeId;
 use crate::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
 use crate::net::emulator::Emulator;
 use crate::node::NodeSpec;
+use crate::observe::broadcast::BroadcastTracker;
 use crate::observe::elections::{ElectionEventInferrer, matches_message};
 use crate::observe::txn_trace::TxnTrace;
 
@@ -33,6 +34,7 @@ pub struct PacketObserverState {
     pub rules: Arc<InterceptRules>,
     /// The recorded messages about each transaction.
     txn_trace: Mutex<TxnTrace>,
+    broadcast: Mutex<BroadcastTracker>,
 }
 
 /// A request that waits for matching messages.
@@ -51,6 +53,10 @@ impl PacketObserverState {
         self.waiters
             .lock()
             .expect("the waiters mutex is not poisoned")
+    }
+
+    pub(super) fn broadcast(&self) -> MutexGuard<'_, BroadcastTracker> {
+        (self.broadcast.lock()).expect("the broadcast mutex is not poisoned")
     }
 
     fn txn_trace(&self) -> MutexGuard<'_, TxnTrace> {
@@ -154,8 +160,31 @@ fn on_observation(
         }
     }
 
+    track_broadcast(lab, wire, observed);
     for (at_us, node, kind) in observer.on_observation(observed, pid) {
+        if matches!(kind, LabEventKind::LeaderElected { .. }) {
+            let pause = wire.broadcast().on_elected(at_us, node);
+            if let Some(pause) = pause {
+                lab.offer_write_pause(&pause, EventSource::Wire);
+            }
+        }
         lab.record(at_us, node, EventSource::Wire, kind);
+    }
+}
+
+/// Records the write pause that a packet ends, and the last commit before an election.
+fn track_broadcast(lab: &Ensemble, wire: &PacketObserverState, observed: &Observation) {
+    let pause = wire.broadcast().observe(observed);
+    if let Some(pause) = pause {
+        lab.offer_write_pause(&pause, EventSource::Wire);
+    }
+
+    if matches!(observed.what, ObservationKind::Vote(_)) {
+        let last_commit = wire.broadcast().take_last_commit();
+        if let Some(zxid) = last_commit {
+            let kind = LabEventKind::LastCommit { zxid };
+            (lab.journal).push(observed.at_us, None, EventSource::Wire, kind);
+        }
     }
 }
 

@@ -144,6 +144,9 @@ pub enum Request {
     WritePause {
         /// The pause, on the monotonic clock.
         during_us: Range<u64>,
+        /// Whether the pause has not ended yet.
+        #[serde(default)]
+        is_open: bool,
     },
     /// Stop the lab.
     Down {

@@ -6,6 +6,7 @@ use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
 use super::ParsedEvent;
+use crate::account::fault_periods::{FaultChange, FaultPeriods};
 use crate::event::election::{CatchUp, Criterion, ElectionRecord};
 use crate::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
@@ -144,8 +145,8 @@ impl ServerState {
 #[derive(Clone, Debug)]
 pub(super) struct EnsembleState<'e> {
     pub(super) servers: BTreeMap<NodeId, ServerState>,
-    /// The faults that are not healed, each with whether it is switched on.
-    faults: Vec<(&'e FaultDetails, bool)>,
+    /// The faults on servers, apart from those that end a process.
+    faults: FaultPeriods,
     has_packets: bool,
     records: &'e [ElectionRecord],
 }
@@ -185,7 +186,7 @@ impl<'e> EnsembleState<'e> {
         let is_packet = |event: &ParsedEvent| matches!(event.kind, LabEventKind::WireMessage(_));
         Self {
             servers: ids.into_iter().map(|id| (id, server(id))).collect(),
-            faults: Vec::new(),
+            faults: FaultPeriods::default(),
             has_packets: events.iter().any(is_packet),
             records,
         }
@@ -247,7 +248,7 @@ impl<'e> EnsembleState<'e> {
     }
 
     pub(super) fn active_faults(&self) -> impl Iterator<Item = &FaultDetails> {
-        (self.faults.iter()).filter_map(|(fault, is_on)| is_on.then_some(*fault))
+        (self.faults.active()).filter_map(|fault| fault.is_on.then_some(&fault.details))
     }
 
     pub(super) fn is_paused(&self, id: NodeId) -> bool {
@@ -263,17 +264,12 @@ impl<'e> EnsembleState<'e> {
     /// Updates the state, and returns the action if the event is worth a sentence.
     pub(super) fn apply(&mut self, event: &'e ParsedEvent) -> Option<Action> {
         let cause = match &event.kind {
-            LabEventKind::FaultOn(fault) => self.on_fault(fault)?,
-            LabEventKind::FaultOff(fault) => {
-                let index = self
-                    .faults
-                    .iter()
-                    .position(|active| active.0.id == fault.id)?;
-                Cause::FaultOff(self.faults.remove(index).0.clone())
-            }
-            LabEventKind::FaultFlipped { id, on } => {
-                self.faults.iter_mut().find(|active| active.0.id == *id)?.1 = *on;
-                return None;
+            LabEventKind::FaultOn(fault) => self.on_fault(event, fault)?,
+            LabEventKind::FaultOff(_) | LabEventKind::FaultFlipped { .. } => {
+                match self.faults.observe(event.t_us, &event.kind)? {
+                    (FaultChange::Healed, fault) => Cause::FaultOff(fault.details.clone()),
+                    _ => return None,
+                }
             }
             LabEventKind::WireMessage(message) => return self.on_message(message),
             _ => return self.on_node_event(event.node?, event),
@@ -291,7 +287,7 @@ impl<'e> EnsembleState<'e> {
         })
     }
 
-    fn on_fault(&mut self, fault: &'e FaultDetails) -> Option<Cause> {
+    fn on_fault(&mut self, event: &ParsedEvent, fault: &FaultDetails) -> Option<Cause> {
         let hits_servers = !fault.nodes.is_empty() || server_links(fault).next().is_some();
         if fault.what == FaultKind::Client || !hits_servers {
             return None;
@@ -301,13 +297,12 @@ impl<'e> EnsembleState<'e> {
                 self.servers.get_mut(id)?.reset(Stage::Down("killed"));
             }
         }
-        // A fault's event is repeated whenever the fault changes.
-        if let Some(known) = self.faults.iter_mut().find(|one| one.0.id == fault.id) {
-            known.0 = fault;
-            return None;
-        }
         if !fault.what.ends_processes() {
-            self.faults.push((fault, true));
+            let (change, _) = self.faults.observe(event.t_us, &event.kind)?;
+            self.faults.forget_healed();
+            if change == FaultChange::Updated {
+                return None;
+            }
         }
         Some(Cause::FaultOn(fault.clone()))
     }
@@ -469,9 +464,11 @@ impl<'e> EnsembleState<'e> {
     }
 
     fn on_serving(&mut self, id: NodeId, src: EventSource, epoch: i64) -> Option<Action> {
-        let leader = (self.records.iter())
-            .find(|one| one.epoch == epoch)
-            .map(|one| one.leader);
+        // After a loss of all data, an epoch can have had several leaders.
+        let records = self.records.iter().filter(|record| record.epoch == epoch);
+        let leaders = records.map(|record| record.leader);
+        let leader = leaders.min_by_key(|leader| !self.is_leading(*leader));
+
         // A poll shows the epoch of the last zxid, which may be that of an earlier leader.
         let is_known = src != EventSource::Probe || leader.is_some() && leader == self.leader();
         let server = self.servers.get_mut(&id)?;

@@ -13,6 +13,7 @@ use crate::ensemble::status::{NodeState, Status};
 use crate::error::LabError;
 use crate::report::run::{LoadSeries, RecordedEvent, RecordedSample, RunData, RunJson};
 use crate::scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
+use crate::scenario::artifacts::timestamp::to_unix_ms;
 use crate::scenario::runner::host_monitor::describe_host;
 use crate::supervisor::protocol::{LabInfo, Request};
 
@@ -48,6 +49,7 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
             file: LIVE_FILE_PLACEHOLDER.to_owned(),
             ms: status.up_ms as f64,
             lab_start_us: info.start_us,
+            lab_start_unix_ms: to_unix_ms(info.start_us),
             nodes: status.voters as u64,
             observers: status.nodes.len().saturating_sub(status.voters) as u64,
             message: describe_state(&status),

@@ -181,6 +181,13 @@ impl ViewModel {
         };
         let step = self.account.steps().max_by_key(last_change_us)?;
 
+        // The paragraph of the last election describes that one.
+        let mut step = step.clone();
+        let described = self.last_election().map(|(_, record)| record.epoch);
+        (step.elections).retain(|election| {
+            Some(election.epoch) != described || election.lost_history.is_some()
+        });
+
         let mut lines = vec![step.heading()];
         lines.extend(
             step.findings(self.account.end_us)
@@ -230,6 +237,7 @@ impl ViewModel {
                 result,
             } => {
                 let (text, ok) = match result {
+                    Ok(text) if text.starts_with(&format!("{words}: ")) => (text, true),
                     Ok(text) => (format!("{words}: {text}"), true),
                     Err(failure) => (failure.cause, false),
                 };
@@ -529,6 +537,8 @@ fn is_shown_in_event_list(event: &RecordedEvent) -> bool {
                 | "epoch.first_commit"
                 | "client.write_acked"
                 | "client.write_pause"
+                | "client.unmeasured"
+                | "txn.committed"
                 | "catchup.goal"
                 | "catchup.zxid"
                 | "net.cut"

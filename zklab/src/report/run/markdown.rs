@@ -9,7 +9,7 @@ use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::analysis::{rule_text, time_text};
-use crate::report::account::{AccountRow, FailureAccount, all_rows};
+use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
 use crate::report::takeover::describe_outcome;
 use crate::report::{capitalize, format_ms};
 use crate::scenario::artifacts::read::{RunData, RunOutcome};
@@ -34,10 +34,15 @@ pub(super) fn code(text: &str) -> String {
 /// Renders a table of the runs, followed by the details of each run that did not pass.
 #[must_use]
 pub fn markdown(runs: &[RunData]) -> String {
+    markdown_in_style(runs, RowStyle::default())
+}
+
+/// Like [`markdown`], with the account of a single run in this style.
+pub(crate) fn markdown_in_style(runs: &[RunData], style: RowStyle) -> String {
     if let [lab] = runs
         && lab.run.is_live()
     {
-        return running_lab(lab);
+        return running_lab(lab, style);
     }
 
     let mut text = format!(
@@ -81,7 +86,7 @@ pub fn markdown(runs: &[RunData]) -> String {
     if let [data] = runs
         && let Some(account) = &data.run.account
     {
-        text += &format!("\n### What happened\n\n{}", account_text(account));
+        text += &format!("\n### What happened\n\n{}", account_text(account, style));
     }
     text
 }
@@ -106,13 +111,13 @@ fn totals(runs: &[RunData]) -> String {
 }
 
 /// Renders the state and the account of a running lab, and its applications' takeovers.
-fn running_lab(lab: &RunData) -> String {
+fn running_lab(lab: &RunData, style: RowStyle) -> String {
     let run = &lab.run;
     let mut text = format!(
         "**{}**, {}, network {}: {}\n\n",
         run.name, run.server, run.net, run.message
     );
-    text.extend(run.account.as_ref().map(account_text));
+    text.extend((run.account.as_ref()).map(|account| account_text(account, style)));
 
     for record in takeovers_of(lab, (run.ms * 1e3) as u64) {
         let time = format_time(record.fault.t_us + record.observed_us);
@@ -122,10 +127,14 @@ fn running_lab(lab: &RunData) -> String {
     text
 }
 
-fn account_text(account: &Account) -> String {
+fn account_text(account: &Account, style: RowStyle) -> String {
     let parts = [Some(account.summary()), account.describe_settings()];
     let summary = Vec::from_iter(parts.into_iter().flatten()).join("; ");
-    let mut text = format!("{}\n\n{}", cell(&summary), list(&all_rows(account)));
+    let mut text = format!("{}\n\n", cell(&summary));
+
+    let (intro, rows) = screen_rows(account, style, |rows| list(rows).lines().count());
+    text.extend(intro.map(|intro| format!("{}\n\n", cell(&intro))));
+    text += &list(&rows);
     for note in &account.notes {
         text += &format!("\nNote: {}.\n", cell(note));
     }
@@ -137,8 +146,8 @@ fn list(rows: &[AccountRow]) -> String {
     let mut text = String::new();
     for row in rows {
         text += &format!("- {}: {}\n", row.time, cell(&row.heading));
-        for finding in &row.findings {
-            text += &format!("  - {}\n", cell(finding));
+        for (time, finding) in &row.findings {
+            text += &format!("  - {time}: {}\n", cell(finding));
         }
     }
     text

@@ -20,6 +20,7 @@ pub(crate) use self::bug_report::bug_report;
 pub(crate) use self::html::page_at_epoch;
 pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
 pub use self::junit::{CaseEntry, InconclusiveMapping, junit};
+pub(crate) use self::markdown::markdown_in_style;
 pub use self::markdown::{comparison, comparison_markdown, markdown};
 pub use self::table::table;
 pub use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};

@@ -68,7 +68,7 @@ fn report_explains_failure_in_order() {
         "zklab run configs/scenarios/isolate-and-pause.toml --seed 8f21d1",
         "<h2>Timeline",
         "Elections and their messages",
-        "n5 became leader of epoch 3 after 1.21 s",
+        "n5 became leader of epoch 3 after 1210 ms without quorum",
         "<h2>Steps",
         "<h2>Expectations",
         "Consistency checks",

@@ -8,6 +8,7 @@
 //! the earliest fault that was active within the last session timeout, so that the time is rather
 //! too long than too short.
 
+mod account;
 mod impact;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::account::add_owner_gaps;
 pub use self::impact::FaultImpact;
 use self::impact::{FaultHistory, FaultPeriod};
 use crate::clock::ms;

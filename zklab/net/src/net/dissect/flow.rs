@@ -193,6 +193,7 @@ impl Flow {
         }
 
         let FlowState::Decoding(scanner) = &mut self.state else {
+            emit(ObservationKind::Opaque, 0);
             return None;
         };
         let has_decoded = &mut self.has_decoded;

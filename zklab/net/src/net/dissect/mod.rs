@@ -170,9 +170,11 @@ pub enum ObservationKind {
     Closed(CloseKind),
     /// Some bytes were not captured, so messages may be missing here.
     Missed,
-    /// The bytes cannot be decoded (another protocol, or TLS). Nothing more is reported for this
+    /// The bytes cannot be decoded (another protocol, or TLS). Only `Opaque` follows for this
     /// direction.
     Unreadable(&'static str),
+    /// New bytes that cannot be decoded were delivered.
+    Opaque,
 }
 
 /// Message or connection event observed between two nodes, at the time its last byte was delivered.

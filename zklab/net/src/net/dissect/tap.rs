@@ -21,7 +21,7 @@ use super::filter::MessageInterceptor;
 pub(in crate::net) use super::filter::ReleasedFrame;
 use super::rule::MessageRule;
 use super::segment::Segment;
-use super::{MessageType, Observation};
+use super::{MessageType, Observation, ObservationKind};
 use crate::clock::now_us;
 
 /// Maximum number of payload bytes in the queue.
@@ -272,9 +272,9 @@ impl Tap {
 
 /// Returns true for the frequent messages of normal operation.
 fn is_broadcast_phase_message(observation: &Observation) -> bool {
-    observation
-        .message_type()
-        .is_some_and(MessageType::is_broadcast_phase_message)
+    let message_type = observation.message_type();
+    observation.what == ObservationKind::Opaque
+        || message_type.is_some_and(MessageType::is_broadcast_phase_message)
 }
 
 fn run_decoder(shared: &TapState, mut sink: impl FnMut(&[Observation])) {

@@ -299,7 +299,10 @@ fn foreign_protocol_is_reported_as_unreadable() {
     decoder.feed(segment_info(key, 17, ACK), &[0; 100]);
     assert_eq!(
         messages(decoder.take_observations()),
-        [ObservationKind::Unreadable("unknown packet type")]
+        [
+            ObservationKind::Unreadable("unknown packet type"),
+            ObservationKind::Opaque
+        ]
     );
     // A flow whose start was not captured is abandoned only after many bytes.
     let other = FlowKey {
@@ -312,9 +315,10 @@ fn foreign_protocol_is_reported_as_unreadable() {
     }
     assert_eq!(
         messages(decoder.take_observations()),
-        [ObservationKind::Unreadable(
-            "the start of the connection was not captured"
-        )]
+        [
+            ObservationKind::Unreadable("the start of the connection was not captured"),
+            ObservationKind::Opaque
+        ]
     );
 }
 

@@ -1,100 +1,53 @@
-//! Feeds the events of a run to the account.
+//! Builds the account of a run, from which its limits and its reports take their figures.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
-use crate::account::AccountBuilder;
-use crate::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
-use crate::id::NodeId;
+use super::facts::RunFacts;
+use super::write_pauses::WritePauses;
+use crate::account::{Account, AccountBuilder};
+use crate::event::LabEvent;
+use crate::fault::takeover::add_owner_gaps;
 
 /// The action in a run's schedule that restarts all servers after the last step.
 pub(crate) const RELOAD_ACTION: &str = "restart all hard";
 /// Note of an account that ends before that action.
-pub(crate) const RELOAD_NOTE: &str = "the final restart, which checks the stored data, is left out";
-/// Note for a write pause that was measured as a gap between the workload's writes.
-pub(crate) const IDLE_TIME_NOTE: &str =
-    "the write pause includes the time in which no client wrote";
+const RELOAD_NOTE: &str = "the final restart, which checks the stored data, is left out";
 
-/// A server's zxid at one time.
-pub(crate) type ZxidSample = (u64, NodeId, HexZxid);
+/// Returns the account from the first step on. The reload is a check, so its restart and its
+/// election are not a part of it.
+pub(crate) fn of_run(facts: &RunFacts, events: &[LabEvent], pauses: &WritePauses) -> Account {
+    let reload_us = facts.convergence.reload_us;
+    let before_reload = |event: &&LabEvent| reload_us.is_none_or(|us| event.t_us < us);
+    let mut builder = AccountBuilder::from_events(events.iter().filter(before_reload));
 
-/// Processes the events before `end_us`. They and `samples` must be in time order.
-///
-/// A run on a cluster, and one of release 0.7 or earlier, has no events for the servers' zxids
-/// after a heal, or for its cut links. Its samples and its partitions take their place.
-pub(crate) fn replay(events: &[LabEvent], samples: &[ZxidSample], end_us: u64) -> AccountBuilder {
-    let derived = if is_recorded_for_account(events) {
-        Vec::new()
-    } else {
-        [cut_link_events(events), zxid_events(events, samples)].concat()
-    };
-
-    let all = events.iter().chain(&derived);
-    AccountBuilder::from_events(all.filter(|event| event.t_us < end_us))
-}
-
-fn is_recorded_for_account(events: &[LabEvent]) -> bool {
-    (events.iter()).any(|event| matches!(event.kind, LabEventKind::LabStarted { .. }))
-}
-
-fn cut_link_events(events: &[LabEvent]) -> Vec<LabEvent> {
-    // The links of each active partition, and whether it is switched on.
-    let mut partitions: BTreeMap<&str, (&[String], bool)> = BTreeMap::new();
-    let mut derived = Vec::new();
-    for event in events {
-        match &event.kind {
-            // A firewall lets the existing connections continue.
-            LabEventKind::FaultOn(fault)
-                if fault.what == FaultKind::Partition && !fault.fault.contains("firewall") =>
-            {
-                partitions.insert(&fault.id, (&fault.links, true));
-            }
-            LabEventKind::FaultOff(fault) if fault.what == FaultKind::Partition => {
-                partitions.remove(fault.id.as_str());
-            }
-            LabEventKind::FaultFlipped { id, on } => {
-                partitions.entry(id).and_modify(|(_, is_on)| *is_on = *on);
-            }
-            _ => continue,
-        }
-
-        let active = partitions.values().filter(|(_, is_on)| *is_on);
-        let links = active.flat_map(|(links, _)| links.to_vec()).collect();
-        derived.push(LabEvent {
-            kind: LabEventKind::LinksCut { links },
-            ..event.clone()
-        });
-    }
-    derived
-}
-
-fn zxid_events(events: &[LabEvent], samples: &[ZxidSample]) -> Vec<LabEvent> {
-    let event = |t_us, node, kind| LabEvent {
-        v: 1,
-        seq: 0,
-        t_us,
-        lab: String::new(),
-        node,
-        src: EventSource::Probe,
-        kind,
-    };
-
-    let mut derived = Vec::new();
-    let mut newest = Vec::new();
-    for &(t_us, node, zxid) in samples {
-        derived.push(event(t_us, Some(node), LabEventKind::NodeZxid { zxid }));
-        newest.push(
-            newest
-                .last()
-                .map_or(zxid, |known: &HexZxid| zxid.max(*known)),
-        );
-    }
-
-    for heal in events {
-        if matches!(heal.kind, LabEventKind::FaultOff(_)) {
-            let earlier = samples.partition_point(|(t_us, ..)| *t_us <= heal.t_us);
-            let zxid = newest[..earlier].last().copied().unwrap_or_default();
-            derived.push(event(heal.t_us, None, LabEventKind::CatchUpGoal { zxid }));
+    for pause in &pauses.reported {
+        if Some(pause.end) == facts.workload.stop_us {
+            builder.set_open_write_pause(Some(pause.clone()));
+        } else {
+            builder.add_write_pause(pause.clone());
         }
     }
-    derived
+
+    let mut account = builder.account(facts.begin_us..reload_us.unwrap_or(facts.end_us));
+    add_owner_gaps(&mut account, builder.application_events(), facts.begin_us);
+    account.convergence_us = convergence_us(&account, facts, &pauses.observed);
+    account
+        .notes
+        .extend(reload_us.map(|_| RELOAD_NOTE.to_owned()));
+    account.notes.extend(pauses.idle_time_note.clone());
+    account
+}
+
+/// Returns how long the servers were seen not to have converged, or `None` if they never did.
+fn convergence_us(account: &Account, facts: &RunFacts, pauses: &[Range<u64>]) -> Option<u64> {
+    facts.convergence.time_to_converge_us?;
+    let probed_us = facts.convergence.unconverged_us.unwrap_or(0);
+    let Some((healed_us, caught_up_us)) = account.healed_us.zip(account.caught_up_us) else {
+        return Some(probed_us);
+    };
+
+    // The servers' status does not end this time while the clients still wait.
+    let open = pauses.iter().find(|pause| pause.contains(&caught_up_us));
+    let end_us = open.map_or(caught_up_us, |pause| pause.end);
+    Some(probed_us.max(end_us - healed_us))
 }

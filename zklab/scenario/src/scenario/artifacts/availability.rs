@@ -4,6 +4,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::account::{Account, length_us};
+use crate::clock::ms;
+
 /// Name of the file in the run directory.
 pub(crate) const FILE: &str = "availability.json";
 
@@ -17,7 +20,7 @@ pub const FIGURE_TITLES: [&str; 4] = ["no writes", "expired", "disconnected", "l
 pub struct Availability {
     /// Number of canaries.
     pub(crate) clients: usize,
-    /// The longest time in which no write of any canary was acknowledged, in milliseconds.
+    /// The run's longest write pause, in milliseconds.
     pub(crate) longest_gap_ms: f64,
     /// Whether that time ended only after the final heal had started.
     pub(crate) gap_lasted_until_heal: bool,
@@ -39,6 +42,14 @@ impl Availability {
     /// Reads the figures of a run directory, if it has any.
     pub fn read(dir: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
+    }
+
+    /// Sets the write pause from the run's account. The final heal started at `heal_us`.
+    pub(crate) fn set_write_pause(&mut self, account: &Account, heal_us: Option<u64>) {
+        let pause = account.longest_write_pause_us.clone().unwrap_or_default();
+        self.longest_gap_ms = ms(length_us(&pause));
+        self.gap_lasted_until_heal =
+            heal_us.is_some_and(|us| (pause.start..=pause.end).contains(&us));
     }
 
     /// Formats the figure with this index in [`FIGURE_TITLES`], or a dash if it is unknown.

@@ -52,6 +52,9 @@ pub(crate) struct RunFacts {
     /// The last probe that was sent to the servers.
     #[serde(default)]
     pub(crate) last_probe: Option<ProbeKind>,
+    /// Why `last_probe` is missing although probes may have been sent. Set only by `upgrade`.
+    #[serde(skip)]
+    pub(crate) why_probes_are_unknown: String,
     /// The last attempt of each probe that did not succeed.
     pub(crate) failed_probes: Vec<ProbeFailure>,
     pub(crate) data: DataFacts,
@@ -167,6 +170,15 @@ pub(crate) struct WorkloadFacts {
     pub(crate) result: Option<Result<LoadSummary, String>>,
     /// The first response that was invalid in any state.
     pub(crate) malformed_response: Option<String>,
+    /// The waits of the canaries' writes, each with whether an acknowledgement ended it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) canary_waits_us: Option<Vec<(Range<u64>, bool)>>,
+    /// The canaries' longest gap, in place of their waits. Set only by `upgrade`.
+    #[serde(skip)]
+    pub(crate) canary_gap_us: Option<u64>,
+    /// A time in which a write counts as waiting, although none may have. Set only by `upgrade`.
+    #[serde(skip)]
+    pub(crate) assumed_wait_us: Option<Range<u64>>,
 }
 
 /// Result of the convergence phase.
@@ -174,8 +186,11 @@ pub(crate) struct WorkloadFacts {
 pub(crate) struct Convergence {
     /// When the phase started.
     pub(crate) begin_us: Option<u64>,
-    /// Time from the last heal until all nodes served and had caught up.
+    /// Time for which the run waited after its final heal until all nodes served and had caught up.
     pub(crate) time_to_converge_us: Option<u64>,
+    /// The part of that time up to the last status or probe that showed a node not to be ready.
+    #[serde(default)]
+    pub(crate) unconverged_us: Option<u64>,
     /// The waits of the scenario's final steps, in order.
     pub(crate) waits: Vec<FinalWait>,
     /// Result of the last comparison of the data trees.

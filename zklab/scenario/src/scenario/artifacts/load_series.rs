@@ -8,6 +8,7 @@ use std::path::Path;
 use serde_json::Value;
 use zkd_proto::ids::{SessionId, Zxid};
 
+use crate::account::write_pause::WriteWaits;
 use crate::history::{HistoryLine, OpLine, Outcome, SessionLine};
 
 /// Maximum number of writes kept from those that the verdict mentions.
@@ -45,6 +46,8 @@ pub struct LoadSeries {
     begin_us: Option<u64>,
     /// Times at which writes were acknowledged, sorted.
     acks_us: Vec<u64>,
+    /// The waits of the workload's writes, on the history's clock.
+    pub(super) write_waits: WriteWaits,
     /// Whether the history ends with the final state, and so is complete.
     pub is_complete: bool,
     /// Times at which connections were lost.
@@ -129,6 +132,7 @@ impl LoadSeries {
 
             match HistoryLine::decode(&line) {
                 Ok(Some(decoded)) => {
+                    load.write_waits.add_line(&decoded);
                     load.add_line(&decoded, lab_start_us, &names);
                     if let HistoryLine::Op(op) = decoded
                         && op.kind.is_write()
@@ -278,20 +282,9 @@ impl LoadSeries {
         columns
     }
 
-    /// Adds the acknowledgements of the lab's writers, which are not in the history.
-    pub(super) fn add_write_acks(&mut self, acks_us: impl Iterator<Item = u64>) {
-        self.acks_us.extend(acks_us);
-        self.acks_us.sort_unstable();
-    }
-
-    /// Keeps the acknowledgements of the time in which the run measured its write pauses.
-    pub(super) fn limit_write_acks(&mut self, begin_us: u64, end_us: u64) {
-        self.acks_us.retain(|us| (begin_us..end_us).contains(us));
-        self.add_write_acks([begin_us, end_us].into_iter());
-    }
-
     /// Returns the `max_count` longest write gaps of at least `min_us`, in time order. `longest_us`
-    /// is the longest gap as the workload measured it.
+    /// is the longest gap as the workload measured it. This locates the only figure that a run
+    /// without facts has recorded; all other runs have write pauses.
     #[must_use]
     pub fn longest_write_gaps(
         &self,

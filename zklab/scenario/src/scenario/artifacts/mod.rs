@@ -9,6 +9,7 @@ pub mod availability;
 pub mod checksums;
 pub mod coverage;
 pub mod divergence;
+pub(crate) mod evidence;
 pub(crate) mod facts;
 pub mod load_series;
 pub mod omission;
@@ -17,7 +18,10 @@ pub mod read;
 pub mod record;
 pub mod recovery;
 mod saved_plan;
-pub(crate) mod timestamp;
+#[doc(hidden)]
+pub mod timestamp;
+pub(crate) mod upgrade;
+pub(crate) mod write_pauses;
 
 use std::fs;
 use std::io::Write;

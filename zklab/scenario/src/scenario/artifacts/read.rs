@@ -14,17 +14,19 @@ use serde::Deserialize;
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
 
-use super::account;
 use super::applications::ApplicationRecord;
-use super::facts::{self, RunFacts};
+use super::availability::Availability;
+use super::facts::RunFacts;
 use super::load_series::{LoadSeries, WriteGap};
 use super::omission::Omission;
 use super::record::{CheckResult, LoadRecord, root_cause_distance};
 use super::recovery::Recovery;
+use super::upgrade::{self, RunFormat};
+use super::write_pauses::{IDLE_TIME_NOTE, WritePauses};
+use super::{account, evidence};
 use crate::account::{Account, AccountBuilder, length_us};
 use crate::error::{Exit, LabError};
 use crate::event::{HexZxid, LabEvent};
-use crate::node::Settings;
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 use crate::scenario::spec::expect::{ExpectationResult, Timing};
 
@@ -397,7 +399,8 @@ pub struct RecordedEvent {
 impl RecordedEvent {
     /// Converts one object of `events.ndjson`.
     #[must_use]
-    pub fn from_json(value: Value) -> Self {
+    pub fn from_json(mut value: Value) -> Self {
+        upgrade::event(&mut value);
         Self {
             t_us: count(&value, "t_us"),
             node: text(&value, "node"),
@@ -544,9 +547,7 @@ impl RunData {
 
         let (scope, flow, marks) = read_txn_trace(dir);
         let history = dir.join("history.ndjson");
-        let mut load =
-            LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
-        let has_writer_acks = add_writers(&mut load, dir);
+        let load = LoadSeries::read(&history, run.lab_start_us, &zxids(&run.message), &mut notes);
         let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
 
         if run.file == SWEEP_FILE_PLACEHOLDER {
@@ -568,21 +569,20 @@ impl RunData {
             notes,
         };
         if data.run.account.is_none() && !data.events.is_empty() {
-            data.run.account = Some(data.unsaved_account(has_writer_acks));
+            data.run.account = Some(data.unsaved_account());
         }
         Ok(data)
     }
 
     /// Feeds all events to an account, including those of the run's setup and its final checks.
     pub fn replay(&self) -> AccountBuilder {
-        self.replay_before(u64::MAX)
+        AccountBuilder::from_events(&self.account_events())
     }
 
-    fn replay_before(&self, end_us: u64) -> AccountBuilder {
+    /// Returns the events that can be parsed, with those that an older run lacks.
+    fn account_events(&self) -> Vec<LabEvent> {
         let events = self.events.iter();
         let events = events.filter_map(|event| LabEvent::deserialize(&event.rest).ok());
-        let events = Vec::from_iter(events);
-
         let samples = self.samples.iter().filter_map(|sample| {
             Some((
                 sample.t_us,
@@ -590,46 +590,49 @@ impl RunData {
                 HexZxid(sample.zxid?.0),
             ))
         });
-        account::replay(&events, &Vec::from_iter(samples), end_us)
+
+        let mut events = Vec::from_iter(events);
+        upgrade::add_account_events(&mut events, samples.collect());
+        events
     }
 
-    /// Computes the account of a run that was cut short, or that an earlier release has recorded.
-    fn unsaved_account(&self, has_writer_acks: bool) -> Account {
+    /// Computes the account of a run that has saved none, as the verdict does.
+    fn unsaved_account(&self) -> Account {
+        let events = self.account_events();
+        let is_recent = upgrade::are_recorded_for_account(&events);
+        let format = RunFormat::of(&self.dir, is_recent, &self.run.versions);
+        let canaries = Availability::read(&self.dir);
+        let facts = evidence::read_facts(&self.dir, format, canaries.as_ref());
+        let facts = facts.unwrap_or_else(|_| self.infer_facts());
+
+        let waits = self.load.write_waits.clone();
+        let mut pauses = WritePauses::new(waits, &facts, self.run.lab_start_us);
+        if format == RunFormat::WithoutFacts {
+            // The verdict has used the longest gap in `run.json`.
+            let gaps = self.longest_write_gaps(0, usize::MAX).into_iter();
+            pauses.reported = gaps.map(|gap| gap.from_us..gap.to_us).collect();
+            pauses.idle_time_note = pauses.reported.first().map(|_| IDLE_TIME_NOTE.to_owned());
+        }
+
+        let mut account = account::of_run(&facts, &events, &pauses);
+        if account.settings.is_none() {
+            account.settings = upgrade::settings(&self.scenario);
+        }
+        account
+    }
+
+    /// Returns the times that the account needs, for a run that has saved no facts.
+    fn infer_facts(&self) -> RunFacts {
         let mut final_steps = self.deeds.iter().filter(|action| action.step == "final");
         let reload = final_steps.find(|action| action.what == account::RELOAD_ACTION);
-        let reload_us = reload.map(|action| action.t_us);
 
-        let mut builder = self.replay_before(reload_us.unwrap_or(u64::MAX));
-        for gap in self.longest_write_gaps(0, usize::MAX) {
-            builder.add_write_pause(gap.from_us..gap.to_us);
-        }
-        let end_us = self.events.last().map_or(0, |event| event.t_us);
-        let mut account = builder.account(0..reload_us.unwrap_or(end_us));
-        account
-            .notes
-            .extend(reload_us.map(|_| account::RELOAD_NOTE.to_owned()));
-        if !has_writer_acks && account.longest_write_pause_us.is_some() {
-            account.notes.push(account::IDLE_TIME_NOTE.to_owned());
-        }
-
-        let scenario = self.scenario.parse::<toml::Table>().unwrap_or_default();
-        let entries = scenario
-            .get("lab")
-            .and_then(|lab| lab.get("set")?.as_table());
-        if let Some(entries) = entries.filter(|_| account.settings.is_none()) {
-            let entry = |(key, value): (&String, &toml::Value)| {
-                let text = value
-                    .as_str()
-                    .map_or_else(|| value.to_string(), str::to_owned);
-                (key.clone(), text)
-            };
-            let settings = Settings {
-                config: entries.iter().map(entry).collect(),
-                ..Settings::default()
-            };
-            account.settings = Some(settings.describe_changes(2000)).filter(|all| !all.is_empty());
-        }
-        account
+        let mut facts = RunFacts {
+            end_us: self.events.last().map_or(0, |event| event.t_us),
+            ..RunFacts::default()
+        };
+        facts.convergence.reload_us = reload.map(|action| action.t_us);
+        facts.workload.stop_us = Some(self.load.end_us() + 1);
+        facts
     }
 
     /// Returns the `max_count` longest write gaps of at least `min_us`, in time order.
@@ -656,21 +659,6 @@ impl RunData {
         self.load
             .longest_write_gaps(min_us, max_count, longest_us.round() as u64)
     }
-}
-
-/// Makes the series show the write pauses that the verdict has measured, if the run had writers.
-/// Returns whether it added their acknowledgements, for which it needs the run's facts.
-fn add_writers(load: &mut LoadSeries, dir: &Path) -> bool {
-    let text = std::fs::read(dir.join(facts::FILE)).unwrap_or_default();
-    if let Ok(facts) = serde_json::from_slice::<RunFacts>(&text)
-        && let Some(stop_us) = facts.workload.stop_us
-        && facts.setup.has_writers
-    {
-        load.add_write_acks(facts.sessions.write_acks_us());
-        load.limit_write_acks(facts.begin_us, stop_us);
-        return true;
-    }
-    false
 }
 
 /// Reads `wire.ndjson`. The file is absent if the run passed or the lab did not decode packets.

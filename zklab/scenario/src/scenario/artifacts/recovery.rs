@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::coverage::RecoveryCoverage;
-use crate::account::Account;
+use crate::account::{Account, format_ms};
 use crate::clock::ms;
 use crate::id::NodeId;
 use crate::observe::waterfall::join_names;
@@ -37,12 +37,10 @@ struct ElectedLeader {
 }
 
 impl Recovery {
-    /// Summarizes a run's account. `converged_us` is the time from its last heal until the servers
-    /// had caught up.
+    /// Summarizes a run's account.
     pub(crate) fn new(
         account: &Account,
         converged: Option<bool>,
-        converged_us: Option<u64>,
         equal_trees: Option<usize>,
         reached: RecoveryCoverage,
     ) -> Self {
@@ -51,6 +49,10 @@ impl Recovery {
             epoch: election.epoch,
             leader: election.leader,
         });
+
+        // Without a heal, servers that were ready at once have no such time.
+        let converged_us =
+            (account.convergence_us).filter(|us| *us > 0 || account.healed_us.is_some());
         Self {
             first_epoch: account.first_leader.as_ref().map(|first| first.epoch),
             elections: elections.collect(),
@@ -85,7 +87,7 @@ impl Recovery {
             (None, _) => "convergence not required: faults stay active".to_owned(),
             (Some(false), _) => "did not converge".to_owned(),
             (Some(true), None) => "converged".to_owned(),
-            (Some(true), Some(ms)) => format!("converged {ms:.0} ms after the last heal"),
+            (Some(true), Some(ms)) => format!("converged {} after the last heal", format_ms(ms)),
         };
         match self.equal_trees {
             Some(count @ 2..) => format!("{text}, same data on {count} servers"),
@@ -110,8 +112,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::account::AccountBuilder;
     use crate::event::HexZxid;
-    use crate::scenario::artifacts::account::replay;
+    use crate::scenario::artifacts::upgrade::add_account_events;
 
     #[test]
     fn counts_each_new_epoch_and_times_the_slowest_server() {
@@ -143,10 +146,12 @@ mod tests {
                 (ms * 1000, NodeId(node), HexZxid((2 << 32) + count))
             };
             let samples = Vec::from_iter(samples.iter().map(sample));
-            let account = replay(&events, &samples, 99_000).account(10_000..99_000);
-            let took_us = account.caught_up_us.map(|us| us - 50_000);
+            let mut events = Vec::from(events.clone());
+            add_account_events(&mut events, samples);
+            let mut account = AccountBuilder::from_events(&events).account(10_000..99_000);
+            account.convergence_us = account.caught_up_us.map(|us| us - 50_000);
             let reached = RecoveryCoverage::default();
-            Recovery::new(&account, Some(converged), took_us, trees, reached).to_string()
+            Recovery::new(&account, Some(converged), trees, reached).to_string()
         };
 
         assert_eq!(
@@ -157,6 +162,6 @@ mod tests {
         assert!(describe(&[], false, None).ends_with("; did not converge"));
         let lagging = [(40, 2, 9), (70, 1, 8), (90, 1, 9), (95, 1, 10)];
         assert!(describe(&lagging, true, None).contains("converged 40 ms"));
-        assert!(describe(&[(40, 2, 9), (40, 1, 9)], true, None).contains("converged 0 ms"));
+        assert!(describe(&[(40, 2, 9), (40, 1, 9)], true, None).contains("converged 0.0 ms"));
     }
 }

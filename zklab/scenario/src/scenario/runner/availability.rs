@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::executor::Executor;
-use crate::clock::ms;
+use crate::account::fault_periods::FaultPeriods;
+use crate::clock::now_us;
 use crate::error::{Exit, LabError};
-use crate::event::{FaultDetails, FaultKind, LabEventKind};
+use crate::event::{FaultDetails, FaultKind};
 use crate::id::NodeId;
 use crate::load::canaries::{Canaries, CanaryResults, Disconnect};
 use crate::scenario::artifacts::RunDir;
@@ -46,15 +47,20 @@ pub(super) async fn measure(
     };
     let results = canaries.finish().await;
 
-    let start_us = executor.lab.start_us;
     let faulty_since_us = faulty_since_us(executor, convergence);
-    let heal_us = convergence
-        .begin_us
-        .map_or(u64::MAX, |t_us| start_us + t_us);
-    run_dir.write_json(
-        availability::FILE,
-        &summarize(&results, &faulty_since_us, heal_us),
-    )?;
+    run_dir.write_json(availability::FILE, &summarize(&results, &faulty_since_us))?;
+
+    let mut waits = Vec::new();
+    for log in &results.logs {
+        let acked = log.waits_us.iter().map(|wait| (wait.start, wait.end, true));
+        let open = log.due_us.map(|due_us| (due_us, u64::MAX, false));
+        for (from_us, to_us, is_acked) in acked.chain(open) {
+            let [from_us, to_us] =
+                [from_us, to_us.min(now_us())].map(|us| executor.lab.to_timeline_us(us));
+            waits.push((from_us..to_us, is_acked));
+        }
+    }
+    executor.records().facts.workload.canary_waits_us = Some(waits);
 
     let burst = executor
         .plan
@@ -78,32 +84,23 @@ pub(super) async fn measure(
 /// partition that ends by itself does not count: a server should keep its clients through it.
 fn faulty_since_us(executor: &Executor, convergence: &Convergence) -> BTreeMap<NodeId, u64> {
     let heal_us = convergence.begin_us.unwrap_or(u64::MAX);
-    let mut since_us = BTreeMap::new();
+    let mut faults = FaultPeriods::default();
     executor.lab.events.with(|events| {
-        let ended = Vec::from_iter(events.iter().filter_map(|event| match &event.kind {
-            LabEventKind::FaultOff(fault) if event.t_us < heal_us => Some(&fault.id),
-            _ => None,
-        }));
-        let is_transient = |fault: &FaultDetails| {
-            matches!(fault.what, FaultKind::Pause | FaultKind::Partition)
-                && ended.contains(&&fault.id)
-        };
-
-        for event in events
-            .iter()
-            .filter(|event| event.t_us >= executor.begin_us)
-        {
-            if let LabEventKind::FaultOn(fault) = &event.kind
-                && !is_transient(fault)
-            {
-                for node in targets(fault) {
-                    since_us
-                        .entry(node)
-                        .or_insert(executor.lab.start_us + event.t_us);
-                }
-            }
+        for event in events {
+            faults.observe(event.t_us, &event.kind);
         }
     });
+
+    let mut since_us = BTreeMap::new();
+    for fault in faults.all() {
+        let is_transient = matches!(fault.details.what, FaultKind::Pause | FaultKind::Partition)
+            && fault.to_us.is_some_and(|us| us < heal_us);
+        if fault.from_us >= executor.begin_us && !is_transient {
+            for node in targets(&fault.details) {
+                (since_us.entry(node)).or_insert(executor.lab.start_us + fault.from_us);
+            }
+        }
+    }
     since_us
 }
 
@@ -127,19 +124,10 @@ fn targets(fault: &FaultDetails) -> Vec<NodeId> {
     }
 }
 
-/// Computes the figures. All times are on the system's monotonic clock.
-fn summarize(
-    results: &CanaryResults,
-    faulty_since_us: &BTreeMap<NodeId, u64>,
-    heal_us: u64,
-) -> Availability {
+/// Computes the figures, apart from the write pause, which the account provides. All times are on
+/// the system's monotonic clock.
+fn summarize(results: &CanaryResults, faulty_since_us: &BTreeMap<NodeId, u64>) -> Availability {
     let logs = &results.logs;
-    let acks_us = logs.iter().flat_map(|log| &log.acks_us).copied();
-    let mut times_us: Vec<u64> = acks_us.chain([results.begin_us, results.end_us]).collect();
-    times_us.sort_unstable();
-    let gaps = times_us.windows(2).map(|pair| (pair[1] - pair[0], pair[0]));
-    let (gap_us, gap_begin_us) = gaps.max().unwrap_or_default();
-
     let is_from_healthy = |lost: &Disconnect| {
         let since_us = faulty_since_us.get(&lost.node);
         since_us.is_none_or(|since_us| lost.at_us + FAULT_EVENT_LAG_US < *since_us)
@@ -152,14 +140,13 @@ fn summarize(
 
     Availability {
         clients: logs.len(),
-        longest_gap_ms: ms(gap_us),
-        gap_lasted_until_heal: (gap_begin_us..=gap_begin_us + gap_us).contains(&heal_us),
         expired: expired.clone().count(),
         expired_on_healthy: expired.filter(|lost| is_from_healthy(lost)).count(),
         disconnected_from_healthy: disconnected.count(),
-        acked_writes: logs.iter().map(|log| log.acks_us.len() as u64).sum(),
+        acked_writes: logs.iter().map(|log| log.waits_us.len() as u64).sum(),
         acked_burst_writes: logs.iter().map(|log| log.burst_acked).sum(),
         lost_writes: results.lost_writes,
+        ..Availability::default()
     }
 }
 
@@ -171,9 +158,8 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     /// Builds a log from times in seconds. A disconnect is a time, a node and whether it expired.
-    fn log(acks: &[u64], disconnects: &[(u64, u8, bool)]) -> CanaryLog {
+    fn log(disconnects: &[(u64, u8, bool)]) -> CanaryLog {
         let mut log = CanaryLog::default();
-        log.acks_us.extend(acks.iter().map(|at| at * SECOND_US));
         for &(at, node, is_expired) in disconnects {
             log.disconnects.push(Disconnect {
                 at_us: at * SECOND_US,
@@ -184,7 +170,7 @@ mod tests {
         log
     }
 
-    /// Summarizes a run of 20 s in which n2 is faulty from 5 s until the heal at 15 s.
+    /// Summarizes a run of 20 s in which n2 is faulty from 5 s on.
     fn figures(logs: Vec<CanaryLog>) -> [String; 4] {
         let results = CanaryResults {
             begin_us: 0,
@@ -193,23 +179,16 @@ mod tests {
             lost_writes: Some(0),
         };
         let faulty = BTreeMap::from([(NodeId(2), 5 * SECOND_US)]);
-        let summary = summarize(&results, &faulty, 15 * SECOND_US);
+        let summary = summarize(&results, &faulty);
         [0, 1, 2, 3].map(|index| Availability::figure(Some(&summary), index))
-    }
-
-    #[test]
-    fn a_write_of_any_canary_ends_the_gap() {
-        let logs = vec![log(&[1, 19], &[]), log(&[4, 11, 14, 17], &[])];
-        assert_eq!(figures(logs), ["7.0 s", "0 (0)", "0", "0"]);
-        assert_eq!(figures(vec![log(&[1, 4], &[])])[0], ">16.0 s");
     }
 
     #[test]
     fn a_server_is_healthy_until_its_fault() {
         let logs = vec![
-            log(&[], &[(3, 2, false)]),
-            log(&[], &[(6, 2, true)]),
-            log(&[], &[(6, 1, true), (9, 3, false)]),
+            log(&[(3, 2, false)]),
+            log(&[(6, 2, true)]),
+            log(&[(6, 1, true), (9, 3, false)]),
         ];
         assert_eq!(figures(logs)[1..3], ["2 (1)", "2"]);
     }

@@ -165,9 +165,13 @@ impl Executor {
     /// Heals all faults, and waits until every server has been seen to work.
     async fn recover(self: &Arc<Self>, result: &mut Convergence) {
         self.heal_all(result).await;
-        result.time_to_converge_us = self.wait_converged(None, self.converge_timeout()).await;
+        let mut unready_us = 0;
+        let converged = self.poll_until_converged(None, self.converge_timeout(), &mut unready_us);
+        result.time_to_converge_us = converged.await;
+
         let waited_us = self.probe_converged_servers(result).await;
         result.time_to_converge_us = result.time_to_converge_us.map(|us| us + waited_us);
+        result.unconverged_us = Some(unready_us + waited_us);
     }
 
     /// Heals all faults, resumes paused nodes and starts stopped ones.
@@ -306,10 +310,22 @@ impl Executor {
         only: Option<&[NodeId]>,
         timeout: Duration,
     ) -> Option<u64> {
+        self.poll_until_converged(only, timeout, &mut 0).await
+    }
+
+    /// Like [`Self::wait_converged`], but also sets `unready_us` to the elapsed time at the last
+    /// request whose status showed that the nodes had not converged.
+    async fn poll_until_converged(
+        &self,
+        only: Option<&[NodeId]>,
+        timeout: Duration,
+        unready_us: &mut u64,
+    ) -> Option<u64> {
         let begin = self.lab.timeline_now_us();
         let mut goal: Option<(i64, HexZxid)> = None;
         loop {
             let asked = Instant::now();
+            let asked_after_us = self.lab.timeline_now_us() - begin;
             // Apache ZooKeeper's followers reach a new leader's first zxid only with a write.
             if let Some((_, zxid)) = &mut goal
                 && Zxid(zxid.0).counter() == 0
@@ -331,6 +347,7 @@ impl Executor {
                 return Some(self.lab.timeline_now_us() - begin);
             }
 
+            *unready_us = asked_after_us;
             if self.has_timed_out(begin, timeout) {
                 return None;
             }

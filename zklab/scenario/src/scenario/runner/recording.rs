@@ -13,6 +13,7 @@ use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, LabError};
 use crate::event::{LabEvent, LabEventKind};
 use crate::scenario::artifacts::RunDir;
+use crate::scenario::artifacts::availability::{self, Availability};
 use crate::scenario::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
 use crate::scenario::artifacts::record::RunRecord;
 use crate::scenario::spec::action;
@@ -143,10 +144,16 @@ pub(super) fn conclude(
     facts.scenario = std::fs::read_to_string(&scenario)
         .doing(|| format!("cannot read {}", scenario.display()))?;
     record.has_apache = Some(facts.has_apache());
-    run_dir.write_ndjson(facts::FILE, [facts])?;
+    run_dir.write_ndjson(facts::FILE, [&facts])?;
 
     let start_us = now_us();
     verdict::compute(run_dir.path(), record)?;
+    if let Some(mut canaries) = Availability::read(run_dir.path())
+        && let Some(account) = &record.account
+    {
+        canaries.set_write_pause(account, facts.convergence.begin_us);
+        run_dir.write_json(availability::FILE, &canaries)?;
+    }
 
     // The verdict reads no clock, and spends most of its time on the history.
     let took_ms = ms(now_us() - start_us);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::checks;
 use super::reader::{Section, Value};
 use crate::check::Rule;
+use crate::clock::ms;
 use crate::error::LabError;
 use crate::fault::amount::{AmountDistribution, Unit};
 
@@ -439,8 +440,8 @@ pub(crate) fn evaluate_owner_limit(
 /// Formats a measured time for a result.
 pub(crate) fn render_measured(us: u64) -> String {
     match us {
-        ..10_000 => format!("{:.1}ms", us as f64 / 1e3),
-        _ => Unit::Time.render((us as f64 / 1e3).round_ties_even() as u64 * 1000),
+        ..10_000 => format!("{:.1}ms", ms(us)),
+        _ => Unit::Time.render(ms(us).round_ties_even() as u64 * 1000),
     }
 }
 

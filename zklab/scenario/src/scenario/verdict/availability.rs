@@ -5,13 +5,13 @@
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
 use super::consistency::{SEE_LOGS, cut_short};
-use super::evidence::RunEvidence;
 use super::findings::{Checked, Judgment};
 use super::links::LinkDemand;
 use super::outages::{Outage, OutageRules, seconds};
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
 use crate::event::{LabEvent, LabEventKind};
+use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::{
     LabPlace, ProbeFailure, ProbeKind, ProbeResponse, RunFacts, WriterObstacle,
 };
@@ -150,7 +150,7 @@ fn check_writes(seen: &Observations<'_>) -> Checked<Judgment> {
     let facts = &seen.run.facts;
     require_known_faults(facts)?;
 
-    let pauses = clients.pauses_of_writers.iter();
+    let pauses = clients.write_pauses.of_writers.iter();
     let long = pauses.filter(|pause| pause.end - pause.start > rules.allowed.failover_us);
     let common = Vec::from_iter(long.cloned().map(Silence::of_writers));
     let mut outages = Vec::from_iter(common.iter().flat_map(|pause| rules.outages_in(pause)));
@@ -400,8 +400,8 @@ fn check_requests(run: &RunEvidence) -> Checked<Judgment> {
         (Some(reason), _) => Omission::inapplicable(reason, "run the case without it"),
         (None, Some(ProbeKind::Semantics)) => return Ok(Judgment::Held),
         _ if facts.cut_short_by.is_some() => cut_short(),
-        _ if facts.scenario.is_empty() => {
-            Omission::inapplicable("release 0.7 recorded only failures", "replay the case")
+        _ if !facts.why_probes_are_unknown.is_empty() => {
+            Omission::inapplicable(&facts.why_probes_are_unknown, "replay the case")
         }
         _ if facts.setup.has_exclusive_lab() && facts.setup.has_applications => {
             Omission::inapplicable(

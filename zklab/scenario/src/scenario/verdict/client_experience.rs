@@ -1,7 +1,6 @@
 //! What each client of the workload experienced: when it was served, when it waited, and when it
 //! lost its connection or its session. Times are in microseconds on the event timeline.
 
-use std::cmp::max_by_key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
 use std::ops::Range;
@@ -11,15 +10,14 @@ use zkd_proto::error::ErrorCode;
 
 use super::allowance::session_config;
 use super::errors::is_session_error;
-use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
 use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
 use crate::id::NodeId;
-use crate::load::monitors::WRITE_INTERVAL;
 use crate::load::session_log::{ClientRole, Contact, SessionRecord};
 use crate::observe::stall::LostTime;
 use crate::relay::HexSessionId;
 use crate::scenario::artifacts::facts::RunFacts;
+use crate::scenario::artifacts::write_pauses::{WritePauses, gaps};
 
 /// Time in which one client got no response to its writes or its reads, or no write of any client
 /// was acknowledged.
@@ -104,15 +102,7 @@ pub(super) struct ClientExperience {
     pub(super) during: Range<u64>,
     clients: BTreeMap<u32, ClientRecord>,
     latencies_us: Vec<u64>,
-    /// The times at which a write succeeded.
-    pub(super) write_acks_us: Vec<u64>,
-    /// The write pauses of the workload and the writers together, if the run had writers. One of
-    /// them waits on each server, so no single server explains such a pause.
-    pub(super) pauses_of_writers: Vec<Range<u64>>,
-    /// The write pauses that the limits and the reports use, in time order.
-    pub(super) write_pauses: Vec<Range<u64>>,
-    /// The times between acknowledged writes, idle or not, if the run had writes but no writers.
-    pub(super) write_gaps: Vec<Range<u64>>,
+    pub(super) write_pauses: WritePauses,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
     /// The sessions that a server reported as expired, each with the time of its last write.
@@ -169,24 +159,7 @@ impl ClientExperience {
             }
         }
 
-        let period = all.during.start + lab_start_us..all.during.end + lab_start_us;
-        let pauses_of = |waits: &WriteWaits| {
-            let pauses = waits.pauses_within(&period).into_iter();
-            Vec::from_iter(pauses.map(|pause| pause.start - lab_start_us..pause.end - lab_start_us))
-        };
-
-        // The writers bypass the relay, so they would hide a pause that its faults cause.
-        if !facts.setup.has_writers || facts.setup.has_workload_faults {
-            all.write_pauses = pauses_of(&write_waits);
-        }
-        if facts.setup.has_writers {
-            add_writers(&mut write_waits, facts, &all.during, lab_start_us);
-            all.pauses_of_writers = pauses_of(&write_waits);
-            all.write_pauses = longest_of_both(&all.write_pauses, &all.pauses_of_writers);
-        } else if !all.write_pauses.is_empty() {
-            write_waits.add_wait(period.clone());
-            all.write_gaps = pauses_of(&write_waits);
-        }
+        all.write_pauses = WritePauses::new(write_waits, facts, lab_start_us);
         all
     }
 
@@ -233,7 +206,6 @@ impl ClientExperience {
         });
         if op.kind.is_write() {
             client.alive_us = sent_us;
-            self.write_acks_us.push(answered_us);
         }
     }
 
@@ -353,43 +325,4 @@ pub(super) struct FinalClientWait {
     pub(super) client: u32,
     pub(super) node: NodeId,
     pub(super) during: Range<u64>,
-}
-
-/// Adds the writers' waits, on the history's clock. Only their acknowledged writes are recorded, but
-/// a write is due at most one interval after each of them.
-fn add_writers(waits: &mut WriteWaits, facts: &RunFacts, during: &Range<u64>, lab_start_us: u64) {
-    let sessions = facts.sessions.sessions.iter();
-    let writers = sessions.filter(|session| session.role == ClientRole::Writer);
-    for contact in writers.flat_map(|session| &session.contacts) {
-        waits.add_wait(lab_start_us + contact.sent_us..lab_start_us + contact.answered_us);
-        waits.add_ack(lab_start_us + contact.answered_us);
-    }
-
-    let interval_us = WRITE_INTERVAL.as_micros() as u64;
-    for gap in gaps(facts.sessions.write_acks_us(), during) {
-        waits.add_wait(lab_start_us + gap.start + interval_us..lab_start_us + gap.end);
-    }
-}
-
-/// Returns the pauses of both lists in time order. Of two that overlap, the longer remains.
-fn longest_of_both(first: &[Range<u64>], second: &[Range<u64>]) -> Vec<Range<u64>> {
-    let mut pauses = [first, second].concat();
-    pauses.sort_unstable_by_key(|pause| pause.start);
-
-    let mut longest: Vec<Range<u64>> = Vec::new();
-    for pause in pauses {
-        match longest.pop_if(|last| pause.start < last.end) {
-            Some(last) => longest.push(max_by_key(last, pause, length_us)),
-            None => longest.push(pause),
-        }
-    }
-    longest
-}
-
-/// Divides `during` at the given times.
-pub(super) fn gaps(times_us: impl Iterator<Item = u64>, during: &Range<u64>) -> Vec<Range<u64>> {
-    let inside = times_us.filter(|us| during.contains(us));
-    let mut times_us = Vec::from_iter(inside.chain([during.start, during.end]));
-    times_us.sort_unstable();
-    times_us.windows(2).map(|pair| pair[0]..pair[1]).collect()
 }

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::evidence::RunEvidence;
 use super::findings::{Checked, Findings};
 use super::limits::not_recorded;
 use super::{errors, repairs};
 use crate::check::{self, Rule};
 use crate::event::EventSource;
 use crate::history::History;
+use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::{RunFacts, TreeComparison};
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::{CheckResult, CheckStatus, NO_CASES};

@@ -1,13 +1,13 @@
 //! Decides whether something other than the servers explains all missed expectations.
 
 use super::availability::has_unsound_links;
-use super::evidence::RunEvidence;
 use super::figures::RunFigures;
 use super::outages::OutageRules;
 use super::slow_host::{HostDelays, timeout_elections_us};
 use super::{Findings, exits};
 use crate::fault::amount::Unit;
 use crate::observe::waterfall::join_names;
+use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::LabPlace;
 use crate::scenario::artifacts::record::RunRecord;
 use crate::scenario::spec::expect::{Period, Timing};

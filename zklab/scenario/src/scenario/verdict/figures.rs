@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
+use super::allowance::session_config;
 use super::client_experience::ClientExperience;
-use super::evidence::RunEvidence;
 use super::outages::OutageRules;
 use crate::account::{Account, length_us};
 use crate::clock::ms;
-use crate::load::canaries::WRITE_INTERVAL;
 use crate::scenario::artifacts::account;
 use crate::scenario::artifacts::coverage::RecoveryCoverage;
+use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
 use crate::scenario::artifacts::record::LoadRecord;
 use crate::scenario::artifacts::recovery::Recovery;
@@ -19,8 +19,6 @@ use crate::scenario::spec::expect::Measurements;
 pub(super) struct RunFigures {
     pub(super) measured: Measurements,
     pub(super) write_pauses: Vec<Range<u64>>,
-    /// Says which idle time the longest write pause includes, if any.
-    pub(super) idle_time_note: Option<String>,
     pub(super) account: Account,
     pub(super) recovery: Recovery,
 }
@@ -30,76 +28,34 @@ impl RunFigures {
         let facts = &run.facts;
         let canaries = run.canaries.as_ref();
         let summary = facts.load_summary();
-        let to_us = |ms: f64| (ms * 1000.0).round() as u64;
-        let write_pauses = if run.counts_idle_time {
-            &clients.write_gaps
-        } else {
-            &clients.write_pauses
-        };
-        let mut account = account_of(run, write_pauses);
+        let pauses = &clients.write_pauses;
+        let mut account = account::of_run(facts, &run.account_events(), pauses);
+        account.unexplained_pause_us =
+            find_unexplained_pause(facts, &account, &pauses.of_writers, rules);
 
-        // The canaries' writes are not in the history, but end a pause too.
-        let of_workload = account.longest_write_pause_us.as_ref().map(length_us);
-        let without_writers = canaries.filter(|_| !facts.setup.has_writers);
-        let of_canaries = without_writers.map(|all| to_us(all.longest_gap_ms));
-        let longest_pause_us = of_workload.into_iter().chain(of_canaries).min();
-
-        let idle_time_note = if of_canaries.is_some() && longest_pause_us == of_canaries {
-            Some(format!(
-                "the write pause includes up to {} ms between two writes of a canary",
-                WRITE_INTERVAL.as_millis()
-            ))
-        } else if run.counts_idle_time && longest_pause_us.is_some() {
-            Some(account::IDLE_TIME_NOTE.to_owned())
-        } else {
-            None
-        };
-        account.notes.extend(idle_time_note.clone());
-
-        // The servers' status ends neither of these times while the clients still wait.
-        let converging = account.healed_us.zip(account.caught_up_us);
-        let converged_us = converging.map(|(healed_us, caught_up_us)| {
-            let mut pauses = clients.write_pauses.iter();
-            let open = pauses.find(|pause| pause.contains(&caught_up_us));
-            open.map_or(caught_up_us, |pause| pause.end) - healed_us
-        });
-        let sees_all_faults = !matches!(
-            facts.setup.place,
-            LabPlace::Kubernetes { .. }
-                | LabPlace::Existing {
-                    had_faults: true,
-                    ..
-                }
-        );
-        let quorum_wait_us = (clients.pauses_of_writers.iter())
-            .filter(|_| sees_all_faults)
-            .map(|pause| rules.longest_with_majority_us(pause))
-            .max();
+        // The packets show only long waits, so they cannot confirm a limit by themselves.
+        let longest_pause = account.longest_write_pause_us.as_ref();
+        let longest_pause = longest_pause.filter(|_| !pauses.reported.is_empty());
 
         let interval_us =
             u64::from(facts.setup.clients) * 1_000_000 / u64::from(facts.setup.rate.max(1));
         let measured = Measurements {
-            longest_write_pause_us: longest_pause_us,
+            longest_write_pause_us: longest_pause.map(length_us),
             p99: summary.map_or(0, |load| {
-                to_us(load.p99_ms).max(clients.p99_us(interval_us))
+                let recorded_us = (load.p99_ms * 1000.0).round() as u64;
+                recorded_us.max(clients.p99_us(interval_us))
             }),
             sessions_lost: canaries.map_or(clients.expired.len(), |all| all.expired_on_healthy)
                 as u64,
             epoch_bumps: account.elections().len() as u64,
-            time_to_converge_us: facts
-                .convergence
-                .time_to_converge_us
-                .map(|us| us.max(converged_us.unwrap_or(0))),
-            quorum_regain_time_us: account
-                .longest_quorum_regain_us()
-                .map(|us| us.max(quorum_wait_us.unwrap_or(0))),
+            time_to_converge_us: account.convergence_us,
+            quorum_regain_time_us: account.longest_quorum_regain_us(),
             ops_ok: summary.map_or(0, |load| load.ok),
         };
         Self {
             measured,
-            write_pauses: write_pauses.clone(),
-            idle_time_note,
-            recovery: recovery(run, &account, converged_us),
+            write_pauses: pauses.reported.clone(),
+            recovery: recovery(run, &account),
             account,
         }
     }
@@ -123,29 +79,35 @@ impl RunFigures {
     }
 }
 
-/// Returns the account from the first step on. The reload is a check, so its restart and its
-/// election are not a part of it.
-fn account_of(run: &RunEvidence, write_pauses: &[Range<u64>]) -> Account {
-    let facts = &run.facts;
-    let reload_us = facts.convergence.reload_us;
-    let samples = run.samples.iter();
-    let samples = samples.filter_map(|sample| Some((sample.t_us, sample.node, sample.zxid?)));
-    let mut samples = Vec::from_iter(samples);
-    samples.sort_unstable();
-
-    let mut builder = account::replay(&run.events, &samples, reload_us.unwrap_or(u64::MAX));
-    for pause in write_pauses {
-        builder.add_write_pause(pause.clone());
+/// Returns the longest wait of the writers while the faults permitted writes, if it exceeds the
+/// time to regain the quorum by more than a tick. A leader that only claims to serve has no outage.
+fn find_unexplained_pause(
+    facts: &RunFacts,
+    account: &Account,
+    pauses: &[Range<u64>],
+    rules: &OutageRules,
+) -> Option<Range<u64>> {
+    let has_unseen_faults = matches!(
+        facts.setup.place,
+        LabPlace::Kubernetes { .. }
+            | LabPlace::Existing {
+                had_faults: true,
+                ..
+            }
+    );
+    if has_unseen_faults {
+        return None;
     }
 
-    let mut account = builder.account(facts.begin_us..reload_us.unwrap_or(facts.end_us));
-    account
-        .notes
-        .extend(reload_us.map(|_| account::RELOAD_NOTE.to_owned()));
-    account
+    let parts = pauses
+        .iter()
+        .filter_map(|pause| rules.longest_with_majority(pause));
+    let longest = parts.max_by_key(length_us)?;
+    let explained_us = account.longest_quorum_regain_us()? + session_config(facts).tick_us;
+    (length_us(&longest) > explained_us).then_some(longest)
 }
 
-fn recovery(run: &RunEvidence, account: &Account, converged_us: Option<u64>) -> Recovery {
+fn recovery(run: &RunEvidence, account: &Account) -> Recovery {
     let convergence = &run.facts.convergence;
     let have_caught_up = convergence
         .is_fully_healed
@@ -159,5 +121,5 @@ fn recovery(run: &RunEvidence, account: &Account, converged_us: Option<u64>) -> 
     let reload_us = convergence.reload_us.unwrap_or(u64::MAX);
     let events = run.events.iter().filter(|event| event.t_us < reload_us);
     let reached = RecoveryCoverage::of_run(&Vec::from_iter(events.cloned()), run.facts.begin_us);
-    Recovery::new(account, converged, converged_us, equal_trees, reached)
+    Recovery::new(account, converged, equal_trees, reached)
 }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::links::{LinkCondition, LinkDemand, UnsoundLinks};
+use crate::account::fault_periods::FaultPeriods;
 use crate::event::fault_class::FaultImpact;
 use crate::event::fault_outcome::DiskEffect;
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
@@ -40,7 +41,7 @@ pub(super) struct HealthPeriod {
 }
 
 /// The members and faults at one time.
-struct FaultState<'a> {
+struct FaultState {
     members: BTreeMap<NodeId, VotingRole>,
     /// The nodes whose addresses the workload has.
     initial: Vec<NodeId>,
@@ -48,7 +49,7 @@ struct FaultState<'a> {
     /// The nodes whose files a fault has damaged so far. A server may notice that at any start.
     corrupted: BTreeSet<NodeId>,
     down: BTreeSet<NodeId>,
-    faults: BTreeMap<&'a str, &'a FaultDetails>,
+    faults: FaultPeriods,
     leader: Option<NodeId>,
 }
 
@@ -67,7 +68,7 @@ pub(super) fn periods(facts: &RunFacts, events: &[LabEvent]) -> Vec<HealthPeriod
         links: UnsoundLinks::new(),
         corrupted: BTreeSet::new(),
         down: BTreeSet::new(),
-        faults: BTreeMap::new(),
+        faults: FaultPeriods::default(),
         leader: None,
     };
     let mut periods = vec![HealthPeriod {
@@ -104,17 +105,17 @@ fn start_period(periods: &mut Vec<HealthPeriod>, t_us: u64, health: Health) {
     }
 }
 
-impl<'a> FaultState<'a> {
+impl FaultState {
     /// Applies an event, and returns false if it is irrelevant.
-    fn observe(&mut self, event: &'a LabEvent) -> bool {
+    fn observe(&mut self, event: &LabEvent) -> bool {
+        self.faults.observe(event.t_us, &event.kind);
         match (&event.kind, event.node) {
             (LabEventKind::FaultOn(fault), _) => {
                 if DiskEffect::of(fault).is_some_and(DiskEffect::is_damage) {
                     self.corrupted.extend(&fault.nodes);
                 }
-                self.faults.insert(&fault.id, fault);
             }
-            (LabEventKind::FaultOff(fault), _) => _ = self.faults.remove(&*fault.id),
+            (LabEventKind::FaultOff(_), _) => {}
             (LabEventKind::NodeAdded { membership }, Some(id)) => {
                 self.members.insert(id, *membership);
             }
@@ -135,8 +136,14 @@ impl<'a> FaultState<'a> {
         true
     }
 
+    /// Returns the faults that have not been healed, even while they are switched off.
+    fn active_faults(&self) -> impl Iterator<Item = &FaultDetails> {
+        self.faults.active().map(|fault| &fault.details)
+    }
+
     fn has_fault(&self, node: NodeId, is_kind: fn(FaultKind) -> bool) -> bool {
-        (self.faults.values()).any(|fault| is_kind(fault.what) && fault.nodes.contains(&node))
+        self.active_faults()
+            .any(|fault| is_kind(fault.what) && fault.nodes.contains(&node))
     }
 
     fn is_running(&self, node: NodeId) -> bool {
@@ -166,13 +173,13 @@ impl<'a> FaultState<'a> {
 
     /// Returns true if both links between two servers are sound, and no fault withholds a message.
     fn are_linked(&self, first: NodeId, second: NodeId) -> bool {
-        let withholds = |fault: &&FaultDetails| {
+        let withholds = |fault: &FaultDetails| {
             fault.what.impact() == FaultImpact::MessagesWithheld
                 && (fault.links.contains(&format!("{first}>{second}"))
                     || fault.links.contains(&format!("{second}>{first}")))
         };
         self.links_between(first.index(), second.index()) == [LinkCondition::Sound; 2]
-            && !self.faults.values().any(withholds)
+            && !self.active_faults().any(withholds)
     }
 
     /// Returns a majority of servers without faults, all of which are linked, or else nothing. The
@@ -228,13 +235,12 @@ impl<'a> FaultState<'a> {
         let is_reachable = healthy.iter().any(|node| self.initial.contains(node))
             && healthy.iter().all(has_clients)
             && self
-                .faults
-                .values()
+                .active_faults()
                 .all(|fault| fault.what.impact() != FaultImpact::ClientsDisturbed);
 
         Health {
             must_serve: is_reachable && has_usable_leader,
-            has_faults: !self.faults.is_empty()
+            has_faults: self.active_faults().next().is_some()
                 || !is_reachable
                 || healthy.len() < self.members.len(),
             quorum_size: self.voter_count() / 2 + 1,

@@ -8,7 +8,6 @@ pub(crate) mod availability;
 mod client_experience;
 mod consistency;
 mod errors;
-mod evidence;
 mod excuses;
 pub(crate) mod exits;
 mod figures;
@@ -31,17 +30,19 @@ use std::path::Path;
 
 use self::availability::Observations;
 use self::client_experience::ClientExperience;
-use self::evidence::RunEvidence;
 use self::figures::RunFigures;
 use self::findings::{Findings, missed};
 use self::outages::OutageRules;
 use super::artifacts::RunDir;
+use super::artifacts::evidence::RunEvidence;
 use super::artifacts::facts::{self, EarlyEnd, RunFacts};
 use super::artifacts::omission::Omission;
 use super::artifacts::record::{RunRecord, Verdict};
+use super::artifacts::upgrade::RunFormat;
 use super::spec::limits::ScenarioLimits;
 use super::spec::{checks, expect};
 use crate::error::LabError;
+use crate::id::NodeId;
 use crate::observe::waterfall::join_names;
 
 const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a local run without \
@@ -59,19 +60,15 @@ pub fn recompute_verdict(dir: &Path) -> Result<RunRecord, LabError> {
 
     // A run without checks ended before its workload, so its own verdict is all that it recorded.
     let has_checks = !record.checks.is_empty();
-    let is_recent = !record.files.is_empty()
-        || record
-            .versions
-            .get("zklab")
-            .is_some_and(|version| version == "0.7.0");
-    if dir.join(facts::FILE).exists() || has_checks && is_recent {
-        match integrity::read_intact(dir, &record) {
+    let format = RunFormat::of(dir, !record.files.is_empty(), &record.versions);
+    if has_checks && format == RunFormat::WithoutFacts {
+        let limits = ScenarioLimits::open(&dir.join("scenario.toml"))?;
+        older_run::findings(dir, &record, &limits).store_in(&mut record);
+    } else if has_checks || dir.join(facts::FILE).exists() {
+        match integrity::read_intact(dir, &record, format) {
             Ok(run) => judge_again(&run, &mut record)?,
             Err(damage) => mark_damaged(&mut record, &damage),
         }
-    } else if has_checks {
-        let limits = ScenarioLimits::open(&dir.join("scenario.toml"))?;
-        older_run::findings(dir, &record, &limits).store_in(&mut record);
     }
     record.exit = record.verdict.exit().code();
     Ok(record)
@@ -82,7 +79,7 @@ fn judge_again(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError
     let own = record.clone();
     judge(run, record)?;
 
-    if let Some(limit) = integrity::find_unexplained_pass(&own, record) {
+    if let Some(limit) = older_run::find_unexplained_pass(&own, record) {
         let note = format!(
             "the files do not show the miss of {limit} and have no checksums, so this is the run's \
              own verdict"
@@ -110,10 +107,8 @@ fn mark_damaged(record: &mut RunRecord, damage: &str) {
 /// Stores the figures, the results of all rules and the verdict in `record`, of which it reads only
 /// the start time, the number of voters and the host's condition.
 pub(super) fn compute(dir: &Path, record: &mut RunRecord) -> Result<(), LabError> {
-    judge(
-        &RunEvidence::read(dir).map_err(LabError::environment)?,
-        record,
-    )
+    let run = RunEvidence::read(dir, RunFormat::Current).map_err(LabError::environment)?;
+    judge(&run, record)
 }
 
 fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
@@ -171,7 +166,7 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     if misses_latency && facts.setup.has_writers {
         append_note(record, WRITERS_NOTE);
     }
-    if let Some(note) = &figures.idle_time_note {
+    if let Some(note) = &clients.write_pauses.idle_time_note {
         append_note(record, note);
     }
 
@@ -260,6 +255,14 @@ pub(super) fn mark_cleanup_failed(record: &mut RunRecord, error: &str) {
     append_note(record, &format!("the cleanup is incomplete: {error}"));
     if matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive) {
         record.verdict = Verdict::Environment;
+    }
+}
+
+impl RunEvidence {
+    /// Returns the nodes that need not serve at the end.
+    fn excused_nodes(&self) -> Vec<NodeId> {
+        let server_log = |node| self.server_log(node);
+        exits::excused_nodes(&self.facts.setup, &self.events, &server_log)
     }
 }
 

@@ -1,10 +1,16 @@
-//! The findings for a run directory of release 0.6 or earlier, which has no `facts.json`.
+//! Makes up for the evidence that an earlier release never recorded: `facts.json` up to release
+//! 0.6, and the checksums up to release 0.7. `artifacts::upgrade` converts everything else.
 
 use std::path::Path;
 
-use super::{Findings, consistency};
+use super::consistency::{self, CANARY_WRITES};
+use super::{Findings, exits};
+use crate::history::History;
+use crate::scenario::artifacts::availability;
+use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::{RunRecord, Verdict};
+use crate::scenario::plan::to_toml::HEADER;
 use crate::scenario::spec::checks;
 use crate::scenario::spec::expect::{self, Measurements};
 use crate::scenario::spec::limits::ScenarioLimits;
@@ -74,4 +80,51 @@ pub(super) fn findings(dir: &Path, record: &RunRecord, limits: &ScenarioLimits) 
         Omission::required(why, "replay the case"),
     );
     findings
+}
+
+/// Returns a file that lacks its end in a directory of release 0.7, which has no checksums.
+pub(super) fn find_missing_end(
+    run: &RunEvidence,
+    record: &RunRecord,
+    scenario: &str,
+) -> Option<&'static str> {
+    let has_final_state = run
+        .facts
+        .load_summary()
+        .is_some_and(|load| load.end.is_some());
+    let last_event_us = run.events.iter().map(|event| event.t_us).max();
+    let has_crash = exits::unexpected_exit(&run.events, &|node| run.server_log(node)).is_some();
+    let had_canaries = record
+        .checks
+        .iter()
+        .any(|check| check.rule == CANARY_WRITES);
+    let is_generated = scenario.starts_with(HEADER) || HEADER.starts_with(scenario);
+
+    if has_final_state && !History::open(&run.history_file()).is_ok_and(|all| all.end.is_some()) {
+        Some("history.ndjson")
+    } else if last_event_us <= run.facts.convergence.reload_us
+        || record.verdict == Verdict::Died && !has_crash
+    {
+        Some("events.ndjson")
+    } else if had_canaries && run.canaries.is_none() {
+        Some(availability::FILE)
+    } else if is_generated && !scenario.contains("\ncheck") && !scenario.contains("\n[check") {
+        Some("scenario.toml")
+    } else {
+        None
+    }
+}
+
+/// Returns a limit that a run without checksums missed, and with which it would now pass although
+/// that limit is unchanged. The end marks of such a run do not reveal every cut.
+pub(super) fn find_unexplained_pass(own: &RunRecord, again: &RunRecord) -> Option<String> {
+    if !own.files.is_empty() || again.verdict != Verdict::Pass {
+        return None;
+    }
+
+    let unchanged = own.expects.iter().find(|before| {
+        let mut results = again.expects.iter();
+        !before.ok && results.any(|now| now.what == before.what && now.wanted == before.wanted)
+    })?;
+    Some(unchanged.what.clone())
 }

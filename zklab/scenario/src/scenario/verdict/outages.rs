@@ -224,16 +224,14 @@ impl OutageRules {
 
     /// Returns the longest part of `wait` throughout which there was a healthy majority that the
     /// clients could use.
-    pub(super) fn longest_with_majority_us(&self, wait: &Range<u64>) -> u64 {
+    pub(super) fn longest_with_majority(&self, wait: &Range<u64>) -> Option<Range<u64>> {
         let runs = self
             .periods_in(wait)
             .split(|period| !period.health.must_serve);
         let spans = runs.filter_map(|run| Some(run.first()?.during.start..run.last()?.during.end));
         spans
             .map(|span| overlap(&span, wait))
-            .map(|part| part.end - part.start)
-            .max()
-            .unwrap_or(0)
+            .max_by_key(|part| part.end - part.start)
     }
 }
 
@@ -292,7 +290,8 @@ mod tests {
             for (from, limit) in [(5, 95), (start, recovered), (recovered, recovered + 90)] {
                 assert!(!fails(&rules, from..limit, 1) && fails(&rules, from..limit + 1, 1));
             }
-            assert_eq!(rules.longest_with_majority_us(&(start - 3..healed + 7)), 7);
+            let longest = rules.longest_with_majority(&(start - 3..healed + 7));
+            assert_eq!(longest, Some(healed..healed + 7));
             rules.periods[0].health.degraded.push(NodeId(1));
             assert!(!fails(&rules, 0..start, 1) && fails(&rules, 0..start, 2));
         }

@@ -4,12 +4,12 @@
 
 use zkd_proto::event::SyncMode;
 
-use super::evidence::RunEvidence;
 use super::exits;
 use super::findings::Checked;
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::fault::disk::DiskEffect;
 use crate::observe::txn_trace::ServerProgress;
+use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::RunFacts;
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::CheckResult;

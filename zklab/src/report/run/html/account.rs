@@ -1,7 +1,7 @@
 //! The account at the start of a report: the elections, outages and catch-ups in words.
 
 use crate::account::Account;
-use crate::report::account::{AccountRow, FailureAccount, all_rows};
+use crate::report::account::{AccountRow, FailureAccount, RowStyle, all_rows};
 use crate::report::capitalize;
 use crate::report::markup::Markup;
 
@@ -14,7 +14,7 @@ pub(super) fn write(page: &mut Markup, account: &Account) {
     let sentences = parts.iter().flatten().map(|text| capitalize(text) + ".");
     page.element("p", &[], Vec::from_iter(sentences).join(" "));
 
-    let rows = all_rows(account);
+    let rows = all_rows(account, RowStyle::COMPLETE);
     if rows.len() > UNFOLDED_ROWS_MAX {
         page.open("details", &[]);
         page.element("summary", &[], "All faults, starts and other events");
@@ -45,8 +45,10 @@ fn write_rows(page: &mut Markup, rows: &[AccountRow]) {
         page.open("li", &[]);
         page.element("time", &[], &row.time);
         page.text(" ").element("b", &[], &row.heading);
-        for finding in &row.findings {
-            page.element("div", &[], finding);
+        for (time, finding) in &row.findings {
+            page.open("div", &[]);
+            page.element("time", &[], time);
+            page.text(" ").text(finding).close("div");
         }
         page.close("li");
     }

@@ -6,7 +6,7 @@ use std::fmt::Display;
 
 use super::player::{self, ElectionFocus};
 use super::{election_summary, format_duration, format_time_since_start};
-use crate::account::{Account, NodeCatchUp};
+use crate::account::{Account, NodeCatchUp, format_span, length_us};
 use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
@@ -108,15 +108,23 @@ fn summary(election: &Election, record: Option<&ElectionRecord>, account: &Accou
             });
             // The leader counts from when it serves, as in the account.
             let mut outages = account.outages().map(|outage| outage.during(*at_us));
-            let outage = outages.find(|outage| outage.start <= *at_us && *at_us <= outage.end);
-            format!(
-                "{leader} became leader of epoch {epoch} after {}{write}",
-                since(outage.map_or(*at_us, |outage| outage.end))
-            )
+            match outages.find(|outage| outage.start <= *at_us && *at_us <= outage.end) {
+                Some(outage) => format!(
+                    "{leader} became leader of epoch {epoch} after {} without quorum{write}",
+                    format_span(length_us(&outage))
+                ),
+                None => format!(
+                    "{leader} became leader of epoch {epoch} after {}{write}",
+                    since(*at_us)
+                ),
+            }
         }
         ElectionOutcome::Joined => "rejoined the existing leader".to_owned(),
         ElectionOutcome::Lost => format!("found no leader within {}", since(election.to_us)),
     });
+    if election.is_won() && election.number.is_none() {
+        parts.push("not counted, because it belongs to the setup or the final restart".to_owned());
+    }
     parts.join("; ")
 }
 
@@ -141,7 +149,7 @@ fn open_election(
     page.open("details", &attributes);
     page.open("summary", &[]);
     if election.is_won() {
-        page.element("b", &[], number);
+        page.element("b", &[], election.label());
     }
     page.element("time", &[], format_time_since_start(election.origin_us()));
     page.text(" ").text(heading).close("summary");

@@ -3,11 +3,11 @@
 use std::fs;
 
 use super::*;
-use crate::scenario::artifacts::account::IDLE_TIME_NOTE;
 use crate::scenario::artifacts::availability::{self, Availability};
 use crate::scenario::artifacts::checksums;
 use crate::scenario::artifacts::read::RunData;
 use crate::scenario::artifacts::record::CheckResult;
+use crate::scenario::artifacts::write_pauses::IDLE_TIME_NOTE;
 
 const SCENARIO: &str = "# Resolved with seed 1 from a.toml.\nname = \"a\"\n\
     expect = { no_writes_max = \"2s\", sessions_lost = 0, epoch_bumps = 0 }\ncheck = {}\n";
@@ -202,8 +202,9 @@ fn pause_that_only_the_canaries_measured_mentions_their_interval() {
 
 #[test]
 fn report_of_an_older_run_mentions_idle_time_only_without_writers() {
-    let without_writers: RunChange = |run, _| {
+    let without_writers: RunChange = |run, canaries| {
         run.facts.setup.has_writers = false;
+        canaries.longest_gap_ms = 100_000.0;
         run.op(OpKind::Set, 40 * S - 1..40 * S, Outcome::Ok);
         run.op(OpKind::Set, 50 * S - 1..50 * S, Outcome::Ok);
     };

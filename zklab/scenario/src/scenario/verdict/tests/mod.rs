@@ -2,6 +2,7 @@
 
 mod damage;
 mod omissions;
+mod releases;
 pub(super) mod run_builder;
 mod sessions;
 
@@ -12,7 +13,6 @@ use self::run_builder::{END_US, RunBuilder, S};
 use super::availability::{PauseState, classify_pause};
 use super::*;
 use crate::history::{HistoryLine, OpKind, Outcome};
-use crate::id::NodeId;
 use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::facts::{
     FinalWait, LabPlace, ProbeFailure, ProbeResponse, WaitEnd,
@@ -33,10 +33,79 @@ fn on_both_sides(test: impl Fn(&mut Prng, u64)) {
 
 #[test]
 fn limit_and_account_round_a_time_alike() {
-    for us in (10_000..990_000).step_by(250) {
+    for us in (10_000..990_000).step_by(130) {
         let in_account = crate::account::format_span(us).replace(' ', "");
         assert_eq!(expect::render_measured(us), in_account);
     }
+}
+
+#[test]
+fn each_limit_reads_the_figure_that_is_printed() {
+    const LIMITS: &str = "expect = { no_writes_max = '1ms', quorum_regained_within = '1ms', \
+                          converge_within = '1ms', p99_max = '1ms', epoch_bumps = 0, ops_min = 99 }";
+    let mut prng = Prng::new(4);
+    for round in 0..24 {
+        let outage_us = prng.between(20_000, 300_000);
+        // The writers resume soon after the election, or more than a tick later.
+        let delay_us = prng.between(30_000, 150_000) + round % 2 * 600_000;
+        let mut run = RunBuilder::new(3, "tickTime=600");
+        run.fault(10 * S..20 * S, "pause", "n1");
+        run.event(
+            10 * S + outage_us,
+            json!({"kind": "epoch.bumped", "from": 1, "to": 2}),
+        );
+        run.elect(10 * S + outage_us, 2, &[2, 3]);
+        run.elect(20 * S + prng.between(20_000, 900_000), 2, &[2, 1]);
+        run.write_except(10 * S..10 * S + outage_us + delay_us);
+        run.facts.convergence.unconverged_us = Some(prng.below(900_000));
+
+        let record = run.verdict(LIMITS);
+        let got = |what: &str| {
+            let mut results = record.expects.iter();
+            let result = results.find(|result| result.what == what).unwrap();
+            result.got.replace("ms", " ms")
+        };
+        let summary = record.account.as_ref().unwrap().summary();
+        let printed = format!("{summary}; {}", record.recovery.as_ref().unwrap());
+        let quorum = ["no quorum once, for", "no write for"][round as usize % 2];
+
+        for phrase in [
+            format!("longest write pause {}", got("no_writes_max")),
+            format!("{quorum} {}", got("quorum_regained_within")),
+            format!("converged {} after", got("converge_within")),
+            format!("{} election since", got("epoch_bumps")),
+        ] {
+            assert!(printed.contains(&phrase), "{phrase:?} in {printed:?}");
+        }
+
+        let load = &record.load;
+        let render =
+            |ms: f64| expect::render_measured((ms * 1000.0).round() as u64).replace("ms", " ms");
+        assert_eq!(got("no_writes_max"), render(load.longest_gap_ms));
+        assert_eq!(got("p99_max"), render(load.p99_ms));
+        assert_eq!(got("ops_min"), load.ok.to_string());
+    }
+}
+
+#[test]
+fn write_of_any_canary_ends_a_pause() {
+    let mut run = RunBuilder::new(3, "");
+    let waits = [
+        (S..19 * S, true),
+        (4 * S..4 * S, true),
+        (11 * S..11 * S, true),
+    ];
+    run.facts.workload.canary_waits_us = Some(waits.into());
+    run.assert_misses("expect.no_writes_max = '8s'", "", false);
+    run.assert_misses("expect.no_writes_max = '7999ms'", "no_writes_max 8s", true);
+
+    run.facts.workload.canary_waits_us = Some(vec![(84 * S..END_US + S, false)]);
+    let account = run.verdict("").account.unwrap();
+    assert!(account.summary().ends_with("write pause 16.0 s so far"));
+
+    let mut canaries = crate::scenario::artifacts::availability::Availability::default();
+    canaries.set_write_pause(&account, Some(90 * S));
+    assert!(canaries.gap_lasted_until_heal && canaries.longest_gap_ms == 16_000.0);
 }
 
 #[test]

@@ -20,13 +20,13 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
         ElectionOutcome::Joined | ElectionOutcome::Lost => None,
     });
     for (index, (election, leader, epoch)) in won.enumerate() {
-        let number = index + 1;
+        let number = election.label();
         let title = format!(
             "election {number} at {}: {leader} leads epoch {epoch}; click for details",
             format_time_since_start(election.from_us)
         );
 
-        let target = format!("#election-{number}");
+        let target = format!("#election-{}", index + 1);
         let chart = &mut canvas.chart;
         chart.open("a", &[("href", &target), ("class", &"election won")]);
         let transform = format!(

@@ -1,0 +1,234 @@
+//! Follows the traffic between a leader and its learners: when each pair was last in contact, and
+//! whether a proposal waits for its commit.
+//!
+//! This is a state machine without I/O. All times are those of delivery, on the monotonic clock.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use zkd_proto::record::quorum::packet;
+
+use crate::event::HexZxid;
+use crate::id::NodeId;
+use crate::net::dissect::{Observation, ObservationKind};
+
+/// Shortest wait for a commit that is reported as a write pause, in microseconds.
+pub(crate) const COMMIT_WAIT_MIN_US: u64 = 50_000;
+
+/// Traffic in one direction between a leader and a learner.
+#[derive(Clone, Copy, Debug, Default)]
+struct Direction {
+    last_us: u64,
+    /// The first delivery since the direction was marked as silent.
+    resumed_us: Option<u64>,
+    has_opaque_bytes: bool,
+}
+
+/// The proposals and commits of the current leader.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pipeline {
+    proposed: i64,
+    committed: i64,
+    /// The last commit that [`BroadcastTracker::take_last_commit`] has returned.
+    reported: i64,
+    /// Since when a proposal has been waiting, without any commit.
+    waiting_since_us: Option<u64>,
+}
+
+/// State of the traffic on the quorum port.
+#[derive(Debug, Default)]
+pub(crate) struct BroadcastTracker {
+    /// The directions by the indexes of their sender and their receiver.
+    directions: BTreeMap<(usize, usize), Direction>,
+    /// The index of the last elected leader, if the packets have shown one.
+    leader: Option<usize>,
+    pipeline: Pipeline,
+}
+
+impl BroadcastTracker {
+    /// Processes an observation. Returns the write pause that it has ended, if any.
+    pub(crate) fn observe(&mut self, observed: &Observation) -> Option<Range<u64>> {
+        if observed.election || observed.caught_by.is_some() {
+            return None;
+        }
+
+        match observed.what {
+            ObservationKind::Packet { kind, zxid, .. } => {
+                self.record_delivery(observed);
+                if self.leader != Some(observed.from) {
+                    return None;
+                }
+                self.on_leader_packet(observed.at_us, kind, zxid)
+            }
+            ObservationKind::Opaque | ObservationKind::Unreadable(_) => {
+                self.record_delivery(observed).has_opaque_bytes = true;
+                None
+            }
+            // The missing bytes may have been the commit.
+            ObservationKind::Missed => {
+                self.pipeline.waiting_since_us = None;
+                self.pipeline.proposed = self.pipeline.committed;
+                None
+            }
+            _ => None,
+        }
+    }
+
+    fn record_delivery(&mut self, observed: &Observation) -> &mut Direction {
+        let ends = (observed.from, observed.to);
+        let direction = self.directions.entry(ends).or_default();
+        direction.last_us = observed.at_us;
+        direction.resumed_us.get_or_insert(observed.at_us);
+        direction
+    }
+
+    fn on_leader_packet(&mut self, at_us: u64, kind: i32, zxid: i64) -> Option<Range<u64>> {
+        let pipeline = &mut self.pipeline;
+        match kind {
+            packet::PROPOSAL if zxid > pipeline.committed => {
+                pipeline.proposed = pipeline.proposed.max(zxid);
+                pipeline.waiting_since_us.get_or_insert(at_us);
+                None
+            }
+            packet::COMMIT
+            | packet::COMMITANDACTIVATE
+            | packet::INFORM
+            | packet::INFORMANDACTIVATE
+                if zxid > pipeline.committed =>
+            {
+                pipeline.committed = zxid;
+                let since_us = pipeline.waiting_since_us;
+                pipeline.waiting_since_us = (pipeline.proposed > zxid).then_some(at_us);
+                to_pause(since_us, at_us)
+            }
+            _ => None,
+        }
+    }
+
+    /// Handles an election, which commits or discards every proposal. Returns the write pause that
+    /// it has ended, if any.
+    pub(crate) fn on_elected(&mut self, at_us: u64, leader: NodeId) -> Option<Range<u64>> {
+        self.leader = Some(leader.index());
+        let ended = std::mem::take(&mut self.pipeline);
+        to_pause(ended.waiting_since_us, at_us)
+    }
+
+    /// Returns since when a proposal has been waiting without any commit.
+    pub(crate) fn waiting_since_us(&self) -> Option<u64> {
+        self.pipeline.waiting_since_us
+    }
+
+    /// Returns the last commit of the current leader, unless an earlier call has returned it.
+    pub(crate) fn take_last_commit(&mut self) -> Option<HexZxid> {
+        let committed = self.pipeline.committed;
+        let reported = std::mem::replace(&mut self.pipeline.reported, committed);
+        (committed > reported).then_some(HexZxid(committed))
+    }
+
+    fn both_directions(&self, [one, other]: [NodeId; 2]) -> Option<[Direction; 2]> {
+        let forward = self.directions.get(&(one.index(), other.index()))?;
+        let backward = self.directions.get(&(other.index(), one.index()))?;
+        Some([*forward, *backward])
+    }
+
+    /// Returns the last time since which both servers have received something from each other.
+    pub(crate) fn last_contact_us(&self, pair: [NodeId; 2]) -> Option<u64> {
+        let [forward, backward] = self.both_directions(pair)?;
+        Some(forward.last_us.min(backward.last_us))
+    }
+
+    /// Returns true if the servers have a connection that cannot be decoded, such as zkd's
+    /// heartbeat link.
+    pub(crate) fn has_opaque_connection(&self, pair: [NodeId; 2]) -> bool {
+        let directions = self.both_directions(pair);
+        directions.is_some_and(|[forward, _]| forward.has_opaque_bytes)
+    }
+
+    /// Starts to wait for the next contact of two servers.
+    pub(crate) fn mark_silent(&mut self, [one, other]: [NodeId; 2]) {
+        for ends in [(one.index(), other.index()), (other.index(), one.index())] {
+            self.directions.entry(ends).or_default().resumed_us = None;
+        }
+    }
+
+    /// Returns when two servers were first in contact after [`Self::mark_silent`].
+    pub(crate) fn resumed_us(&self, pair: [NodeId; 2]) -> Option<u64> {
+        let [forward, backward] = self.both_directions(pair)?;
+        Some(forward.resumed_us?.max(backward.resumed_us?))
+    }
+}
+
+/// Returns the wait from `since_us` to `end_us`, if it is long enough for a write pause.
+pub(crate) fn to_pause(since_us: Option<u64>, end_us: u64) -> Option<Range<u64>> {
+    let since_us = since_us?;
+    (end_us.saturating_sub(since_us) >= COMMIT_WAIT_MIN_US).then_some(since_us..end_us)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAIR: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+    fn packet(at_ms: u64, (from, to): (usize, usize), kind: i32, zxid: i64) -> Observation {
+        let number = None;
+        Observation {
+            at_us: at_ms * 1000,
+            from,
+            to,
+            dials: from != 0,
+            election: false,
+            what: ObservationKind::Packet { kind, zxid, number },
+            bytes: 0,
+            caught_by: None,
+        }
+    }
+
+    #[test]
+    fn proposal_waits_until_any_commit_or_the_next_leader() {
+        let mut tracker = BroadcastTracker::default();
+        tracker.on_elected(0, NodeId(1));
+        let mut send = |at_ms, to, kind, zxid| tracker.observe(&packet(at_ms, (0, to), kind, zxid));
+
+        assert_eq!(send(100, 1, packet::PROPOSAL, 1), None);
+        assert_eq!(send(149, 1, packet::COMMIT, 1), None);
+        // A slow follower receives what has been committed, and idle time does not count.
+        assert_eq!(send(200, 2, packet::PROPOSAL, 1), None);
+        assert_eq!(send(900, 1, packet::PROPOSAL, 2), None);
+        assert_eq!(send(910, 1, packet::PROPOSAL, 3), None);
+        assert_eq!(send(920, 2, packet::COMMIT, 1), None);
+        assert_eq!(send(950, 1, packet::COMMIT, 2), Some(900_000..950_000));
+
+        assert_eq!(tracker.waiting_since_us(), Some(950_000));
+        assert_eq!(tracker.take_last_commit(), Some(HexZxid(2)));
+        assert_eq!(tracker.take_last_commit(), None);
+        let pause = tracker.on_elected(2_000_000, NodeId(2));
+        assert_eq!(pause, Some(950_000..2_000_000));
+        assert_eq!(tracker.waiting_since_us(), None);
+    }
+
+    #[test]
+    fn contact_needs_a_delivery_in_each_direction() {
+        let mut tracker = BroadcastTracker::default();
+        tracker.observe(&packet(10, (0, 1), packet::PING, 0));
+        assert_eq!(tracker.last_contact_us(PAIR), None);
+
+        tracker.observe(&packet(11, (1, 0), packet::PING, 0));
+        tracker.mark_silent(PAIR);
+        tracker.observe(&packet(500, (0, 1), packet::PING, 0));
+        tracker.observe(&Observation {
+            caught_by: Some(1),
+            ..packet(501, (1, 0), packet::PING, 0)
+        });
+        assert_eq!(tracker.last_contact_us(PAIR), Some(11_000));
+        assert_eq!(tracker.resumed_us(PAIR), None);
+
+        for at_ms in [700, 800] {
+            tracker.observe(&Observation {
+                what: ObservationKind::Opaque,
+                ..packet(at_ms, (1, 0), 0, 0)
+            });
+        }
+        assert_eq!(tracker.resumed_us(PAIR), Some(700_000));
+    }
+}

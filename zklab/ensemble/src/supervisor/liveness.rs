@@ -1,0 +1,265 @@
+//! Observes what the servers do not report until a timeout expires: suspended processes, silent
+//! links, and proposals that wait for their commit. It sends no write.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use zkd_proto::ids::Zxid;
+
+use super::packet_events::PacketObserverState;
+use crate::account::state::{EnsembleState, Obstacle};
+use crate::clock::now_us;
+use crate::ensemble::target::Target;
+use crate::ensemble::{Ensemble, WaitSource};
+use crate::event::{EventSource, LabEventKind};
+use crate::id::NodeId;
+use crate::observe::broadcast::to_pause;
+use crate::probe::four_letter;
+
+/// Interval between two checks, in microseconds.
+const CHECK_INTERVAL_US: u64 = 50_000;
+/// Interval of the heartbeats between two zkd servers, in microseconds.
+const ZKD_HEARTBEAT_US: u64 = 100_000;
+/// Timeout of one request for the leader's status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of responses from which the proposals of a leader's earlier epochs are estimated.
+const CALIBRATION_POLLS: u32 = 10;
+
+/// Records the events of this module until the lab is gone. A benchmark is left undisturbed.
+pub(super) async fn observe_until_down(lab: Weak<Ensemble>, wire: Arc<PacketObserverState>) {
+    let mut processes = ProcessWatch::default();
+    let mut links = LinkWatch::default();
+    let mut proposals = ProposalWatch::default();
+
+    loop {
+        let due_us = now_us() + CHECK_INTERVAL_US;
+        sleep(Duration::from_micros(CHECK_INTERVAL_US)).await;
+        let Some(lab) = lab.upgrade().filter(|lab| !lab.spec.is_measured) else {
+            return;
+        };
+
+        // The packets of a stalled host are late too.
+        if now_us() > due_us + CHECK_INTERVAL_US {
+            links.expected_since_us.clear();
+        }
+
+        let state = lab.live_account().state.clone();
+        processes.check(&lab, &state);
+        links.check(&lab, &state, &wire);
+        proposals.check(&lab, &state, &wire);
+    }
+}
+
+/// Compares the states of the processes with what the lab's own signals explain.
+#[derive(Default)]
+struct ProcessWatch {
+    /// The paused servers that were running at the last check. SIGSTOP takes effect with a delay.
+    running: Vec<NodeId>,
+}
+
+impl ProcessWatch {
+    fn check(&mut self, lab: &Ensemble, state: &EnsembleState) {
+        let was_running = std::mem::take(&mut self.running);
+        for (node, view) in lab.reported_states() {
+            let Some(process) = view.process else {
+                continue;
+            };
+            if view.ending || lab.is_terminating(Target::Node(node)) {
+                continue;
+            }
+
+            let is_paused = state.obstacle(node) == Some(Obstacle::Paused);
+            let kind = match (is_paused, process.is_stopped()) {
+                (false, true) => LabEventKind::NodeSuspended,
+                (true, false) if state.is_suspended(node) || was_running.contains(&node) => {
+                    LabEventKind::NodeContinued
+                }
+                (true, false) => {
+                    self.running.push(node);
+                    continue;
+                }
+                _ => continue,
+            };
+            (lab.journal).push(now_us(), Some(node), EventSource::Proc, kind);
+        }
+    }
+}
+
+/// Finds the followers that have missed two heartbeats.
+#[derive(Default)]
+struct LinkWatch {
+    /// Since when each pair of a follower and its leader has had no known obstacle.
+    expected_since_us: BTreeMap<[NodeId; 2], u64>,
+}
+
+impl LinkWatch {
+    fn check(&mut self, lab: &Ensemble, state: &EnsembleState, wire: &PacketObserverState) {
+        let now_us = now_us();
+        let pairs = state.connected_followers();
+        (self.expected_since_us).retain(|pair, _| pairs.contains(pair));
+
+        let mut broadcast = wire.broadcast();
+        for pair @ [follower, leader] in pairs {
+            let expected_us = *self.expected_since_us.entry(pair).or_insert(now_us);
+            let Some(contact_us) = broadcast.last_contact_us(pair) else {
+                continue;
+            };
+
+            // Every leader pings twice per tick.
+            let mut heartbeat_us = lab.tick_us(leader) / 2;
+            let are_zkd = pair.iter().all(|node| state.has_feed(*node));
+            if are_zkd && broadcast.has_opaque_connection(pair) {
+                heartbeat_us = heartbeat_us.min(ZKD_HEARTBEAT_US);
+            }
+            let is_overdue = |since_us: u64| now_us > since_us + heartbeat_us * 5 / 2;
+
+            let (at_us, kind) = if !state.is_silent(follower) {
+                if !is_overdue(contact_us.max(expected_us)) {
+                    continue;
+                }
+                broadcast.mark_silent(pair);
+                let silent_us = now_us - contact_us;
+                (now_us, LabEventKind::LinkSilent { leader, silent_us })
+            } else if is_overdue(contact_us) {
+                broadcast.mark_silent(pair);
+                continue;
+            } else if let Some(resumed_us) = broadcast.resumed_us(pair) {
+                (resumed_us, LabEventKind::LinkContact { leader })
+            } else {
+                continue;
+            };
+            (lab.journal).push(at_us, Some(follower), EventSource::Wire, kind);
+        }
+    }
+}
+
+/// Finds the proposals that wait: in the packets, or else in the status of a zkd leader.
+#[derive(Default)]
+struct ProposalWatch {
+    /// The leader and its epoch, to which the other fields refer.
+    term: Option<(NodeId, i64)>,
+    /// The request for the leader's status, which must not delay the other checks.
+    request: JoinSet<Option<LeaderProgress>>,
+    response_count: u32,
+    /// Number of the proposals that the leader's process has made in its earlier epochs.
+    earlier_proposals: i64,
+    committed: i64,
+    /// The first and the last response that found a proposal after that commit.
+    waiting_since_us: Option<u64>,
+    confirmed_us: u64,
+    has_reported_unmeasured: bool,
+}
+
+/// What the status of a zkd leader shows of its writes.
+struct LeaderProgress {
+    at_us: u64,
+    /// Number of proposals since the process started.
+    proposals: i64,
+    /// Number of commits in the current epoch.
+    committed: i64,
+}
+
+impl ProposalWatch {
+    fn check(&mut self, lab: &Ensemble, state: &EnsembleState, wire: &PacketObserverState) {
+        let Some(term @ (leader, _)) = state.leader().zip(state.epoch()) else {
+            return;
+        };
+
+        let has_followers = lab.voters().len() > 1;
+        let pause = if has_followers && lab.why_packets_are_hidden().is_none() {
+            to_pause(wire.broadcast().waiting_since_us(), now_us())
+        } else if has_followers && state.has_feed(leader) {
+            self.follow_status(lab, state, term);
+            to_pause(self.waiting_since_us, self.confirmed_us)
+        } else {
+            if state.is_serving(leader) {
+                let why = lab.why_packets_are_hidden().filter(|_| has_followers);
+                self.report_unmeasured(lab, why.unwrap_or("a single voter sends no proposals"));
+            }
+            None
+        };
+        lab.set_open_write_pause(WaitSource::Servers, pause);
+    }
+
+    fn follow_status(&mut self, lab: &Ensemble, state: &EnsembleState, term: (NodeId, i64)) {
+        let (leader, _) = term;
+        let is_first_term = state.epochs_led(leader) <= 1;
+        if self.term != Some(term) {
+            self.end_wait(lab);
+            *self = Self {
+                term: Some(term),
+                earlier_proposals: if is_first_term { 0 } else { i64::MAX },
+                has_reported_unmeasured: self.has_reported_unmeasured,
+                ..Self::default()
+            };
+        }
+
+        if let Some(Ok(Some(progress))) = self.request.try_join_next() {
+            self.on_progress(lab, &progress);
+        }
+
+        // Every request is a connection in the leader's statistics, so a sound lab gets none.
+        let has_obstacle = |node: &NodeId| state.obstacle(*node).is_some();
+        let is_needed = self.waiting_since_us.is_some()
+            || !is_first_term && self.response_count < CALIBRATION_POLLS
+            || !lab.active_faults().is_empty()
+            || state.nodes().iter().any(has_obstacle);
+        let can_respond = state.is_serving(leader) && !has_obstacle(&leader);
+        if is_needed
+            && can_respond
+            && self.request.is_empty()
+            && let Ok(dial) = lab.net.way(leader)
+        {
+            self.request.spawn(async {
+                let text = four_letter::send(dial, "mntr", STATUS_TIMEOUT).await.ok()?;
+                parse_progress(&text)
+            });
+        }
+    }
+
+    fn on_progress(&mut self, lab: &Ensemble, progress: &LeaderProgress) {
+        self.response_count += 1;
+        let uncommitted = progress.proposals - progress.committed;
+        self.earlier_proposals = self.earlier_proposals.min(uncommitted);
+
+        if std::mem::replace(&mut self.committed, progress.committed) != progress.committed {
+            self.end_wait(lab);
+        }
+        if uncommitted > self.earlier_proposals {
+            self.waiting_since_us.get_or_insert(progress.at_us);
+            self.confirmed_us = progress.at_us;
+        }
+    }
+
+    fn end_wait(&mut self, lab: &Ensemble) {
+        if let Some(pause) = to_pause(self.waiting_since_us.take(), self.confirmed_us) {
+            lab.offer_write_pause(&pause, EventSource::Probe);
+        }
+    }
+
+    fn report_unmeasured(&mut self, lab: &Ensemble, why: &str) {
+        if !std::mem::replace(&mut self.has_reported_unmeasured, true) {
+            let why = why.to_owned();
+            let kind = LabEventKind::WritesUnmeasured { why };
+            lab.journal.push(now_us(), None, EventSource::Lab, kind);
+        }
+    }
+}
+
+fn parse_progress(mntr: &str) -> Option<LeaderProgress> {
+    let status = four_letter::parse_status(mntr, "");
+    let zxid = status.zxid.filter(|_| status.role.leads())?;
+
+    let mut lines = mntr.lines();
+    let proposals = lines.find_map(|line| line.strip_prefix("zk_proposal_count\t"))?;
+    // With the Prometheus provider, a count is a float.
+    let proposals: f64 = proposals.trim().parse().ok()?;
+    Some(LeaderProgress {
+        at_us: now_us(),
+        proposals: proposals as i64,
+        committed: Zxid(zxid.0).counter().into(),
+    })
+}
