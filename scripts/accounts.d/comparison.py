@@ -16,7 +16,9 @@ def distance(moment: float, begin: float, end: float) -> float:
 
 
 class Comparison:
-    def __init__(self, account: Record, origin: float, actions: list[Action], observers: Observers, tolerance: float) -> None:
+    def __init__(self, account: Record, origin: float, actions: list[Action], observers: Observers, tolerance: float, heartbeat: float) -> None:
+        self.heartbeat = heartbeat
+        self.has_measured_writes = not any("not measured" in note for note in account["notes"])
         self.origin, self.actions, self.observers, self.tolerance = origin, actions, observers, tolerance
         self.steps: list[Record] = [step for incident in account["incidents"] for step in incident["steps"]]
         self.problems: list[str] = []
@@ -34,6 +36,8 @@ class Comparison:
             self.problems.append("an incident is still open")
         self.compare_elections(account["first_leader"])
         self.compare_outages()
+        self.compare_causes()
+        self.compare_write_pauses()
         self.compare_catch_ups()
 
     def parts(self, key: str) -> list[Record]:
@@ -42,9 +46,17 @@ class Comparison:
     def time_of(self, microseconds: int | None) -> float:
         return float("inf") if microseconds is None else self.origin + microseconds / 1e6
 
-    def record(self, kind: str, difference: float, what: str) -> None:
+    def limit(self, is_observed: bool) -> float:
+        return max(self.tolerance, self.heartbeat) if is_observed else self.tolerance
+
+    def is_step_of(self, step: Record, action: Action) -> bool:
+        is_simultaneous = distance(self.time_of(step["at_us"]), action.begin, action.end) <= self.tolerance
+        is_harmless = step["what"].startswith("clock") or "delay 1ms" in step["what"]
+        return is_simultaneous and is_harmless == action.is_harmless
+
+    def record(self, kind: str, difference: float, what: str, is_observed: bool = False) -> None:
         self.differences[kind].append(difference)
-        if difference > self.tolerance:
+        if difference > self.limit(is_observed):
             self.problems.append(f"{kind} differs by {difference * 1000:.0f} ms: {what}")
 
     def compare_elections(self, first: Record) -> None:
@@ -57,7 +69,8 @@ class Comparison:
         for action in self.actions:
             if action.ends_quorum:
                 distances = [distance(begin, action.begin, action.end) for begin, _ in outages]
-                self.record("outage start", min(distances, default=float("inf")), action.line)
+                kind = "observed outage start" if action.is_observed else "outage start"
+                self.record(kind, min(distances, default=float("inf")), action.line, action.is_observed)
 
         for begin, end in outages:
             what = f"the outage at {begin - self.origin:.3f} s"
@@ -70,9 +83,52 @@ class Comparison:
             healed = [distance(end, action.begin, action.end) for action in heals]
             self.record("outage end", min(elected + healed, default=float("inf")), what)
 
-            is_injected = any(distance(begin, one.begin, one.end) <= self.tolerance for one in self.actions if one.ends_quorum)
+            is_injected = any(distance(begin, one.begin, one.end) <= self.tolerance for one in self.actions if one.ends_quorum or one.stops_writes)
             if not is_injected and not any(distance(seen, begin, end) <= self.tolerance for seen in self.leaders.values()):
                 self.problems.append(f"neither a fault nor an election confirms {what}")
+
+    def compare_causes(self) -> None:
+        """Checks that each outage stands under its command, in the order of the commands."""
+        positions = []
+        for action in self.actions:
+            steps = [(index, step) for index, step in enumerate(self.steps) if self.is_step_of(step, action)]
+            if action.is_harmless and any(step["outages"] or step["elections"] for _, step in steps):
+                self.problems.append(f"an outage or an election is listed under {action.line}")
+            if not action.ends_quorum:
+                continue
+
+            with_outage = [index for index, step in steps if step["outages"]]
+            if not with_outage:
+                self.problems.append(f"no outage is listed under {action.line}")
+            positions += with_outage[:1]
+
+            elections = [election for _, step in steps for election in step["elections"]]
+            if action.line.startswith("transfer") and not any("transferred_by" in election for election in elections):
+                self.problems.append(f"the {action.line} is not called that")
+
+        if positions != sorted(positions):
+            self.problems.append("the outages are not in the order of their causes")
+
+    def compare_write_pauses(self) -> None:
+        """Checks that a write pause or an outage under the command covers the time in which writes had stopped."""
+        for action in self.actions:
+            if not action.stops_writes or not self.has_measured_writes:
+                continue
+
+            acks = [acked for _, acked in self.observers.writes]
+            later = [(before, after) for before, after in zip(acks, acks[1:]) if after > action.begin]
+            stopped, resumed = next((before, after) for before, after in later if after - before > 1)
+
+            steps = [step for step in self.steps if self.is_step_of(step, action)]
+            periods = [(outage["from_us"], outage["to_us"]) for step in steps for outage in step["outages"]]
+            periods += [(step["write_pause_us"]["start"], step["write_pause_us"]["end"]) for step in steps if step["write_pause_us"]]
+            begin = min((self.time_of(begin) for begin, _ in periods), default=float("inf"))
+            end = max((self.time_of(end) for _, end in periods), default=float("inf"))
+
+            # This script's writer needs up to a second to leave a former leader.
+            has_outage = any(step["outages"] for step in steps)
+            late = distance(end, resumed - 1 - self.heartbeat if has_outage else resumed, resumed)
+            self.record("write pause", max(abs(begin - stopped), late), action.line, is_observed=True)
 
     def compare_catch_ups(self) -> None:
         for action in self.actions:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import random
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from observers import Address, Observers
@@ -25,13 +27,23 @@ class Action:
     ends_quorum: bool = False
     # The servers that have to catch up afterwards.
     returning: list[str] = field(default_factory=list)
+    # Whether the lab can only observe the effect, so that its time is exact to a heartbeat.
+    is_observed: bool = False
+    # Whether writes stop until the next heal, with or without an outage.
+    stops_writes: bool = False
+    # Whether nothing may be listed under the command.
+    is_harmless: bool = False
 
 
 class Lab:
-    def __init__(self, program: str, directory: str) -> None:
+    def __init__(self, program: str, server_program: str, directory: str) -> None:
+        self.server_program = server_program
         self.command = [program, "-L", f"accounts-{os.getpid()}", "--json"]
         self.directory = directory
         self.actions: list[Action] = []
+        # A harmless command that follows each fault at once.
+        self.distraction: str | None = None
+        self.problems: list[str] = []
 
     def run(self, line: str) -> Any:
         done = subprocess.run([*self.command, *line.split()], cwd=self.directory, capture_output=True, text=True, check=False)
@@ -39,10 +51,21 @@ class Lab:
             sys.exit(f"error: zklab {line}: {done.stdout}{done.stderr}")
         return json.loads(done.stdout.splitlines()[-1])
 
-    def act(self, line: str, ends_quorum: bool = False, returning: list[str] | None = None) -> None:
+    def act(self, line: str, perform: Callable[[], object] | None = None, **expected: Any) -> None:
+        """Runs a command of zklab, or else `perform`. `expected` has the other fields of the action."""
         begin = time.monotonic()
-        self.run(line)
-        self.actions.append(Action(line, begin, time.monotonic(), ends_quorum, returning or []))
+        if perform:
+            perform()
+        else:
+            self.run(line)
+        action = Action(line, begin, time.monotonic(), **expected)
+        self.actions.append(action)
+
+        if self.distraction and (action.ends_quorum or action.stops_writes):
+            self.act(self.distraction, is_harmless=True)
+
+    def pid(self, node: str) -> int:
+        return int(next(status["pid"] for status in self.run("status")["nodes"] if status["id"] == node))
 
     def addresses(self) -> dict[str, Address]:
         parts = {node["id"]: node["addr"].rsplit(":", 1) for node in self.run("status")["nodes"]}
@@ -135,6 +158,62 @@ def lag_behind_a_slow_link(lab: Lab, observers: Observers, rng: random.Random) -
     lab.run(f"wait {node}")
 
 
+def degrade_leader(lab: Lab, observers: Observers, rng: random.Random) -> None:
+    """Leaves the leader's links up, but lets hardly anything through in time."""
+    leader, _ = roles(observers, rng)
+    setting = rng.choice(["--loss 99.9%", "--delay 20s"])
+    lab.act(f"link set {leader} {setting}", ends_quorum=True, is_observed=True)
+    observers.wait_until(lambda: observers.leader() not in (leader, None), "another leader")
+    observers.wait_for_writes(5)
+    lab.act("heal", returning=[leader])
+
+
+def narrow_leader(lab: Lab, observers: Observers, rng: random.Random) -> None:
+    """Fills the leader's links with one write, behind which the heartbeats wait."""
+    leader, _ = roles(observers, rng)
+    observers.value = rng.randbytes(50_000)
+    observers.wait_for_writes(2)
+    lab.act(f"throttle {leader} 8kbit", stops_writes=True, is_observed=True)
+    observers.wait_until(lambda: observers.leader() not in (leader, None), "another leader")
+    observers.value = b"small"
+    observers.wait_for_writes(5)
+    lab.act("heal", returning=[leader])
+
+
+def hang_disks(lab: Lab, observers: Observers, rng: random.Random) -> None:
+    followers = " ".join(roles(observers, rng)[1])
+    lab.act(f"disk {followers} --slow-fsync 60m", stops_writes=True, is_observed=True)
+    time.sleep(1.2)
+
+    account = lab.run("report")["account"]
+    is_pending = any(step["is_write_pending"] for incident in account["incidents"] for step in incident["steps"])
+    if not is_pending and not any("not measured" in note for note in account["notes"]):
+        lab.problems.append("no write has succeeded for a second, but the account has no open write pause")
+    lab.act("heal")
+
+
+def signal_leader(lab: Lab, observers: Observers, rng: random.Random) -> None:
+    """Suspends or kills the leader without the lab's help."""
+    leader, _ = roles(observers, rng)
+    pid = lab.pid(leader)
+    number = rng.choice([signal.SIGSTOP, signal.SIGKILL])
+    lab.act(f"{number.name} to {leader}", lambda: os.kill(pid, number), ends_quorum=True, is_observed=True)
+
+    if number == signal.SIGKILL:
+        observers.wait_for_writes(5)
+        lab.act(f"start {leader}", returning=[leader])
+    else:
+        time.sleep(rng.choice([0.5, 4]))
+        lab.act(f"resume {leader} with SIGCONT", lambda: os.kill(pid, signal.SIGCONT), is_observed=True)
+
+
+def transfer_leadership(lab: Lab, observers: Observers, rng: random.Random) -> None:
+    leader, _ = roles(observers, rng)
+    command = [lab.server_program, "step-down", str(Path(lab.directory, "data", leader, "zoo.cfg"))]
+    lab.act(f"transfer from {leader}", lambda: subprocess.run(command, capture_output=True, check=True), ends_quorum=True)
+
+
 Episode = Callable[[Lab, Observers, random.Random], None]
-EPISODES: list[Episode] = [kill_leader, kill_follower, kill_all, pause_leader, pause_followers]
-NETWORK_EPISODES: list[Episode] = [isolate_leader, isolate_follower, split_all, lag_behind_a_slow_link]
+EPISODES: list[Episode] = [kill_leader, kill_follower, kill_all, pause_leader, pause_followers, hang_disks, signal_leader]
+NETWORK_EPISODES: list[Episode] = [isolate_leader, isolate_follower, split_all, lag_behind_a_slow_link, degrade_leader, narrow_leader]
+ZKD_EPISODES: list[Episode] = [transfer_leadership]
