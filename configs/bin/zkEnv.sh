@@ -11,19 +11,21 @@ ZKD=$ZOOBINDIR/zkd
 [ -x "$ZKD" ] || ZKD=zkd
 
 if [ $# -gt 1 ] && [ "$1" = --config ]; then
-    export ZOOCFGDIR=$2
+    ZOOCFGDIR=$2
     shift 2
 fi
 # An unpacked archive has its directories beside bin. The Debian package uses the system's.
-first_dir=/etc/zookeeper/conf log_dir=/var/log/zookeeper
-[ ! -d "$ZOOBINDIR/../conf" ] || first_dir=$ZOOBINDIR/../conf log_dir=$ZOOBINDIR/../logs
-first_dir=${ZOOCFGDIR:-$first_dir}
+log_dir=/var/log/zookeeper
+[ ! -d "$ZOOBINDIR/../conf" ] || ZOOCFGDIR=${ZOOCFGDIR:-$ZOOBINDIR/../conf} log_dir=$ZOOBINDIR/../logs
+first_dir=${ZOOCFGDIR:-/etc/zookeeper/conf}
 
 # zkd evaluates the scripts, so that one that the server's user can write never runs as root. A
 # command that inherits ZKD_SCRIPT_RESULT uses this result. The image's entry point passes its own.
 # Apache's `restart` runs its script again with `start`, whose flags are those that reach the server.
-assignments=${ZKD_SCRIPT_ASSIGNMENTS:-$("$ZKD" script-settings "$first_dir" --variables ZOOCFGDIR ZOOCFG ZOO_LOG_DIR \
-    ZOOPIDFILE ZOO_NOEXEC CLIENT_JVMFLAGS JVMFLAGS ZKD_SCRIPT_RESULT -- ${1+"${1/#restart/start}"} "${@:2}")} ||
+names=(ZOOCFGDIR ZOOCFG ZOO_LOG_DIR ZOOPIDFILE ZOO_NOEXEC CLIENT_JVMFLAGS JVMFLAGS ZKD_SCRIPT_RESULT)
+# shellcheck disable=SC2034
+assignments=${ZKD_SCRIPT_ASSIGNMENTS:-$(export "${names[@]}" SERVER_JVMFLAGS
+    "$ZKD" script-settings "$first_dir" --variables "${names[@]}" -- "${0##*/}" ${1+"${1/#restart/start}"} "${@:2}")} ||
     has_unknown_variables=yes
 eval "$assignments"
 config_dir=${ZOOCFGDIR:-$first_dir} ZOO_LOG_DIR=${ZOO_LOG_DIR:-$log_dir} ZOOCFG=${ZOOCFG:-zoo.cfg}

@@ -96,7 +96,10 @@ def generate(seed, root):
 
 
 def start(case, root, seed, is_apache):
-    """Starts a stand-in for the server, and returns its configuration file, log file, pid file and flags."""
+    """Starts a stand-in for the server, and returns its configuration file, log file, pid file and flags.
+
+    If zkd does not follow `environment` to another directory, the result is the directory that its warning names.
+    """
     scripts, inherited, arguments = generate(seed, root)
     shutil.rmtree(root, ignore_errors=True)
     shutil.copytree(DEBIANS if is_apache else OURS, root / "bin", ignore=shutil.ignore_patterns("zkEnv.sh") if is_apache else None)
@@ -124,6 +127,8 @@ def start(case, root, seed, is_apache):
     (log,) = root.rglob("*.out")
     output = log.read_text()
     flags = dict(re.findall(r"(?m)^(?:-D)?(?:zookeeper\.)?superUser\.(\w+)=(.*)$", output))
+    if named := re.search(r"environment: selects (\S+), but", output):
+        return {"named": Path(named[1])}
     return {"config": Path(output.splitlines()[-1]).resolve(), "log": log, "pid": pid_files[0], **flags}
 
 
@@ -135,6 +140,10 @@ def test_generated_scripts_have_the_same_result_as_with_debians_script(case):
     for seed in range(SEEDS):
         expected = start(case, root, seed, is_apache=True)
         found = start(case, root, seed, is_apache=False)
+        if "named" in found:
+            expected_directory = expected["config"].parent
+            same(f"seed {seed}, the named difference", found["named"], expected_directory)
+            continue
         for name in sorted(expected.keys() | found.keys()):
             same(f"seed {seed}, {name}", found.get(name), expected.get(name))
         selected.add(expected["config"])
@@ -158,6 +167,7 @@ def test_logrotate_loses_no_audit_record(case):
     def rotate():
         done = subprocess.run(["logrotate", "-f", "-s", zk.root / "state", rules], check=False, capture_output=True, text=True, timeout=60)
         same("logrotate", (done.returncode, done.stderr), (0, ""))
+        eventually("the server creates the new file", lambda: any(logs.glob("*.out")))
 
     # Each rotation runs while the client writes, and ends before the next one is due.
     with zk.started(), ThreadPoolExecutor(1) as rotator:

@@ -161,7 +161,8 @@ pub fn load_client_jaas(
 /// # Errors
 /// If a name is invalid or a script cannot be evaluated.
 pub fn script_assignments(names: &[&str], variables: EnvLookup<'_>) -> Result<String, ConfigError> {
-    evaluate_scripts(names, Path::new(""), &["start".to_owned()], variables)
+    let arguments = scripts::START.map(String::from);
+    evaluate_scripts(names, Path::new(""), &arguments, variables)
 }
 
 /// Loads `file`, or else the configuration of this container's server. The path of the image's

@@ -21,8 +21,8 @@ pub(crate) struct ScriptSettingsArgs {
     #[arg(long, value_name = "NAME", num_args = 1..)]
     variables: Vec<String>,
 
-    /// With --variables: the arguments that the scripts get.
-    #[arg(last = true)]
+    /// With --variables: the name and the arguments of the calling script.
+    #[arg(last = true, default_values = ["zkServer.sh", "start"])]
     arguments: Vec<String>,
 
     /// Fail unless `zkd serve` would accept the configuration.

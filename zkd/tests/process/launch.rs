@@ -160,6 +160,7 @@ fn a_renamed_or_removed_log_is_reopened_before_the_next_line() {
     fs::rename(&log, &first).unwrap();
     assert_recorded_in("/renamed", &log);
     fs::remove_file(&log).unwrap();
+    retry(|| log.exists().then_some(()));
     assert_recorded_in("/removed", &log);
 
     // The old file stays in use while the path cannot be opened.

@@ -78,7 +78,9 @@ impl ClientSettings {
         let mut client = Self::default();
         let invalid = found.iter().filter_map(|property| {
             let what = client.apply(&mut config, property).err()?;
-            let is_secret = settings::is_secret(&property.key);
+            // An unknown key may be a misspelled one for a password.
+            let is_known = unknown_keys::is_known(unknown_keys::canonical_name(&property.key));
+            let is_secret = !is_known || settings::is_secret(&property.key);
             Some(Problem {
                 place: property.place.clone(),
                 key: Some(property.key.clone()),
@@ -194,7 +196,7 @@ mod tests {
             ),
             (
                 "\nzookeeper.ssl.truststore.location=/t",
-                "client.cfg:2: zookeeper.ssl.truststore.location=/t: unknown key; did you mean \
+                "client.cfg:2: zookeeper.ssl.truststore.location: unknown key; did you mean \
                  zookeeper.ssl.trustStore.location?",
             ),
             (

@@ -19,8 +19,8 @@ use super::{ParsedConfig, env, parse, secrets, unsupported};
 pub const DEBIAN_FLAGS_VARIABLE: &str = "JAVA_OPTS_OF_ENVIRONMENT";
 
 /// Prefixes of the flags that apply to a client.
-const CLIENT_FLAGS: &str = "java. jute. zookeeper.client zookeeper.fips-mode zookeeper.sasl. \
-    zookeeper.server. zookeeper.ssl.";
+const CLIENT_FLAGS: &str = "java. jute. zookeeper.client zookeeper.fips-mode zookeeper.log. \
+    zookeeper.sasl. zookeeper.server. zookeeper.ssl.";
 
 /// The variables that give a server its flags, in the order in which the JVM reads them.
 pub const FLAG_VARIABLES: [&str; 8] = [
@@ -63,7 +63,7 @@ pub struct ServerLaunch {
     pub process: ProcessSettings,
     /// Warnings about the syntax of scripts and variables.
     pub warnings: Vec<ConfigWarning>,
-    /// The paths of the scripts that have run.
+    /// The paths of the scripts that have run, or that a warning names as skipped.
     pub scripts: Vec<String>,
     /// The ZooKeeper flags that do not reach the server, by the name of their variable.
     pub stray_flags: BTreeMap<String, Vec<Property>>,
@@ -118,7 +118,8 @@ impl ServerLaunch {
             flags.retain(|flag| properties.get(&flag.key) != Some(&flag.value));
             let names = Vec::from_iter(flags.iter().map(|flag| format!("-D{}", flag.key)));
             let what = format!(
-                "ignoring {} in {name}: this variable does not reach the server; use SERVER_JVMFLAGS",
+                "ignoring {} in {name}: this variable does not reach the server; flags for the \
+                 server belong in SERVER_JVMFLAGS",
                 names.join(", ")
             );
             let place = flags.first().map(|flag| flag.place.clone());
@@ -145,7 +146,8 @@ impl ServerLaunch {
         let arguments = launch_inputs::without_option_values(&arguments);
         for (argument, printable) in arguments.iter().zip(secrets::conceal_arguments(&arguments)) {
             let is_output = argument.starts_with(UNKNOWN_TEXT_PLACEHOLDER);
-            let place = origin(scripts, if is_output { name } else { argument });
+            let start = argument.split_inclusive('=').next().filter(|_| !is_output);
+            let place = origin(scripts, argument).or(origin(scripts, start.unwrap_or(name)));
             let place = place.unwrap_or(SourceLocation::without_line(name));
             let flag = parse_property_flag(argument, &place)
                 .map_err(|why| flags_error(place.clone(), &format!("{name} {why}")))?;
@@ -205,10 +207,13 @@ impl ServerLaunch {
             let is_part = is_read && texts.iter().any(|text| text.contains(value));
 
             // Any other variable would not reach the JVM, or is already in zkd's environment.
+            let other_options = launch_inputs::option_inputs(&words, &place);
             let input = LaunchInput::new(kind, name, place);
             let is_input = input.row().is_some() || is_changed && after.exported.contains(name);
             if !stray.is_empty() {
                 self.stray_flags.insert(name.clone(), stray);
+                self.inputs
+                    .extend(other_options.into_iter().filter(|_| is_input));
             } else if is_input && !is_part && !words.is_empty() {
                 self.inputs.push(input);
             }
@@ -261,10 +266,9 @@ pub fn split_jvm_arguments(text: &str) -> Vec<String> {
     arguments
 }
 
-/// Returns the last line of `scripts` that mentions the name of the option `argument`.
-fn origin(scripts: &[Script], argument: &str) -> Option<SourceLocation> {
-    let name = argument.split_inclusive('=').next()?;
-    let is_mention = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
+/// Returns the last line of `scripts` that contains `text` and is no comment.
+fn origin(scripts: &[Script], text: &str) -> Option<SourceLocation> {
+    let is_mention = |line: &str| line.contains(text) && !line.trim_start().starts_with('#');
     scripts.iter().rev().find_map(|script| {
         let lines = script.text.lines().zip(1..);
         let (_, number) = lines.filter(|(line, _)| is_mention(line)).last()?;

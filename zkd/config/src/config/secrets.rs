@@ -150,7 +150,7 @@ fn is_unknown_and_not_typo(property: &Property) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, ServerLaunch, ShellVariables, compare_flags, env};
+    use crate::config::{ClientSettings, Config, ServerLaunch, ShellVariables, compare_flags, env};
 
     /// Returns everything that `serve` and `check` print about `flags`, also as those of Apache.
     fn output_for(flags: &str) -> String {
@@ -213,6 +213,21 @@ mod tests {
             "-Djute.maxbuffer=1-Dapp.pw=Zq9",
         ] {
             assert!(!output_for(flags).contains("Zq"), "{flags}");
+        }
+    }
+
+    #[test]
+    fn no_error_of_a_client_quotes_a_password() {
+        for key in [
+            "pasword=",
+            "pass=",
+            "password:",
+            "type=JKS-Dzookeeper.ssl.keyStore.password=",
+        ] {
+            let flags = format!("-Dzookeeper.ssl.keyStore.{key}Zq9");
+            let settings = ClientSettings::read(&|_| Some(flags.clone()), None);
+            let output = settings.err().map(|error| error.to_string());
+            assert!(!output.unwrap_or_default().contains("Zq"), "{flags}");
         }
     }
 

@@ -19,6 +19,8 @@ use crate::config::{
 /// Variable in which `zkServer.sh` passes the launch, or the error, to zkd's commands as JSON.
 pub(super) const RESULT_VARIABLE: &str = "ZKD_SCRIPT_RESULT";
 
+/// The arguments of the scripts, starting with `$0`, if zkServer.sh is not in use.
+pub(super) const START: [&str; 2] = ["zkServer.sh", "start"];
 const SCRIPT_NAMES: [&str; 3] = ["environment", "zookeeper-env.sh", "java.env"];
 
 /// Returns the launch of a server with the configuration `file`. The scripts beside that file
@@ -31,14 +33,16 @@ pub(super) fn load_server_launch(
     let beside = file.parent().unwrap_or(&file);
     let mut launch = match variables(RESULT_VARIABLE).map(|text| serde_json::from_str(&text)) {
         Some(Ok(result)) => result,
-        _ => Evaluation::run(beside, Some(&file), &["start".into()], variables)?.launch(),
+        _ => Evaluation::run(beside, Some(&file), &START.map(String::from), variables)?.launch(),
     }?;
     launch.add_defaults(&variables("ZKD_DEFAULT_JVMFLAGS").unwrap_or_default());
 
     for name in SCRIPT_NAMES {
-        let has_run = launch.scripts.iter().any(|path| path.ends_with(name));
-        if let Some(path) = existing_path(beside, name).filter(|_| !has_run) {
-            let reason = format!("it has no {name}, so it is unclear whether {path} applies");
+        let is_known = launch.scripts.iter().any(|path| path.ends_with(name));
+        if let Some(path) = existing_path(beside, name).filter(|_| !is_known) {
+            let reason = format!(
+                "it has no {name}, so it is unclear whether {path} applies; move that file or unset ZOOCFGDIR"
+            );
             let place = SourceLocation::without_line("ZOOCFGDIR");
             return Err(flags_error(place, &reason));
         }
@@ -47,7 +51,8 @@ pub(super) fn load_server_launch(
 }
 
 /// Returns shell commands that set the umask and the variables `names` as the operator's scripts
-/// do. The scripts are those in `ZOOCFGDIR`, or else in `default_dir`, and get `arguments`.
+/// do. The scripts are those in `ZOOCFGDIR`, or else in `default_dir`, and get `arguments`,
+/// which start with the name of the calling script.
 ///
 /// # Errors
 /// If a name is invalid or a script cannot be evaluated.
@@ -96,6 +101,8 @@ struct Evaluation {
     scripts: Vec<Script>,
     /// The scripts that have run or may run, which decide the account of bash.
     candidates: Vec<Script>,
+    /// The paths of the scripts that were skipped with a warning.
+    unread: Vec<String>,
     warnings: Vec<ConfigWarning>,
     bash: Option<Bash>,
     /// A clause that states why bash is not used.
@@ -123,33 +130,27 @@ impl Evaluation {
         }
         run.before = inherited_variables(&run.candidates, variables);
         run.shell = run.before.clone();
-        run.arguments = [&[format!("{bin}/zkServer.sh")], arguments].concat();
+        run.arguments = arguments.to_vec();
+        run.arguments[0].insert_str(0, &format!("{bin}/"));
         run.assign("ZOOBIN", &bin);
         run.assign("ZOOBINDIR", &bin);
         run.assign("ZOOKEEPER_PREFIX", &format!("{bin}/.."));
         run.assign("ZOOCFGDIR", &dir);
 
-        // Debian has this file in place of zkEnv.sh. A copy of it must not redirect a command for a
-        // second server, whose directory the operator has named, to the first server.
+        // Debian has this file in place of zkEnv.sh. An archive or a second server may have a copy,
+        // which must not redirect its commands to the system's server.
         if run.source(&directory, "environment")? {
             let flags = run.shell.get("JAVA_OPTS").to_owned();
             run.assign(DEBIAN_FLAGS_VARIABLE, &flags);
-            let other = run.shell.get("ZOOCFGDIR");
-            let is_named = chosen_dir.is_some() || file.is_some();
-            if is_named && !is_same_file(other.as_ref(), &directory) {
-                run.warn(format!("ZOOCFGDIR is {other}, but zkd was given {dir}"));
-                run.assign("ZOOCFGDIR", &dir);
-                run.assign("ZOOCFG", &variables("ZOOCFG").unwrap_or_default());
+            if chosen_dir.is_some() || file.is_some() {
+                run.return_to(&directory);
             }
         }
-
-        // zkEnv.sh looks for java.env in the directory that zookeeper-env.sh selects.
-        let earlier_dir = run.shell.get("ZOOCFGDIR").to_owned();
         run.source(&directory, "zookeeper-env.sh")?;
-        let moved_dir = Some(run.shell.get("ZOOCFGDIR")).filter(|dir| *dir != earlier_dir);
-        let java_env_dir = moved_dir.map_or(directory.clone(), PathBuf::from);
         run.select_config();
-        run.source(&java_env_dir, "java.env")?;
+        let last_dir = PathBuf::from(run.shell.get("ZOOCFGDIR"));
+        run.source(&last_dir, "java.env")?;
+        run.warn_about_unread_scripts(&[&directory, &last_dir]);
 
         let selected = run.select_config();
         let is_other = |path: &Path| path != selected && !is_same_file(path, &selected);
@@ -164,9 +165,47 @@ impl Evaluation {
         Ok(run)
     }
 
+    /// Undoes the choice of files of a script that has selected a configuration outside `directory`.
+    fn return_to(&mut self, directory: &Path) {
+        let paths =
+            ["ZOOCFGDIR", "ZOOCFG"].map(|name| (self.shell.get(name), self.before.get(name)));
+        let is_inside = |path: &Path| path.ancestors().any(|dir| is_same_file(dir, directory));
+        let is_other = |path: &str| path.starts_with('/') && !is_inside(path.as_ref());
+        let Some((other, _)) = paths.iter().find(|(new, old)| new != old && is_other(new)) else {
+            return;
+        };
+
+        let dir = directory.display();
+        self.warn(format!(
+            "selects {other}, but zkd keeps to {dir}, and to its log and pid file"
+        ));
+        self.assign("ZOOCFGDIR", &dir.to_string());
+        for name in ["ZOOCFG", "ZOO_LOG_DIR", "ZOOPIDFILE"] {
+            let inherited = self.before.get(name).to_owned();
+            self.assign(name, &inherited);
+        }
+    }
+
+    /// Names the scripts that Apache skips too, because another script has changed `ZOOCFGDIR`.
+    fn warn_about_unread_scripts(&mut self, directories: &[&Path; 2]) {
+        let paths = directories.map(|dir| SCRIPT_NAMES.map(|name| existing_path(dir, name)));
+        // If the new directory is unknown, a server must not start without these scripts.
+        let is_known = !self.shell.get("ZOOCFGDIR").contains('\0');
+        for path in paths.into_iter().flatten().flatten().filter(|_| is_known) {
+            let is_same = |script: &Script| is_same_file(script.path.as_ref(), path.as_ref());
+            if !self.scripts.iter().any(is_same) {
+                self.warn(format!(
+                    "{path} is not read, because a script changes ZOOCFGDIR"
+                ));
+                self.unread.push(path);
+            }
+        }
+    }
+
     fn launch(&self) -> Result<ServerLaunch, ConfigError> {
         let mut launch = ServerLaunch::new(&self.before, &self.shell, &self.scripts)?;
         launch.warnings.splice(..0, self.warnings.clone());
+        launch.scripts.extend(self.unread.clone());
 
         // Apache ZooKeeper finds its logging files on the class path, which has this directory.
         let dir = self.shell.get("ZOOCFGDIR");

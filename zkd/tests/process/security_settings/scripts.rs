@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use zkd::config_files::{LoadMode, load};
+use zkd::config_files::{LoadMode, evaluate_scripts, load};
 use zkd::prng::Prng;
 
 const ENVIRONMENT: [(&str, &str); 3] = [
@@ -286,21 +286,59 @@ fn each_command_evaluates_the_scripts_once_and_uses_the_directory_that_they_sele
 
     fs::write(moved.join("java.env"), "").unwrap();
     let parsed = load(Some(&first.join("zoo.cfg")), LoadMode::Start, &|_| None).unwrap();
-    assert!(
-        parsed.warnings[0]
-            .what
-            .contains("/moved/zoo.cfg, which zkServer.sh would use")
-    );
+    let warnings = format!("{:?}", parsed.warnings);
+    for text in [
+        "/moved/zoo.cfg, which zkServer.sh would use",
+        "/first/java.env is not read",
+    ] {
+        assert!(warnings.contains(text), "{warnings}");
+    }
 }
 
 #[test]
-fn a_copy_of_debians_environment_does_not_select_the_first_server() {
+fn debians_environment_selects_another_directory_only_if_none_is_named() {
     let root = tempfile::tempdir().unwrap();
     write_directory(root.path(), "");
-    let text = "ZOOCFGDIR=/first\nZOOCFG=/first/zoo.cfg\n";
-    fs::write(root.path().join("environment"), text).unwrap();
-    let expected = format!("Using config: {}/zoo.cfg\n", root.path().display());
-    assert_eq!(run_zk_server(root.path(), "print-cmd"), expected);
+    let own = root.path().display().to_string();
+    for directory in ["/first", &own] {
+        let text = format!("ZOOCFGDIR={directory}\nZOOCFG=/first/zoo.cfg\nZOO_LOG_DIR=/logs\n");
+        fs::write(root.path().join("environment"), text).unwrap();
+        let evaluate = |named: Option<&String>| {
+            let variables = |name: &str| named.filter(|_| name == "ZOOCFGDIR").cloned();
+            let arguments = ["zkServer.sh".to_owned()];
+            evaluate_scripts(
+                &["ZOOCFG", "ZOO_LOG_DIR"],
+                root.path(),
+                &arguments,
+                &variables,
+            )
+            .unwrap()
+        };
+        assert_eq!(
+            evaluate(None),
+            "ZOOCFG='/first/zoo.cfg'\nZOO_LOG_DIR='/logs'\n"
+        );
+        assert_eq!(
+            evaluate(Some(&own)),
+            format!("ZOOCFG='{own}/zoo.cfg'\nZOO_LOG_DIR=''\n")
+        );
+    }
+}
+
+#[test]
+fn zk_env_keeps_unexported_variables_and_the_name_of_its_caller() {
+    let directory = tempfile::tempdir().unwrap();
+    write_directory(directory.path(), "ZOOPIDFILE+=.${0##*/}\n");
+    let zk_env = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/bin/zkEnv.sh");
+    let bin = Path::new(env!("CARGO_BIN_EXE_zkd")).parent().unwrap();
+    let wrapper = "ZOOCFGDIR=$2 ZOOCFG=b.cfg ZOO_LOG_DIR=/l ZOOPIDFILE=/p; . \"$1\"\n\
+                   echo ${ZOOCFG##*/} $ZOO_LOG_DIR $ZOOPIDFILE";
+    let mut bash = Command::new("bash");
+    bash.args(["-c", wrapper, "wrapper"])
+        .arg(zk_env)
+        .arg(directory.path());
+    bash.env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
+    assert_eq!(bash.output().unwrap().stdout, b"b.cfg /l /p.wrapper\n");
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl LoggingGuard {
                 thread::sleep(SUPPRESSED_REPORT_INTERVAL);
                 log_suppressed(&limiter, false);
                 log_dropped(&stderr);
-                if let Some(failure) = stderr.take_reopen_failure() {
+                if let Some(failure) = stderr.check_rotation() {
                     log::warn!(target: TARGET, "{failure}");
                 }
             }

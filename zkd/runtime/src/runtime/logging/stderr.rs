@@ -79,9 +79,12 @@ impl NonBlockingStderr {
         }
     }
 
-    /// Returns a message if the log file was rotated and could not be reopened, once per failure.
-    pub(super) fn take_reopen_failure(&self) -> Option<String> {
-        self.0.lock().file.as_mut()?.take_failure()
+    /// Reopens a rotated log file while no line is logged, so that the message of a panic does not go
+    /// to a deleted file. Returns a message if reopening has failed, once per failure.
+    pub(super) fn check_rotation(&self) -> Option<String> {
+        let mut state = self.0.lock();
+        state.follow_rotation();
+        state.file.as_mut()?.take_failure()
     }
 
     /// Writes a line, or as much of it as fits.
