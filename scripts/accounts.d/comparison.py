@@ -50,7 +50,7 @@ class Comparison:
         return max(self.tolerance, self.heartbeat) if is_observed else self.tolerance
 
     def is_step_of(self, step: Record, action: Action) -> bool:
-        is_simultaneous = distance(self.time_of(step["at_us"]), action.begin, action.end) <= self.tolerance
+        is_simultaneous = distance(self.time_of(step["at_us"]), action.begin, action.end) <= self.limit(action.is_observed)
         is_harmless = step["what"].startswith("clock") or "delay 1ms" in step["what"]
         return is_simultaneous and is_harmless == action.is_harmless
 

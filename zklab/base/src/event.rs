@@ -644,6 +644,10 @@ pub enum LabEventKind {
         leader: NodeId,
         /// Time since their last contact.
         silent_us: u64,
+        /// Whether their links only have a delay that the servers tolerate, so that the heartbeats
+        /// are probably in flight.
+        #[serde(default)]
+        is_delayed: bool,
     },
     /// A silent follower and its leader exchange messages again.
     #[serde(rename = "link.contact")]

@@ -360,7 +360,9 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::LinksCut { links } => links.join(" "),
         K::WritePause { took_us } => format_span(*took_us),
         K::WritesUnmeasured { why } => why.clone(),
-        K::LinkSilent { leader, silent_us } => {
+        K::LinkSilent {
+            leader, silent_us, ..
+        } => {
             format!("no contact with {leader} for {}", format_span(*silent_us))
         }
         K::LinkContact { leader } => format!("in contact with {leader} again"),

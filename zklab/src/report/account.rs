@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Printer;
-use crate::account::{Account, IncidentStep, format_time, length_us};
+use crate::account::{Account, Finding, IncidentStep, format_time, length_us};
 use crate::analysis::witness;
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
@@ -64,29 +64,41 @@ pub(crate) fn rows_of<'a>(
     steps: impl IntoIterator<Item = &'a IncidentStep>,
     style: RowStyle,
 ) -> Vec<AccountRow> {
-    let mut rows: Vec<AccountRow> = Vec::new();
+    let mut groups: Vec<(&IncidentStep, String, Vec<Finding>)> = Vec::new();
     for step in steps {
-        let findings = step
-            .timed_findings(account.end_us, style.is_complete)
-            .into_iter();
-        let findings = findings.map(|finding| (style.format_time(finding.at_us), finding.text));
-        let row = AccountRow {
-            time: style.format_time(step.at_us),
-            heading: step.heading_with(|us| style.format_time(us)),
-            findings: findings.collect(),
-        };
-
-        // One command can inject several faults, or start several servers.
-        let verb = |row: &AccountRow| row.heading.split(' ').next().map(str::to_owned);
-        match rows.last_mut() {
-            Some(last) if last.time == row.time && verb(last) == verb(&row) => {
-                last.heading = format!("{}; {}", last.heading, row.heading);
-                last.findings.extend(row.findings);
+        let heading = step.heading_with(|us| style.format_time(us));
+        let findings = step.timed_findings(account.end_us, style.is_complete);
+        match groups.last_mut() {
+            Some((first, headings, known)) if is_of_same_command(first, known, step) => {
+                *headings += &format!("; {heading}");
+                known.extend(findings);
             }
-            _ => rows.push(row),
+            _ => groups.push((step, heading, findings)),
         }
     }
+
+    let mut rows = Vec::new();
+    for (first, heading, mut findings) in groups {
+        findings.sort_by_key(|finding| finding.at_us);
+        let findings = findings.into_iter();
+        let findings = findings.map(|finding| (style.format_time(finding.at_us), finding.text));
+        rows.push(AccountRow {
+            time: style.format_time(first.at_us),
+            heading,
+            findings: findings.collect(),
+        });
+    }
     rows
+}
+
+/// Returns true if `next` shares the row of `first`, which has these findings. One command can
+/// inject several faults at once, or start several servers before any of them serves.
+fn is_of_same_command(first: &IncidentStep, findings: &[Finding], next: &IncidentStep) -> bool {
+    let verb = first.what.split(' ').next();
+    let is_simultaneous = format_time(first.at_us) == format_time(next.at_us);
+    let is_starting =
+        verb == Some("start") && findings.iter().any(|finding| finding.at_us > next.at_us);
+    verb == next.what.split(' ').next() && (is_simultaneous || is_starting)
 }
 
 /// Returns the rows of the first leader and of all steps.

@@ -561,10 +561,12 @@ impl AccountBuilder {
         let is_open = self.list.open_outage().is_some();
         let last_end_us = self.list.last_outage().and_then(|outage| outage.to_us);
 
+        // Heartbeats that are in flight are no loss of contact, unless a server gives up on them.
+        let lost_contact = (self.lost_contact).filter(|_| !self.state.has_delayed_follower());
+
         // After a heal, the servers may turn out never to have been in contact again.
-        let continues =
-            (self.lost_contact).is_some_and(|(since_us, _)| Some(since_us) < last_end_us);
-        let is_silent = (self.lost_contact).is_some_and(|(_, step)| step.is_some() || is_open);
+        let continues = lost_contact.is_some_and(|(since_us, _)| Some(since_us) < last_end_us);
+        let is_silent = lost_contact.is_some_and(|(_, step)| step.is_some() || is_open);
         let has_quorum = is_connected && !is_silent && !continues;
 
         match self.list.open_outage() {

@@ -54,10 +54,11 @@ impl Cause {
     }
 
     /// Returns true if the cause acts on a server, on its leader, or on a link between them. For
-    /// the leader itself, any of its links to a server counts.
+    /// the leader itself, any of its links to a server counts, and so does the disk of a learner.
     fn hits(&self, node: NodeId, leader: NodeId) -> bool {
         match self.kind.group() {
             FaultGroup::Client => false,
+            FaultGroup::Disk if node == leader => true,
             FaultGroup::Network if !self.links.is_empty() => {
                 let mut links = self.links.iter().filter_map(|name| parse_link(name));
                 links.any(|(from, to)| [node, leader].iter().all(|end| [from, to].contains(end)))
@@ -66,14 +67,17 @@ impl Cause {
         }
     }
 
-    /// Returns a key by which the more likely of two causes is the greater.
-    fn rank(&self) -> (bool, bool, bool, u64, usize) {
-        let is_certain = self.kind.is_of_process();
+    /// Returns a key by which the more likely of two causes is the greater. `suspect` is the group
+    /// that fits the observation better than a later fault of another group does.
+    fn rank(&self, suspect: FaultGroup) -> impl Ord + use<> {
         let is_likely = self.kind != FaultKind::Clock;
+        let is_certain = self.kind.is_of_process();
+        let is_suspect = self.kind.group() == suspect;
         (
             is_likely,
             self.is_active,
             is_certain,
+            is_suspect,
             self.from_us,
             self.step,
         )
@@ -129,7 +133,12 @@ impl Causes {
                 && obstacle.may_be_caused_by(node, cause.kind, &cause.nodes, &cause.links)
         });
         // Most link faults let packets through.
-        matching.max_by_key(|cause| (cause.kind != FaultKind::Link, cause.rank()))
+        matching.max_by_key(|cause| {
+            (
+                cause.kind != FaultKind::Link,
+                cause.rank(FaultGroup::Network),
+            )
+        })
     }
 
     /// Returns the latest of the causes that keep a voter away from the leader.
@@ -147,20 +156,20 @@ impl Causes {
             matches!(cause.kind.group(), FaultGroup::Network | FaultGroup::Disk)
                 && state.silent_nodes().any(|node| cause.hits(node, leader))
         });
-        matching.max_by_key(|cause| cause.rank())
+        matching.max_by_key(|cause| cause.rank(FaultGroup::Network))
     }
 
     /// Returns the most likely of the causes that have hit a server or its leader.
     pub(super) fn hitting(&self, node: NodeId, leader: Option<NodeId>) -> Option<&Cause> {
         let leader = leader.unwrap_or(node);
         let matching = self.0.values().filter(|cause| cause.hits(node, leader));
-        matching.max_by_key(|cause| cause.rank())
+        matching.max_by_key(|cause| cause.rank(FaultGroup::Disk))
     }
 
     /// Returns the most likely of the disk faults on a server.
     pub(super) fn on_disk_of(&self, node: NodeId) -> Option<&Cause> {
         let matching = (self.0.values())
             .filter(|cause| cause.kind.group() == FaultGroup::Disk && cause.nodes.contains(&node));
-        matching.max_by_key(|cause| cause.rank())
+        matching.max_by_key(|cause| cause.rank(FaultGroup::Disk))
     }
 }

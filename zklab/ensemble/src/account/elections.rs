@@ -60,6 +60,8 @@ impl ElectionFacts {
                 let known = self.commits.entry(Zxid(zxid.0).epoch().0).or_default();
                 *known = (*known).max(*zxid);
             }
+            // An election that needs a start is no longer the one of the transfer.
+            LabEventKind::NodeSpawned { .. } => self.transferred_by = None,
             kind if is_transfer(kind) => self.transferred_by = event.node,
             _ => {}
         }

@@ -79,6 +79,8 @@ struct ServerState {
     epochs_led: u32,
     /// The last contact with the leader, while the server's link is silent.
     silent_since_us: Option<u64>,
+    /// Whether a tolerable delay of the link can explain that silence.
+    is_delayed: bool,
     /// Whether the process has ever reported that it serves.
     has_served: bool,
     serving_epoch: Option<i64>,
@@ -225,7 +227,12 @@ impl EnsembleState {
             }
             LabEventKind::NodeSuspended => _ = server.pauses.insert(FOREIGN_SIGNAL.to_owned()),
             LabEventKind::NodeContinued => server.pauses.clear(),
-            LabEventKind::LinkSilent { leader, silent_us } if Some(leader) == current_leader => {
+            LabEventKind::LinkSilent {
+                leader,
+                silent_us,
+                is_delayed,
+            } if Some(leader) == current_leader => {
+                server.is_delayed = is_delayed;
                 server.silent_since_us = Some(event.t_us.saturating_sub(silent_us));
             }
             LabEventKind::LinkContact { .. } => server.silent_since_us = None,
@@ -446,6 +453,11 @@ impl EnsembleState {
     pub(super) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
         let servers = self.servers.keys().copied();
         servers.filter(|node| self.is_silent(*node))
+    }
+
+    /// Returns true if a silent follower's heartbeats are probably only delayed.
+    pub(super) fn has_delayed_follower(&self) -> bool {
+        (self.silent_nodes()).any(|node| self.servers[&node].is_delayed)
     }
 
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {

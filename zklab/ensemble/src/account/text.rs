@@ -136,7 +136,7 @@ impl Account {
         }
         if let Some(pause) = &self.unexplained_pause_us {
             let length = format_span(length_us(pause));
-            text += &format!("; no write for {length} although the faults permitted writes");
+            text += &format!("; no write for {length} while a majority was connected");
         }
         if (elections.iter()).any(|election| election.lost_history.is_some()) {
             text += "; history was lost";

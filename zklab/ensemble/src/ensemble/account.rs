@@ -14,7 +14,7 @@ use crate::account::{Account, AccountBuilder, length_us};
 use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::net::dissect::REPORT_DELAY_MAX;
-use crate::node::NodeSpec;
+use crate::node::{EffectiveConfig, NodeSpec};
 
 /// Observer of a write pause that has not ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -187,11 +187,10 @@ impl Ensemble {
         }
     }
 
-    /// Returns the `tickTime` of a server's last process, in microseconds.
-    pub(crate) fn tick_us(&self, node: NodeId) -> u64 {
+    /// Returns the settings of a server's last process.
+    pub(crate) fn effective_config(&self, node: NodeId) -> Option<EffectiveConfig> {
         let observed = self.observed();
-        let start = (observed.server_starts.iter()).rfind(|start| start.node == node);
-        let config = start.and_then(|start| start.config.as_ref());
-        config.map_or(self.spec.tick_ms * 1000, |config| config.tick_us)
+        let start = (observed.server_starts.iter()).rfind(|start| start.node == node)?;
+        start.config.clone()
     }
 }

@@ -548,6 +548,12 @@ impl Ensemble {
         }
     }
 
+    /// Returns whether a process is stopped, or `None` while a clock fault may stop it to patch it.
+    pub(crate) fn is_stopped_unless_patched(&self, process: ProcessHandle) -> Option<bool> {
+        let _clocks = self.clock_skews.try_lock().ok()?;
+        Some(process.is_stopped())
+    }
+
     fn clock_skews(&self) -> MutexGuard<'_, BTreeMap<NodeId, Skew>> {
         self.clock_skews
             .lock()

@@ -70,9 +70,12 @@ impl ProcessWatch {
             if view.ending || lab.is_terminating(Target::Node(node)) {
                 continue;
             }
+            let Some(is_stopped) = lab.is_stopped_unless_patched(process) else {
+                continue;
+            };
 
             let is_paused = state.obstacle(node) == Some(Obstacle::Paused);
-            let kind = match (is_paused, process.is_stopped()) {
+            let kind = match (is_paused, is_stopped) {
                 (false, true) => LabEventKind::NodeSuspended,
                 (true, false) if state.is_suspended(node) || was_running.contains(&node) => {
                     LabEventKind::NodeContinued
@@ -109,7 +112,9 @@ impl LinkWatch {
             };
 
             // Every leader pings twice per tick.
-            let mut heartbeat_us = lab.tick_us(leader) / 2;
+            let config = lab.effective_config(leader);
+            let mut heartbeat_us =
+                config.map_or(lab.spec.tick_ms * 1000, |config| config.tick_us) / 2;
             let are_zkd = pair.iter().all(|node| state.has_feed(*node));
             if are_zkd && broadcast.has_opaque_connection(pair) {
                 heartbeat_us = heartbeat_us.min(ZKD_HEARTBEAT_US);
@@ -122,7 +127,13 @@ impl LinkWatch {
                 }
                 broadcast.mark_silent(pair);
                 let silent_us = now_us - contact_us;
-                (now_us, LabEventKind::LinkSilent { leader, silent_us })
+                let is_delayed = has_only_tolerable_delay(lab, pair);
+                let kind = LabEventKind::LinkSilent {
+                    leader,
+                    silent_us,
+                    is_delayed,
+                };
+                (now_us, kind)
             } else if is_overdue(contact_us) {
                 broadcast.mark_silent(pair);
                 continue;
@@ -134,6 +145,21 @@ impl LinkWatch {
             (lab.journal).push(at_us, Some(follower), EventSource::Wire, kind);
         }
     }
+}
+
+/// Returns true if the links of two servers deliver every packet, and in time for `syncLimit`.
+fn has_only_tolerable_delay(lab: &Ensemble, [one, other]: [NodeId; 2]) -> bool {
+    let Some((emulator, config)) = lab.net.links().zip(lab.effective_config(other)) else {
+        return false;
+    };
+    let matrix = emulator.matrix();
+    let links =
+        [(one, other), (other, one)].map(|(from, to)| matrix.link(from.index(), to.index()));
+
+    let round_trip_us: u64 = links.iter().map(|link| link.delay_us).sum();
+    let is_lossless =
+        (links.iter()).all(|link| link.loss.max(link.corrupt) <= 0.0 && link.rate_bps == 0);
+    is_lossless && (1..config.sync_limit_us).contains(&round_trip_us)
 }
 
 /// Finds the proposals that wait: in the packets, or else in the status of a zkd leader.

@@ -88,6 +88,22 @@ fn outage_without_packets_starts_with_the_reported_silence_or_else_the_fault() {
 }
 
 #[test]
+fn tolerable_delay_is_an_outage_only_if_the_servers_give_up() {
+    let mut lab = RecordedLab::new(3, "zkd");
+    lab.link_fault(1000, "fault.on", "delay", &LEADER_LINKS);
+    for node in 1..=2 {
+        let silence = json!({"leader": "n3", "silent_us": 250_000, "is_delayed": true});
+        lab.add(1300, node, "wire", "link.silent", silence);
+    }
+    assert_eq!(lab.outages_ms(), []);
+
+    (1..=2).for_each(|node| lab.leave(2000, node));
+    lab.elect(2100, 2, &[2, 1]);
+    assert_eq!(lab.outages_ms(), vec![1050..2100; 1]);
+    assert_eq!(lab.causes(), ["delay"]);
+}
+
+#[test]
 fn outage_continues_if_a_heal_restores_no_contact() {
     let mut lab = RecordedLab::new(3, "zkd");
     lab.fault(1000, "fault.on", "partition", 3);
@@ -157,6 +173,18 @@ fn failover_is_never_listed_under_a_harmless_fault() {
             .iter()
             .any(|line| line.ends_with("transferred from n3"));
         assert_eq!(has_transfer, is_transfer, "{cause}");
+    }
+}
+
+#[test]
+fn leader_that_loses_its_followers_disks_is_listed_under_them() {
+    for delay_ms in [500, 1500] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        lab.link_fault(delay_ms, "fault.on", "delay", &LEADER_LINKS);
+        (1..=2).for_each(|node| lab.fault(1000, "fault.on", "disk", node));
+        lab.leave(3500, 3);
+
+        assert_eq!(lab.causes(), ["disk n2"]);
     }
 }
 
