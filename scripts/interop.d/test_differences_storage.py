@@ -253,6 +253,18 @@ def test_database_lost_but_epochs_left(t):
         ensemble[1].wait_mode("leader")
 
 
+@on_both("handover")
+def test_empty_epoch_file(t):
+    server = t.servers(1, keys={"standaloneEnabled": "false"})[1]
+    server.kind = "zkd"  # writes the same epoch files as Apache, and saves starting a JVM
+    assert starts(server)
+    connect(server).made("/kept")
+    server.stop()
+    write_file(server, "acceptedEpoch", b"")
+    server.kind = t.kind
+    t.expect("znodes", znodes_after_start(server), zkd=["kept"], apache="refuses to start")
+
+
 @on_both("own")
 def test_interrupted_restore(t):
     server = t.standalone()

@@ -22,7 +22,7 @@ use crate::database::{FILE_CHECK_INTERVAL_MS, StartError};
 use crate::event::ServerState;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::peer::Input;
-use crate::storage::{self, Dir, StorageError};
+use crate::storage::{self, Dir, Disk, IDENTITY_FILE, StorageError};
 use crate::time::Instant;
 
 /// What the next start of a server must recover.
@@ -103,6 +103,12 @@ impl World {
                     Some(Expectation::AtLeast(had)) if self.checks.is_committed(had));
                 let server = self.server(id);
                 server.expectation = expectation.filter(|_| is_lasting);
+
+                // A server that stops just after its SNAP reports the same lost volume once more.
+                if recovery.report.reason == DataReason::LostLogDir {
+                    server.has_unreported_corruption |= server.has_unrecorded_log_volume;
+                    server.has_unrecorded_log_volume = true;
+                }
 
                 // A SNAP may contain later transactions. Until they are logged, the tree
                 // legitimately differs from what the log produces.
@@ -210,6 +216,7 @@ impl World {
         if let Some(process) = &mut server.process {
             let status = process.zk.data_status();
             process.identity_files.update(&process.dirs, status);
+            server.has_unrecorded_log_volume &= server.disk.is_missing(Dir::Log, IDENTITY_FILE);
         }
     }
 

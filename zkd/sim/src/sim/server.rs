@@ -93,6 +93,8 @@ pub(super) struct SimServer {
     pub(super) diverged_epoch: Epoch,
     /// Whether the database was removed and has not yet been replaced.
     pub(super) lost_its_data: bool,
+    /// Whether a lost log volume was reported, and the `identity` files do not record the new one yet.
+    pub(super) has_unrecorded_log_volume: bool,
     /// The disk is slower than usual until this time.
     pub(super) slow_until_us: u64,
     /// When a degraded disk began its current fsync.
@@ -239,6 +241,7 @@ impl SimServer {
             has_diverged: false,
             diverged_epoch: Epoch(0),
             lost_its_data: false,
+            has_unrecorded_log_volume: false,
             slow_until_us: 0,
             disk_busy_since_us: None,
             clock_ahead_ms: 0,
