@@ -5,8 +5,6 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nix::libc::{EBADMSG, EIO, EUCLEAN};
-
 use super::integrity::IntegrityError;
 use crate::ids::Zxid;
 
@@ -100,9 +98,15 @@ impl StorageError {
     }
 }
 
+/// Linux's `EIO`, with which the read of a bad sector fails.
+pub(super) const EIO: i32 = 5;
+/// Linux's `EBADMSG` and `EUCLEAN`, with which a file system reports its own corruption.
+const FILE_SYSTEM_CORRUPT: [i32; 2] = [74, 117];
+
 /// Returns true if a read has failed because of a bad sector, or of a checksum of the file system.
 pub(super) fn is_unreadable_data(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+    let code = error.raw_os_error();
+    code.is_some_and(|code| code == EIO || FILE_SYSTEM_CORRUPT.contains(&code))
 }
 
 impl fmt::Display for StorageError {

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub use self::damage::FileDamage;
+use super::error::EIO;
 use crate::prng::Prng;
 use crate::storage::{Dir, Disk, DiskFile};
 
@@ -543,7 +544,7 @@ impl DiskFile for FaultyFile {
             let mut count = into.len().min(inode.visible.len() - from);
             match inode.unreadable_sector {
                 Some(bad) if count > 0 && from / SECTOR == bad => {
-                    return Err(nix::errno::Errno::EIO.into());
+                    return Err(io::Error::from_raw_os_error(EIO));
                 }
                 Some(bad) if from / SECTOR < bad => count = count.min(bad * SECTOR - from),
                 _ => {}
