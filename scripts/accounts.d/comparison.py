@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import pairwise
 from typing import Any
 
 from episodes import Action
@@ -116,7 +117,7 @@ class Comparison:
                 continue
 
             acks = [acked for _, acked in self.observers.writes]
-            later = [(before, after) for before, after in zip(acks, acks[1:]) if after > action.begin]
+            later = [(before, after) for before, after in pairwise(acks) if after > action.begin]
             stopped, resumed = next((before, after) for before, after in later if after - before > 1)
 
             steps = [step for step in self.steps if self.is_step_of(step, action)]

@@ -1,4 +1,4 @@
-//! Keeps the [floor](super::floor) of a running server up to date.
+//! Keeps the [floor] of a running server up to date.
 
 use super::floor::{self, Epochs, Floor};
 use super::{Dir, Disk, DiskFile, Storage, StorageError, epoch};

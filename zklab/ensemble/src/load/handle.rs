@@ -12,13 +12,16 @@ use tokio::time::Instant;
 use super::READY_TIMEOUT;
 use crate::clock::now_us;
 
+/// Sender of write pauses, each with its period in µs and whether it has not ended yet.
+type PauseSender = Sender<(Range<u64>, bool)>;
+
 /// Progress and stop handle of one workload. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct LoadHandle {
     schedule: Arc<Mutex<Schedule>>,
     writes: Arc<AtomicU64>,
     pub(super) malformed: Arc<OnceLock<String>>,
-    write_pauses: Arc<Mutex<Option<Sender<(Range<u64>, bool)>>>>,
+    write_pauses: Arc<Mutex<Option<PauseSender>>>,
     /// The final state is read only when this channel has no receivers.
     final_read_delays: watch::Sender<()>,
     /// The history is complete when this channel has no receivers.
