@@ -134,11 +134,16 @@ class Comparison:
     def compare_catch_ups(self) -> None:
         for action in self.actions:
             for node in action.returning:
-                ends = [self.time_of(one["to_us"]) for one in self.parts("catch_ups") if one["node"] == node]
-                end = min((end for end in ends if end >= action.begin - self.tolerance), default=float("inf"))
+                end = self.end_of_nearest_catch_up(node, action)
                 # A start returns only once the server serves, so its goal is the earlier one.
                 latest = action.begin if action.line.startswith("start") else action.end
                 self.record("catch-up", distance(end, *(self.arrival(node, action, at) for at in (action.begin, latest))), action.line)
+
+    def end_of_nearest_catch_up(self, node: str, action: Action) -> float:
+        """Returns the end of the node's catch-up that overlaps an action, or else is closest to it."""
+        periods = [(self.time_of(one["from_us"]), self.time_of(one["to_us"])) for one in self.parts("catch_ups") if one["node"] == node]
+        gaps_and_ends = [(max(begin - action.end, action.begin - end, 0), end) for begin, end in periods]
+        return min(gaps_and_ends)[1] if gaps_and_ends else float("inf")
 
     def arrival(self, node: str, action: Action, moment: float) -> float:
         """Returns when a node was first seen, after an action, to serve with what the leader had at `moment`."""
