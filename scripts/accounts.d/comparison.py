@@ -51,9 +51,14 @@ class Comparison:
         return max(self.tolerance, self.heartbeat) if is_observed else self.tolerance
 
     def is_step_of(self, step: Record, action: Action) -> bool:
-        is_simultaneous = distance(self.time_of(step["at_us"]), action.begin, action.end) <= self.limit(action.is_observed)
+        """Returns true if the step has the action's time, and no other action is closer by more than a heartbeat."""
         is_harmless = step["what"].startswith("clock") or "delay 1ms" in step["what"]
-        return is_simultaneous and is_harmless == action.is_harmless
+        if is_harmless != action.is_harmless:
+            return False
+
+        moment = self.time_of(step["at_us"])
+        nearest = min(distance(moment, one.begin, one.end) for one in self.actions if one.is_harmless == is_harmless)
+        return distance(moment, action.begin, action.end) <= min(self.limit(action.is_observed), nearest + self.heartbeat)
 
     def record(self, kind: str, difference: float, what: str, is_observed: bool = False) -> None:
         self.differences[kind].append(difference)
