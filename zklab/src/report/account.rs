@@ -53,7 +53,9 @@ impl RowStyle {
             return format_time(us);
         };
         let ms = (start_ms + us / 1000) % 86_400_000;
-        let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+        let hours = ms / 3_600_000;
+        let minutes = ms / 60_000 % 60;
+        let seconds = ms / 1000 % 60;
         format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
     }
 }

@@ -199,7 +199,11 @@ impl ServerLaunch {
             let mut words = split_jvm_arguments(value);
             words.retain(|word| !word.is_empty() && !applied.contains(word));
 
-            let is_of_client = |key: &str| CLIENT_FLAGS.split(' ').any(|it| key.starts_with(it));
+            let is_of_client = |key: &str| {
+                CLIENT_FLAGS
+                    .split(' ')
+                    .any(|prefix| key.starts_with(prefix))
+            };
             let to_flag = |word: &String| env::parse_jvm_flag(word, place.clone());
             let mut stray = Vec::from_iter(words.iter().filter_map(to_flag));
             stray.retain(|flag| !unknown_keys::is_ignored(flag));

@@ -31,8 +31,10 @@ impl ParsedConfig {
             if !unknown_keys::is_known(unknown_keys::canonical_name(key)) {
                 let report = format!("unknown key {key} ");
                 let assignment = format!("{key}=");
-                self.warnings.retain(|it| !it.what.starts_with(&report));
-                self.lines.retain(|it| !it.text.starts_with(&assignment));
+                self.warnings
+                    .retain(|warning| !warning.what.starts_with(&report));
+                self.lines
+                    .retain(|line| !line.text.starts_with(&assignment));
             }
         }
     }

@@ -261,7 +261,8 @@ fn run_zk_server(directory: &Path, action: &str) -> String {
 #[test]
 fn each_command_evaluates_the_scripts_once_and_uses_the_directory_that_they_select() {
     let root = tempfile::tempdir().unwrap();
-    let (first, moved) = (root.path().join("first"), root.path().join("moved"));
+    let first = root.path().join("first");
+    let moved = root.path().join("moved");
     let runs = root.path().join("runs");
     let count = |name| format!("echo {name} $1 >>{}\n", runs.display());
     write_directory(&first, &count("leftover"));

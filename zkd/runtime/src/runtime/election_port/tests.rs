@@ -695,7 +695,8 @@ async fn admits_withdrawn_address(
         addresses,
         confirmed_ips: Vec::from_iter(is_connected.then_some(address.ip())),
     };
-    let (dialed, handshake) = (dialed.unwrap(), handshake(own));
+    let dialed = dialed.unwrap();
+    let handshake = handshake(own);
     tokio::select! {
         result = contact.admit(&dialed, &names.resolver, &handshake, limit) => result.is_ok(),
         never = responding => never,
