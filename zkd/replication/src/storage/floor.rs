@@ -189,6 +189,18 @@ pub(super) fn read(disk: &impl Disk) -> Option<StoredFloor> {
     Some(StoredFloor { floor, is_copy })
 }
 
+/// Makes the floor durable as it is. After a kill, its contents or its name may exist only in the
+/// page cache.
+pub(super) fn fsync(disk: &impl Disk) -> Result<(), StorageError> {
+    // A floor that cannot be opened counts as missing.
+    let Ok(file) = disk.open(Dir::Snap, FILE) else {
+        return Ok(());
+    };
+
+    disk.sync_with_dir(Dir::Snap, &[&file])
+        .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Snap, FILE), e))
+}
+
 /// Durably removes the floor. It stays in a read-only directory, in which no epoch or snapshot can
 /// change either.
 pub(crate) fn remove(disk: &impl Disk) -> Result<(), StorageError> {

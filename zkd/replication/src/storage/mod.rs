@@ -240,8 +240,8 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Counts the replayed transactions toward the next snapshot, and builds the result of
-    /// recovery.
+    /// Records a loss, counts the replayed transactions toward the next snapshot, and builds the
+    /// result of recovery.
     fn finish_recovery(
         &mut self,
         history: ReplayedHistory,
@@ -249,6 +249,8 @@ impl<D: Disk> Storage<D> {
         last_zxid: Zxid,
         notes: Vec<RecoveryNote>,
     ) -> RecoveredData {
+        self.is_incomplete |= defect.as_ref().is_some_and(IntegrityError::is_loss);
+
         self.schedule.restart(&self.options);
         let framing = history.replayed * txn_log::RECORD_FRAMING_LEN as u64;
         self.schedule

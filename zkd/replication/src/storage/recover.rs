@@ -94,7 +94,9 @@ impl<D: Disk> Storage<D> {
 
         let mut last = history.last;
         if is_incomplete {
+            // The proof of the loss must be durable before an epoch file changes.
             sync_marker::fsync_all(&disk)?;
+            floor::fsync(&disk)?;
         } else {
             // The repairs create markers, beside which a void floor would seem to apply again.
             if found.floor.is_none() || !options.force_sync {
@@ -141,7 +143,7 @@ impl<D: Disk> Storage<D> {
         });
         let mut storage = Self::new(disk, options, last, epochs);
         storage.floor = floor;
-        storage.is_incomplete = is_incomplete || last == Zxid::NONE;
+        storage.is_incomplete = last == Zxid::NONE;
         storage.accepts_damaged_history = trusts_damaged;
         storage.replayed_log_count = history.replayed_log_count();
         storage.replayed_log_bytes = history.scanned_logs.iter().map(|log| log.records_end).sum();

@@ -108,28 +108,56 @@ fn any_damage_to_one_file_is_harmless_or_reported_at_every_start() {
     assert!(harmless_and_reported.iter().all(|count| *count > 200));
 }
 
-/// Only the floor shows that the snapshot of a SNAP is gone.
+/// Returns a running member that has lost the snapshot of a SNAP, which only the floor shows.
+fn member_without_its_snapshot() -> (FaultyDisk, Storage<FaultyDisk>) {
+    let disk = FaultyDisk::with_unique_device_id();
+    let mut storage = open(&disk).unwrap().0;
+    let mut tree = DataTree::new();
+    tree.set_last_processed_zxid(zxid(1, 50));
+    let name = storage.write_snapshot(&tree).unwrap();
+    join(&mut storage, 1);
+    disk.remove_files(|file| file == name);
+    (disk, storage)
+}
+
+fn assert_loss_outlasts_power_loss(disk: &FaultyDisk, context: &str) {
+    for seed in 0..4 {
+        let recovered = open(&disk.copy_after_power_loss(seed)).unwrap().1;
+        assert!(recovered.untrusted.is_some(), "{context}, seed {seed}");
+    }
+}
+
 #[test]
 fn no_disk_failure_hides_a_reported_loss() {
     for (at, is_full) in (0..30).flat_map(|at| [(at, false), (at, true)]) {
-        let disk = FaultyDisk::with_unique_device_id();
-        let mut storage = open(&disk).unwrap().0;
-        let mut tree = DataTree::new();
-        tree.set_last_processed_zxid(zxid(1, 50));
-        let name = storage.write_snapshot(&tree).unwrap();
-        join(&mut storage, 1);
-        disk.remove_files(|file| file == name);
+        for is_restarted in [false, true] {
+            let (disk, mut running) = member_without_its_snapshot();
+            match is_full {
+                true => disk.fill_up_after(at as usize * 8),
+                false => disk.fail_from_nth_call(at, at),
+            }
 
-        match is_full {
-            true => disk.fill_up_after(at as usize * 8),
-            false => disk.fail_from_nth_call(at, at),
+            let storage = match is_restarted {
+                true => open(&disk).map(|(storage, _)| storage),
+                false => running.reload().map(|_| running),
+            };
+            let _interrupted = storage.and_then(|mut storage| storage.set_accepted_epoch(EPOCH));
+            assert_loss_outlasts_power_loss(&disk, &format!("{at} {is_full} {is_restarted}"));
         }
-        let _interrupted =
-            open(&disk).and_then(|(mut storage, _)| storage.set_accepted_epoch(EPOCH));
-        for seed in 0..4 {
-            let recovered = open(&disk.copy_after_power_loss(seed)).unwrap().1;
-            assert!(recovered.untrusted.is_some(), "{at} {is_full} {seed}");
-        }
+    }
+}
+
+#[test]
+fn no_kill_with_a_power_failure_during_the_next_start_hides_a_loss() {
+    for (kill_at, power_fails_at) in (0..12).flat_map(|kill| (0..16).map(move |at| (kill, at))) {
+        let disk = member_without_its_snapshot().0;
+        let mut storage = open(&disk).unwrap().0;
+        disk.fail_from_nth_call(kill_at, 0);
+        let _interrupted = storage.set_accepted_epoch(EPOCH);
+
+        disk.fail_from_nth_call(power_fails_at, 0);
+        let _interrupted = open(&disk);
+        assert_loss_outlasts_power_loss(&disk, &format!("{kill_at} {power_fails_at}"));
     }
 }
 
