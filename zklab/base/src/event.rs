@@ -661,7 +661,7 @@ pub enum LabEventKind {
     /// A suspended process runs again, and no fault's heal has resumed it.
     #[serde(rename = "node.continued")]
     NodeContinued,
-    /// The reconfiguration that removes the node has started, or has failed.
+    /// The removal of the node has started, or its reconfiguration has failed.
     #[serde(rename = "node.removing")]
     NodeRemoving {
         /// Whether the node stays a member.

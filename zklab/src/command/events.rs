@@ -367,8 +367,8 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         }
         K::LinkContact { leader } => format!("in contact with {leader} again"),
         K::NodeSuspended | K::NodeContinued => "by a signal that the lab did not send".to_owned(),
-        K::NodeRemoving { has_failed: false } => "the reconfiguration has started".to_owned(),
-        K::NodeRemoving { has_failed: true } => "the reconfiguration has failed".to_owned(),
+        K::NodeRemoving { has_failed: false } => "the removal has started".to_owned(),
+        K::NodeRemoving { has_failed: true } => "the removal has failed".to_owned(),
     }
 }
 

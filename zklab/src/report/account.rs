@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Printer;
-use crate::account::{Account, Finding, IncidentStep, format_time, length_us};
+use crate::account::{Account, Finding, IncidentStep, are_simultaneous, format_time, length_us};
 use crate::analysis::witness;
 use crate::scenario::artifacts::load_series::LoadSeries;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
@@ -97,7 +97,7 @@ pub(crate) fn rows_of<'a>(
 /// inject several faults at once, or start several servers before any of them serves.
 fn is_of_same_command(first: &IncidentStep, findings: &[Finding], next: &IncidentStep) -> bool {
     let verb = first.what.split(' ').next();
-    let is_simultaneous = format_time(first.at_us) == format_time(next.at_us);
+    let is_simultaneous = are_simultaneous(first.at_us, next.at_us);
     let is_starting =
         verb == Some("start") && findings.iter().any(|finding| finding.at_us > next.at_us);
     verb == next.what.split(' ').next() && (is_simultaneous || is_starting)

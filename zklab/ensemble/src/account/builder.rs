@@ -11,7 +11,7 @@ use super::election_recorder::ElectionRecorder;
 use super::elections::{ElectionFacts, is_transfer};
 use super::state::{EnsembleState, parse_link};
 use super::steps::StepList;
-use super::{Account, Election, Outage, format_span, length_us};
+use super::{Account, Election, Outage, are_simultaneous, format_span, length_us};
 use crate::event::election::ElectionRecord;
 use crate::event::fault_class::FaultGroup;
 use crate::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
@@ -23,6 +23,9 @@ const UNRECORDED_LINKS_NOTE: &str =
 
 const UNSEEN_SILENCE_NOTE: &str = "the packets were not observed, so an outage behind a link fault \
                                    counts from the fault, and may have been shorter";
+
+const UNSEEN_WAITS_NOTE: &str = "the write pauses do not include the time in which your own clients \
+                                 wait for a connection or a quorum";
 
 /// Time by which the followers can report a leader's exit before the lab does, in microseconds.
 const EXIT_DELAY_MAX_US: u64 = 500_000;
@@ -63,6 +66,10 @@ pub struct AccountBuilder {
     has_owners: bool,
     /// Whether an event has come from the packets between the servers.
     sees_packets: bool,
+    /// Whether the lab's own clients wrote throughout, so that no write pause can be missing.
+    has_workload: bool,
+    /// Says why the lab cannot even see the proposals that wait for their commit.
+    hidden_writes_note: Option<String>,
 }
 
 impl AccountBuilder {
@@ -125,19 +132,18 @@ impl AccountBuilder {
             LabEventKind::LabStarted { settings, .. } => self.settings = Some(settings.clone()),
             LabEventKind::EpochBumped { from, to } => self.on_new_epoch(t_us, *from, *to),
             LabEventKind::WritePause { took_us } => {
-                self.add_write_pause(t_us.saturating_sub(*took_us)..t_us);
+                (self.list).add_write_pause(t_us.saturating_sub(*took_us)..t_us);
             }
-            LabEventKind::WritesUnmeasured { why } => self.notes.push(format!(
-                "writes were not measured, apart from those of the lab's own clients: {why}"
-            )),
+            LabEventKind::WritesUnmeasured { why } => {
+                self.hidden_writes_note = Some(format!(
+                    "writes were not measured, apart from those of the lab's own clients: {why}"
+                ));
+            }
             _ if self.has_started => leaving_step = self.on_action(event, was_running, was_serving),
             _ => {}
         }
 
-        let is_step = matches!(
-            event.kind,
-            LabEventKind::AppEnded { .. } | LabEventKind::NodeRemoving { .. }
-        );
+        let is_step = matches!(event.kind, LabEventKind::AppEnded { .. });
         if has_changed || has_progressed || is_step {
             self.update(event, leaving_step);
         }
@@ -197,6 +203,7 @@ impl AccountBuilder {
                 if *has_failed {
                     self.list.steps[step].what.push_str(", which failed");
                     self.causes.end(&CauseId::Removal(node));
+                    self.catch_ups.on_dropout(node, step);
                 }
             }
             (LabEventKind::NodeRemoved { .. }, Some(node)) => {
@@ -257,7 +264,7 @@ impl AccountBuilder {
 
         let hits_only_apps = fault.what.is_of_process() && fault.nodes.is_empty();
         if hits_only_apps || fault.what.group() == FaultGroup::Clock {
-            self.list.mark_harmless(step);
+            self.list.end_reach(step, 0);
         }
     }
 
@@ -268,6 +275,7 @@ impl AccountBuilder {
         let record = &mut self.list.steps[step];
         record.is_active = false;
         if fault.what.ends_processes() && !fault.nodes.is_empty() {
+            self.list.end_reach(step, t_us);
             return;
         }
 
@@ -339,11 +347,13 @@ impl AccountBuilder {
 
     fn on_start(&mut self, t_us: u64, node: NodeId) {
         self.disk_errors.remove(&node);
-        self.causes.end(&CauseId::Exit(node));
+        if let Some(step) = self.causes.end(&CauseId::Exit(node)) {
+            self.list.end_reach(step, t_us);
+        }
 
         let step = match self.causes.ending(node) {
             Some(cause) if cause.kind == FaultKind::Restart => cause.step,
-            _ => self.list.add(t_us, format!("start {node}")),
+            _ => self.list.add_harmless(t_us, format!("start {node}")),
         };
         let is_needed = self.state.is_voter(node) && !self.state.can_elect_without(node);
         self.on_heal(t_us, is_needed.then_some(step));
@@ -393,9 +403,8 @@ impl AccountBuilder {
             what += &format!(", {delay} after {}", fault.what);
         }
 
-        let step = self.list.add(t_us, what);
+        let step = self.list.add_harmless(t_us, what);
         self.list.steps[step].exited_app = Some(app.to_owned());
-        self.list.mark_harmless(step);
     }
 
     /// Records a start or a heal. `recovery_step` is its step if an election can have needed it.
@@ -516,6 +525,8 @@ impl AccountBuilder {
         }
 
         let has_quorum = self.update_outage(event, leaving_step);
+        self.prefer_fault_of_leader();
+
         let last_step = self.list.last_open();
         let step_of = |node, obstacle| {
             let cause = self.causes.of_obstacle(node, obstacle);
@@ -582,6 +593,24 @@ impl AccountBuilder {
             _ => {}
         }
         has_quorum
+    }
+
+    /// Moves the open outage to the leader's fault, if that is simultaneous with the fault that has
+    /// begun the outage. A command such as `stop all` signals its servers one after another.
+    fn prefer_fault_of_leader(&mut self) {
+        let first = self.list.step_of_open_outage();
+        let first = first.and_then(|step| self.causes.of_step(step));
+        let of_leader = (self.state.leader()).and_then(|leader| self.causes.hitting(leader, None));
+
+        if let Some((first, of_leader)) = first.zip(of_leader)
+            && first.step != of_leader.step
+            && first.kind == of_leader.kind
+            && first.kind.is_of_process()
+            && are_simultaneous(first.from_us, of_leader.from_us)
+        {
+            self.recovery_step = Some(of_leader.step);
+            self.list.move_last_outage(of_leader.step);
+        }
     }
 
     /// Returns since when the leader has been without contact to its quorum, and the likely step.
@@ -657,14 +686,19 @@ impl AccountBuilder {
         }
     }
 
-    /// Adds a write pause to the outage or the step during which it occurred. Pauses may be added
-    /// at any time after their steps.
-    pub fn add_write_pause(&mut self, pause: Range<u64>) {
-        self.list.add_write_pause(pause);
+    /// Adds a write pause of clients that wrote throughout the period of the account. Such pauses
+    /// may be added at any time after their steps.
+    pub fn add_workload_pause(&mut self, pause: Range<u64>, is_open: bool) {
+        self.has_workload = true;
+        if is_open {
+            self.set_open_write_pause(Some(pause));
+        } else {
+            self.list.add_write_pause(pause);
+        }
     }
 
     /// Sets the write pause that has not ended, as far as it has been observed.
-    pub fn set_open_write_pause(&mut self, pause: Option<Range<u64>>) {
+    pub(crate) fn set_open_write_pause(&mut self, pause: Option<Range<u64>>) {
         self.list.open_pause_us = pause;
     }
 
@@ -706,6 +740,11 @@ impl AccountBuilder {
         account.last_election = record.cloned();
         if self.settings.is_none() && !account.incidents.is_empty() {
             account.notes.push(UNRECORDED_LINKS_NOTE.to_owned());
+        }
+        if let Some(note) = &self.hidden_writes_note {
+            account.notes.push(note.clone());
+        } else if !self.has_workload && !account.incidents.is_empty() {
+            account.notes.push(UNSEEN_WAITS_NOTE.to_owned());
         }
         account
     }

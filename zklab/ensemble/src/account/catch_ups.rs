@@ -4,7 +4,7 @@
 //! or an election. After a heal, a server may have served all along, and must reach the zxid that
 //! the lab then reads from the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{EnsembleState, Obstacle, has_reached};
 use super::{CatchUpCause, IncidentStep, NodeCatchUp, is_heal};
@@ -45,12 +45,14 @@ struct NodeProgress {
 #[derive(Debug, Default)]
 pub(super) struct CatchUpTracker {
     nodes: BTreeMap<NodeId, NodeProgress>,
+    /// The servers whose removal has begun. Such a server may follow the leader for a moment.
+    leaving: BTreeSet<NodeId>,
     /// When a server last caught up.
     pub(super) last_end_us: Option<u64>,
 }
 
 impl CatchUpTracker {
-    /// Records the zxids and the synchronizations. Returns true if the event is one of these.
+    /// Records zxids, synchronizations and removals. Returns true if the event is one of these.
     pub(super) fn observe(
         &mut self,
         event: &LabEvent,
@@ -68,6 +70,12 @@ impl CatchUpTracker {
                     let progress = self.node(sync.id);
                     progress.on_sync(sync, txns.is_some(), *bytes, steps);
                 }
+            }
+            (LabEventKind::NodeRemoving { has_failed: false }, Some(node)) => {
+                self.leaving.insert(node);
+            }
+            (LabEventKind::NodeRemoving { .. } | LabEventKind::NodeRemoved { .. }, Some(node)) => {
+                self.leaving.remove(&node);
             }
             _ => return false,
         }
@@ -129,7 +137,8 @@ impl CatchUpTracker {
         steps: &mut [IncidentStep],
     ) {
         let t_us = event.t_us;
-        let members = state.nodes();
+        let mut members = state.nodes();
+        members.retain(|node| !self.leaving.contains(node));
         self.nodes.retain(|node, _| members.contains(node));
 
         for node in members {

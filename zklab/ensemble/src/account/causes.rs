@@ -118,9 +118,9 @@ impl Causes {
         self.0.values().find(|cause| cause.step == step)
     }
 
-    /// Returns an active fault that ends the node's process.
+    /// Returns an active fault or removal that ends the node's process.
     pub(super) fn ending(&self, node: NodeId) -> Option<&Cause> {
-        let faults = (self.0.iter()).filter(|(id, _)| matches!(id, CauseId::Fault(_)));
+        let faults = (self.0.iter()).filter(|(id, _)| !matches!(id, CauseId::Exit(_)));
         faults.map(|(_, cause)| cause).find(|cause| {
             cause.is_active && cause.kind.ends_processes() && cause.nodes.contains(&node)
         })

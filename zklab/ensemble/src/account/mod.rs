@@ -237,6 +237,11 @@ pub fn length_us(period: &Range<u64>) -> u64 {
     period.end.saturating_sub(period.start)
 }
 
+/// Returns true if two times differ by less than 0.1 s, the unit in which the account prints them.
+pub fn are_simultaneous(one_us: u64, other_us: u64) -> bool {
+    one_us.abs_diff(other_us) < 100_000
+}
+
 /// Returns true for the events after which the lab records the leader's zxid, and when each server
 /// reaches it.
 pub(crate) fn is_heal(event: &LabEvent) -> bool {

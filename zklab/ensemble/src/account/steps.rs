@@ -1,9 +1,11 @@
 //! Stores the steps of an account with their outages and write pauses, and groups them into
 //! incidents. Other modules refer to a step by its index.
 
+use std::cmp::min_by_key;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::write_pause::NOTABLE_PAUSE_US;
 use super::{Incident, IncidentStep, Outage, length_us};
 
 /// The steps so far, in time order.
@@ -20,8 +22,10 @@ pub(super) struct StepList {
     unsettled: Vec<usize>,
     /// The step and the position of each outage, in time order.
     outages: Vec<(usize, usize)>,
-    /// The longest write pause that belongs to no step.
-    quiet_pause_us: Option<Range<u64>>,
+    /// The write pauses that belong to no step, and are longer than all later ones of those.
+    quiet_pauses_us: Vec<Range<u64>>,
+    /// The length of the longest write pause outside the incidents.
+    usual_pause_us: u64,
     /// The write pause that has not ended.
     pub(super) open_pause_us: Option<Range<u64>>,
 }
@@ -44,9 +48,16 @@ impl StepList {
         index
     }
 
-    /// Records that a step cannot delay writes.
-    pub(super) fn mark_harmless(&mut self, step: usize) {
-        self.reach_us[step] = 0;
+    /// Like [`Self::add`], for a step that cannot delay writes.
+    pub(super) fn add_harmless(&mut self, at_us: u64, what: String) -> usize {
+        let step = self.add(at_us, what);
+        self.end_reach(step, 0);
+        step
+    }
+
+    /// Records that a step cannot delay the writes that are sent from `t_us` on.
+    pub(super) fn end_reach(&mut self, step: usize, t_us: u64) {
+        self.reach_us[step] = self.reach_us[step].min(t_us);
     }
 
     /// Returns the last step, unless its incident has ended.
@@ -87,6 +98,19 @@ impl StepList {
         Some(&mut self.steps[*step].outages[*index]).filter(|outage| outage.to_us.is_none())
     }
 
+    pub(super) fn step_of_open_outage(&self) -> Option<usize> {
+        let (step, _) = self.outages.last()?;
+        self.last_outage()?.to_us.is_none().then_some(*step)
+    }
+
+    /// Lists the last outage under another step.
+    pub(super) fn move_last_outage(&mut self, step: usize) {
+        if let Some((previous, index)) = self.outages.pop() {
+            let outage = self.steps[previous].outages.remove(index);
+            self.add_outage(step, outage);
+        }
+    }
+
     /// Lets the last outage and the last incident continue.
     pub(super) fn reopen_last_outage(&mut self) {
         if let Some((step, index)) = self.outages.last() {
@@ -100,21 +124,44 @@ impl StepList {
     /// Adds a write pause to the step that explains it. A pause may be added at any later time.
     pub(super) fn add_write_pause(&mut self, pause: Range<u64>) {
         let (step, outage_end_us) = self.place_pause(&pause);
-        let known = match step {
-            Some(step) => &mut self.steps[step].write_pause_us,
-            None => &mut self.quiet_pause_us,
+        let Some(step) = step else {
+            return self.add_quiet_pause(pause);
         };
 
         // Several commands can report the same pause. The first acknowledgement has ended it.
+        let known = &mut self.steps[step].write_pause_us;
         let spans_end = |pause: &Range<u64>| outage_end_us.is_some_and(|us| pause.contains(&us));
-        let is_better = known.as_ref().is_none_or(|known| {
-            if spans_end(known) && spans_end(&pause) && pause.end != known.end {
-                return pause.end < known.end;
-            }
-            length_us(&pause) > length_us(known)
-        });
-        if is_better {
-            *known = Some(pause);
+        if let Some(known) = known
+            .as_mut()
+            .filter(|known| spans_end(known) && spans_end(&pause))
+        {
+            *known = min_by_key(known.clone(), pause, |pause| (pause.end, pause.start));
+            return;
+        }
+
+        // The shorter pause can still be the longest one of a later period.
+        let mut pauses = Vec::from_iter(known.take().into_iter().chain([pause]));
+        pauses.sort_by_key(length_us);
+        *known = pauses.pop();
+        if let Some(shorter) = pauses.pop() {
+            self.add_quiet_pause(shorter);
+        }
+    }
+
+    fn add_quiet_pause(&mut self, pause: Range<u64>) {
+        let has_begun = |(first, _): &(usize, _)| self.steps[*first].at_us < pause.end;
+        let last = self.incidents[..self.incidents.partition_point(has_begun)].last();
+        if last.is_none_or(|(_, to_us)| to_us.is_some_and(|us| us <= pause.start)) {
+            self.usual_pause_us = self.usual_pause_us.max(length_us(&pause));
+        }
+
+        let hides = |one: &Range<u64>, other: &Range<u64>| {
+            one.end >= other.end && length_us(one) >= length_us(other)
+        };
+        let pauses = &mut self.quiet_pauses_us;
+        if !pauses.iter().any(|known| hides(known, &pause)) {
+            pauses.retain(|known| !hides(&pause, known));
+            pauses.push(pause);
         }
     }
 
@@ -128,6 +175,7 @@ impl StepList {
 
         match overlapping.last() {
             Some(place) => (Some(place.0), outage_at(place).to_us),
+            None if length_us(pause) < NOTABLE_PAUSE_US => (None, None),
             None => (self.step_during(pause), None),
         }
     }
@@ -155,8 +203,8 @@ impl StepList {
         complete: impl Fn(usize, &mut IncidentStep),
     ) -> (Vec<Incident>, Option<Range<u64>>) {
         let open_step = (self.open_pause_us.as_ref()).map(|pause| self.place_pause(pause).0);
-        let mut quiet_us = (self.quiet_pause_us.clone()).filter(|pause| pause.end >= from_us);
-        let usual_us = quiet_us.as_ref().map(length_us);
+        let recent = (self.quiet_pauses_us.iter()).filter(|pause| pause.end >= from_us);
+        let mut quiet_us = recent.cloned().max_by_key(length_us);
         if open_step == Some(None) {
             keep_longer(&mut quiet_us, self.open_pause_us.clone());
         }
@@ -165,6 +213,10 @@ impl StepList {
         let ends = self.incidents.iter().skip(1).map(|(first, _)| *first);
         for (&(first, to_us), end) in self.incidents.iter().zip(ends.chain([self.steps.len()])) {
             if to_us.is_some_and(|us| us < from_us) {
+                // A write can wait for longer than the servers need to recover.
+                let pauses = (self.steps[first..end].iter()).flat_map(|step| &step.write_pause_us);
+                let recent = pauses.filter(|pause| pause.end >= from_us);
+                keep_longer(&mut quiet_us, recent.cloned().max_by_key(length_us));
                 continue;
             }
 
@@ -175,14 +227,21 @@ impl StepList {
                 if open_step == Some(Some(index)) {
                     keep_longer(&mut step.write_pause_us, self.open_pause_us.clone());
                 }
+                step.write_pause_us.take_if(|pause| pause.end < from_us);
                 match (self.parents.get(&index)).and_then(|parent| steps.get_mut(parent)) {
                     Some(parent) => adopt_findings(parent, step),
                     None => _ = steps.insert(index, step),
                 }
             }
 
+            // A pause that also occurs without any incident says nothing about its step.
+            for step in steps.values_mut().filter(|step| step.outages.is_empty()) {
+                let is_usual = |pause: &mut Range<u64>| length_us(pause) <= self.usual_pause_us;
+                keep_longer(&mut quiet_us, step.write_pause_us.take_if(is_usual));
+            }
+
             let steps = steps.into_values();
-            let steps = Vec::from_iter(steps.filter_map(|step| self.trim(step, from_us, usual_us)));
+            let steps = Vec::from_iter(steps.filter_map(|step| self.trim(step, from_us)));
             if !steps.is_empty() {
                 incidents.push(Incident {
                     from_us: self.steps[first].at_us,
@@ -195,22 +254,11 @@ impl StepList {
     }
 
     /// Returns a step without the parts that ended before `from_us`, unless nothing is left.
-    /// `usual_us` is the length of the longest pause without any step.
-    fn trim(
-        &self,
-        mut step: IncidentStep,
-        from_us: u64,
-        usual_us: Option<u64>,
-    ) -> Option<IncidentStep> {
+    fn trim(&self, mut step: IncidentStep, from_us: u64) -> Option<IncidentStep> {
         let is_recent = |end_us: Option<u64>| end_us.is_none_or(|us| us >= from_us);
         step.outages.retain(|outage| is_recent(outage.to_us));
         step.elections.retain(|election| election.at_us >= from_us);
         step.catch_ups.retain(|catch_up| is_recent(catch_up.to_us));
-
-        // A pause that also occurs without any incident says nothing about this step.
-        let usual_us = usual_us.filter(|_| step.outages.is_empty());
-        (step.write_pause_us)
-            .take_if(|pause| pause.end < from_us || Some(length_us(pause)) <= usual_us);
         step.is_write_pending = self.is_open(step.write_pause_us.as_ref());
 
         let has_findings = step.write_pause_us.is_some()

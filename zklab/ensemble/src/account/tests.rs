@@ -112,6 +112,11 @@ impl RecordedLab {
         self.add(ms, node, "probe", kind, json!({"zxid": zxid}));
     }
 
+    fn write_pause(&mut self, end_ms: u64, length_ms: u64) {
+        let pause = json!({"took_us": length_ms * 1000});
+        self.add(end_ms, 0, "client", "client.write_pause", pause);
+    }
+
     fn account(&self) -> Account {
         AccountBuilder::from_events(&self.events).account(0..60_000_000)
     }
@@ -138,13 +143,7 @@ fn failover_is_one_incident_until_the_old_leader_has_caught_up() {
     lab.leave(1003, 1);
     lab.leave(1004, 2);
     lab.elect(1116, 2, &[2, 1]);
-    lab.add(
-        1183,
-        0,
-        "client",
-        "client.write_pause",
-        json!({"took_us": 183_000}),
-    );
+    lab.write_pause(1183, 183);
     assert_eq!(lab.account().incidents[0].to_us, None);
 
     lab.restart(5000, 3);
@@ -406,13 +405,7 @@ fn shuffled_and_missing_events_cause_no_panic() {
     lab.cut(2400, &[]);
     lab.zxid(2401, 0, 1);
     lab.serve(2500, 3, "follower", 2);
-    lab.add(
-        2600,
-        0,
-        "client",
-        "client.write_pause",
-        json!({"took_us": 400_000}),
-    );
+    lab.write_pause(2600, 400);
     lab.add(
         2700,
         1,

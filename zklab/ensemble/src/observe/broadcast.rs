@@ -8,12 +8,10 @@ use std::ops::Range;
 
 use zkd_proto::record::quorum::packet;
 
+use crate::account::write_pause::NOTABLE_PAUSE_US;
 use crate::event::HexZxid;
 use crate::id::NodeId;
 use crate::net::dissect::{Observation, ObservationKind};
-
-/// Shortest wait for a commit that is reported as a write pause, in microseconds.
-pub(crate) const COMMIT_WAIT_MIN_US: u64 = 50_000;
 
 /// Traffic in one direction between a leader and a learner.
 #[derive(Clone, Copy, Debug, Default)]
@@ -161,7 +159,7 @@ impl BroadcastTracker {
 /// Returns the wait from `since_us` to `end_us`, if it is long enough for a write pause.
 pub(crate) fn to_pause(since_us: Option<u64>, end_us: u64) -> Option<Range<u64>> {
     let since_us = since_us?;
-    (end_us.saturating_sub(since_us) >= COMMIT_WAIT_MIN_US).then_some(since_us..end_us)
+    (end_us.saturating_sub(since_us) >= NOTABLE_PAUSE_US).then_some(since_us..end_us)
 }
 
 #[cfg(test)]

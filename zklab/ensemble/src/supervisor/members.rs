@@ -415,13 +415,14 @@ pub(super) async fn rm(
     let role = role.and_then(|node| node.role);
 
     let begin_us = now_us();
+    let record = |has_failed| {
+        let kind = LabEventKind::NodeRemoving { has_failed };
+        (ensemble.journal).push(now_us(), Some(id), EventSource::Lab, kind);
+    };
+    record(false);
+
     // An observer can be removed without a quorum, because its stale `server.N` line is harmless.
     let paused = if use_reconfig && status.quorum {
-        let record = |has_failed| {
-            let kind = LabEventKind::NodeRemoving { has_failed };
-            (ensemble.journal).push(now_us(), Some(id), EventSource::Lab, kind);
-        };
-        record(false);
         let paused = reconfig::reconfigure(lab, &spec, false).await;
         Some(paused.inspect_err(|_| record(true))?)
     } else {

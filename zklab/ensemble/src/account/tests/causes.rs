@@ -83,7 +83,12 @@ fn outage_without_packets_starts_with_the_reported_silence_or_else_the_fault() {
         lab.elect(3100, 2, &[2, 1]);
 
         assert_eq!(lab.outages_ms(), vec![from_ms..3100; 1]);
-        assert_eq!(lab.account().notes.is_empty(), from_ms > 1000);
+        let has_note = lab
+            .account()
+            .notes
+            .join("")
+            .contains("may have been shorter");
+        assert_eq!(has_note, from_ms == 1000);
     }
 }
 
@@ -279,4 +284,158 @@ fn servers_share_a_line_only_if_their_figures_are_alike() {
         let account = lab.account();
         assert_eq!(describe_catch_ups(account.catch_ups(), 0).len(), line_count);
     }
+}
+
+#[test]
+fn outage_of_simultaneous_faults_is_listed_under_that_of_the_leader() {
+    let mut prng = Prng::new(4);
+    for round in 0..300 {
+        let what = ["kill", "pause", "stop"][round % 3];
+        let mut lab = RecordedLab::new(5, "zkd");
+        let mut nodes = [1, 2, 3, 4, 5];
+        nodes.sort_by_cached_key(|_| prng.next_u64());
+
+        // A server can react to its signal before the next one is sent.
+        for (ms, node) in (1000..).step_by(5).zip(nodes) {
+            lab.fault(ms, "fault.on", what, node);
+            if what == "stop" {
+                lab.leave(ms + prng.between(1, 40), node);
+            }
+        }
+        assert_eq!(lab.causes(), [format!("{what} n5")], "{nodes:?}");
+    }
+
+    for (leader_ms, cause) in [(1099, "kill n3"), (1100, "kill n2")] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        (1..=2).for_each(|node| lab.kill(1000, node));
+        lab.kill(leader_ms, 3);
+        assert_eq!(lab.causes(), [cause]);
+    }
+}
+
+#[test]
+fn write_pause_without_an_outage_needs_a_length_and_a_fault() {
+    for (end_ms, length_ms, step) in [
+        (1050, 50, Some("kill n1")),
+        (1050, 49, None),
+        (2500, 400, None),
+    ] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        lab.kill(1000, 1);
+        lab.restart(2000, 1);
+        lab.serve(3000, 1, "follower", 1);
+        lab.write_pause(end_ms, length_ms);
+
+        let account = lab.account();
+        let found = account.steps().find(|step| step.write_pause_us.is_some());
+        assert_eq!(found.map(|step| step.what.as_str()), step);
+        let longest_us = account.longest_write_pause_us.as_ref().map(length_us);
+        assert_eq!(longest_us, Some(length_ms * 1000));
+    }
+}
+
+#[test]
+fn longest_write_pause_of_a_period_is_never_dropped() {
+    let mut prng = Prng::new(5);
+    for _ in 0..200 {
+        let mut lab = RecordedLab::new(3, "zkd");
+        lab.link_fault(3000, "fault.on", "delay", &LEADER_LINKS);
+        lab.link_fault(4500, "fault.off", "delay", &LEADER_LINKS);
+        lab.zxid(4501, 0, 0);
+        let lengths_ms = Vec::from_iter((0..8).map(|_| prng.between(1, 200)));
+        for (second, length_ms) in (1..).zip(&lengths_ms) {
+            lab.write_pause(second * 1000 + 300, *length_ms);
+        }
+
+        for skipped in [0, 2, 6] {
+            let from_us = (skipped as u64 + 1) * 1_000_000;
+            let account = AccountBuilder::from_events(&lab.events).account(from_us..9_000_000);
+            let longest_ms = (account.longest_write_pause_us).map(|us| length_us(&us) / 1000);
+            assert_eq!(longest_ms.as_ref(), lengths_ms[skipped..].iter().max());
+        }
+    }
+}
+
+#[test]
+fn server_that_is_being_removed_has_no_catch_up() {
+    for has_failed in [false, true] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        let mut remove = |ms, has_failed| {
+            lab.add(
+                ms,
+                3,
+                "lab",
+                "node.removing",
+                json!({"has_failed": has_failed}),
+            );
+        };
+        remove(1000, false);
+        if has_failed {
+            remove(1015, true);
+        } else {
+            lab.add(
+                1030,
+                3,
+                "lab",
+                "node.removed",
+                json!({"membership": "voter"}),
+            );
+        }
+        (1..=3).rev().for_each(|node| lab.leave(1001, node));
+        lab.elect(1010, 2, &[2, 1]);
+        lab.serve(1020, 3, "follower", 2);
+
+        let account = lab.account();
+        let nodes = Vec::from_iter(account.catch_ups().map(|catch_up| catch_up.node.0));
+        assert_eq!(nodes, [vec![1], vec![1, 3]][usize::from(has_failed)]);
+        assert_eq!(
+            lab.causes(),
+            ["remove n3".to_owned() + ["", ", which failed"][usize::from(has_failed)]]
+        );
+    }
+}
+
+#[test]
+fn exit_of_a_server_that_is_being_removed_is_no_step() {
+    let mut lab = RecordedLab::new(3, "zkd");
+    lab.add(
+        1000,
+        1,
+        "lab",
+        "node.removing",
+        json!({"has_failed": false}),
+    );
+    lab.leave(1001, 1);
+    lab.add(
+        1002,
+        1,
+        "proc",
+        "node.exited",
+        json!({"code": 0, "expected": true}),
+    );
+    lab.add(
+        1003,
+        1,
+        "lab",
+        "node.removed",
+        json!({"membership": "voter"}),
+    );
+
+    assert_eq!(lab.lines(), ["remove n1"]);
+    assert_eq!(lab.account().incidents[0].to_us, Some(1_000_000));
+}
+
+#[test]
+fn incident_without_a_workload_has_a_note_on_the_waits_that_were_not_seen() {
+    let has_note = |account: Account| account.notes.join("").contains("wait for a connection");
+    let mut lab = RecordedLab::new(3, "zkd");
+    assert!(!has_note(lab.account()));
+
+    (1..=2).for_each(|node| lab.kill(1000, node));
+    lab.write_pause(900, 60);
+    assert!(has_note(lab.account()));
+
+    let mut builder = AccountBuilder::from_events(&lab.events);
+    builder.add_workload_pause(1_000_000..2_000_000, true);
+    assert!(!has_note(builder.account(0..2_000_000)));
 }

@@ -21,11 +21,8 @@ pub(crate) fn of_run(facts: &RunFacts, events: &[LabEvent], pauses: &WritePauses
     let mut builder = AccountBuilder::from_events(events.iter().filter(before_reload));
 
     for pause in &pauses.reported {
-        if Some(pause.end) == facts.workload.stop_us {
-            builder.set_open_write_pause(Some(pause.clone()));
-        } else {
-            builder.add_write_pause(pause.clone());
-        }
+        let is_open = Some(pause.end) == facts.workload.stop_us;
+        builder.add_workload_pause(pause.clone(), is_open);
     }
 
     let mut account = builder.account(facts.begin_us..reload_us.unwrap_or(facts.end_us));

@@ -21,6 +21,9 @@ pub struct Recovery {
     converged: Option<bool>,
     /// Time from the end of the last fault until the servers had converged.
     converged_ms: Option<f64>,
+    /// Whether nothing was started or healed, so that this time counts from the end of the steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    had_no_heal: bool,
     /// Number of data trees that were compared at the end, if they were equal.
     equal_trees: Option<usize>,
     /// The kinds of recovery that the run reached.
@@ -58,6 +61,7 @@ impl Recovery {
             elections: elections.collect(),
             converged,
             converged_ms: converged_us.filter(|_| converged == Some(true)).map(ms),
+            had_no_heal: account.healed_us.is_none(),
             equal_trees,
             reached,
         }
@@ -87,7 +91,14 @@ impl Recovery {
             (None, _) => "convergence not required: faults stay active".to_owned(),
             (Some(false), _) => "did not converge".to_owned(),
             (Some(true), None) => "converged".to_owned(),
-            (Some(true), Some(ms)) => format!("converged {} after the last heal", format_ms(ms)),
+            (Some(true), Some(ms)) => {
+                let origin = if self.had_no_heal {
+                    "the steps"
+                } else {
+                    "the last heal"
+                };
+                format!("converged {} after {origin}", format_ms(ms))
+            }
         };
         match self.equal_trees {
             Some(count @ 2..) => format!("{text}, same data on {count} servers"),
@@ -115,6 +126,21 @@ mod tests {
     use crate::account::AccountBuilder;
     use crate::event::HexZxid;
     use crate::scenario::artifacts::upgrade::add_account_events;
+
+    #[test]
+    fn run_without_a_heal_names_none() {
+        for (us, text) in [
+            (0, "converged"),
+            (21_000, "converged 21 ms after the steps"),
+        ] {
+            let account = Account {
+                convergence_us: Some(us),
+                ..Account::default()
+            };
+            let recovery = Recovery::new(&account, Some(true), None, RecoveryCoverage::default());
+            assert_eq!(recovery.describe_convergence(), text);
+        }
+    }
 
     #[test]
     fn counts_each_new_epoch_and_times_the_slowest_server() {

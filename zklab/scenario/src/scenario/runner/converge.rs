@@ -323,9 +323,9 @@ impl Executor {
     ) -> Option<u64> {
         let begin = self.lab.timeline_now_us();
         let mut goal: Option<(i64, HexZxid)> = None;
+        let mut asked_after_us = 0;
         loop {
             let asked = Instant::now();
-            let asked_after_us = self.lab.timeline_now_us() - begin;
             // Apache ZooKeeper's followers reach a new leader's first zxid only with a write.
             if let Some((_, zxid)) = &mut goal
                 && Zxid(zxid.0).counter() == 0
@@ -353,6 +353,7 @@ impl Executor {
             }
             // Servers that are slow to respond need the CPU for their recovery.
             sleep(asked.elapsed().clamp(POLL_INTERVAL, POLL_INTERVAL * 10)).await;
+            asked_after_us = self.lab.timeline_now_us() - begin;
         }
     }
 

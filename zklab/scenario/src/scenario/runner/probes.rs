@@ -116,8 +116,8 @@ impl Executor {
         let limit = Duration::from_micros(self.allowed().outage_us);
         let checks_acls = !(self.records().facts.configs()).any(|config| config.skips_acl);
         let begin_us = self.lab.timeline_now_us();
+        let mut attempt_us = begin_us;
         loop {
-            let attempt_us = self.lab.timeline_now_us();
             let result = match kind {
                 ProbeKind::EachRequest => probe_requests(address, limit / 2).await,
                 ProbeKind::Semantics => probe_semantics(address, limit / 2, checks_acls).await,
@@ -148,6 +148,7 @@ impl Executor {
                 return 0;
             }
             sleep(RETRY_INTERVAL).await;
+            attempt_us = self.lab.timeline_now_us();
         }
     }
 }
