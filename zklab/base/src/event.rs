@@ -307,7 +307,8 @@ pub const KINDS: [&str; 33] = [
 pub const DISK_ERROR_KIND: &str = "disk.error";
 
 /// Serialized names of the events that are recorded for the account of a lab.
-pub const ACCOUNT_KINDS: [&str; 12] = [
+pub const ACCOUNT_KINDS: [&str; 13] = [
+    "link.unobserved",
     "link.silent",
     "link.contact",
     "node.suspended",
@@ -637,6 +638,9 @@ pub enum LabEventKind {
         /// What hides the writes.
         why: String,
     },
+    /// The lab cannot see whether a link between two servers is silent.
+    #[serde(rename = "link.unobserved")]
+    LinksUnobserved,
     /// A follower and its leader have missed two heartbeats, although no fault separates them.
     #[serde(rename = "link.silent")]
     LinkSilent {

@@ -22,7 +22,7 @@ const UNRECORDED_LINKS_NOTE: &str =
     "the state of the links was not recorded, so times around a partition may be inexact";
 
 const UNSEEN_SILENCE_NOTE: &str = "the packets were not observed, so an outage behind a link fault \
-                                   counts from the fault, and may have been shorter";
+                                   is found only if a server gives up, and may have been shorter";
 
 const UNSEEN_WAITS_NOTE: &str = "the write pauses do not include the time in which your own clients \
                                  wait for a connection or a quorum";
@@ -48,12 +48,12 @@ pub struct AccountBuilder {
     causes: Causes,
     list: StepList,
     settings: Option<Vec<String>>,
-    notes: Vec<String>,
     /// Whether a quorum has ever formed. The account starts then.
     has_started: bool,
     first_leader: Option<Election>,
     /// The step of the last outage, or of the last start or heal without which it could not end.
     recovery_step: Option<usize>,
+    election_step: Option<usize>,
     last_dropout: Option<Dropout>,
     last_fault_step: Option<usize>,
     /// When the leader was last in contact with its quorum, if it is not now, and the likely step.
@@ -66,6 +66,9 @@ pub struct AccountBuilder {
     has_owners: bool,
     /// Whether an event has come from the packets between the servers.
     sees_packets: bool,
+    has_unobserved_links: bool,
+    /// Whether a link may have been silent without the lab seeing it.
+    has_unseen_silence: bool,
     /// Whether the lab's own clients wrote throughout, so that no write pause can be missing.
     has_workload: bool,
     /// Says why the lab cannot even see the proposals that wait for their commit.
@@ -130,6 +133,7 @@ impl AccountBuilder {
         let mut leaving_step = None;
         match &event.kind {
             LabEventKind::LabStarted { settings, .. } => self.settings = Some(settings.clone()),
+            LabEventKind::LinksUnobserved => self.has_unobserved_links = true,
             LabEventKind::EpochBumped { from, to } => self.on_new_epoch(t_us, *from, *to),
             LabEventKind::WritePause { took_us } => {
                 (self.list).add_write_pause(t_us.saturating_sub(*took_us)..t_us);
@@ -261,6 +265,9 @@ impl AccountBuilder {
         self.list.steps[step].is_active = true;
         self.last_fault_step = Some(step);
         self.causes.insert(id, Cause::of_fault(fault, step, t_us));
+
+        let degrades_links = fault.what == FaultKind::Link && super::may_delay_replication(fault);
+        self.has_unseen_silence |= degrades_links && self.has_unobserved_links;
 
         let hits_only_apps = fault.what.is_of_process() && fault.nodes.is_empty();
         if hits_only_apps || fault.what.group() == FaultGroup::Clock {
@@ -465,8 +472,16 @@ impl AccountBuilder {
             };
         }
 
-        // The servers of one leader leave one after another.
+        // A poll can show that a server has left its epoch only after the next one has begun.
         let parent = self.causes.hitting(node, leader).map(|cause| cause.step);
+        if let Some(step) = self.election_step
+            && parent.is_none()
+            && self.state.has_left_earlier_epoch(node)
+        {
+            return step;
+        }
+
+        // The servers of one leader leave one after another.
         if let Some(last) = self.last_dropout
             && last.leader == leader
             && !self.state.claims_to_serve(last.node)
@@ -503,14 +518,17 @@ impl AccountBuilder {
         });
         let step = match self.recovery_step.filter(|_| is_recovering) {
             Some(step) => step,
-            None => self.step_of_leader(at_us, "an election whose start was not observed"),
+            None => {
+                let previous = self.elections.leader_before(epoch);
+                self.step_of_leader(at_us, previous, "an election whose start was not observed")
+            }
         };
+        self.election_step = Some(step);
         self.list.steps[step].elections.push(election);
     }
 
-    /// Returns the step that has hit the leader, or else adds one with this description.
-    fn step_of_leader(&mut self, at_us: u64, what: &str) -> usize {
-        let leader = self.state.leader();
+    /// Returns the step that has hit a leader, or else adds one with this description.
+    fn step_of_leader(&mut self, at_us: u64, leader: Option<NodeId>, what: &str) -> usize {
         match leader.and_then(|leader| self.causes.hitting(leader, None)) {
             Some(cause) => cause.step,
             None => self.list.add(at_us, what.to_owned()),
@@ -662,9 +680,7 @@ impl AccountBuilder {
         }
 
         let Some(silent_us) = reported_silence_us(&event.kind) else {
-            if !self.notes.iter().any(|note| note == UNSEEN_SILENCE_NOTE) {
-                self.notes.push(UNSEEN_SILENCE_NOTE.to_owned());
-            }
+            self.has_unseen_silence = true;
             return Some(cause.from_us);
         };
         Some(event.t_us.saturating_sub(silent_us).max(cause.from_us))
@@ -682,7 +698,11 @@ impl AccountBuilder {
         );
         match self.causes.of_absent_voters(&self.state) {
             Some(cause) if is_obstacle => cause.step,
-            _ => self.step_of_leader(event.t_us, "the leader lost its quorum"),
+            _ => self.step_of_leader(
+                event.t_us,
+                self.state.leader(),
+                "the leader lost its quorum",
+            ),
         }
     }
 
@@ -722,7 +742,6 @@ impl AccountBuilder {
             incidents,
             healed_us: self.healed_us.filter(|us| *us >= period.start),
             caught_up_us: self.caught_up_us,
-            notes: self.notes.clone(),
             end_us: period.end,
             ..Account::default()
         };
@@ -738,15 +757,22 @@ impl AccountBuilder {
         let last = account.elections().pop();
         let record = last.and_then(|last| self.recorder.record_near(last.at_us, last.epoch));
         account.last_election = record.cloned();
-        if self.settings.is_none() && !account.incidents.is_empty() {
-            account.notes.push(UNRECORDED_LINKS_NOTE.to_owned());
-        }
-        if let Some(note) = &self.hidden_writes_note {
-            account.notes.push(note.clone());
-        } else if !self.has_workload && !account.incidents.is_empty() {
-            account.notes.push(UNSEEN_WAITS_NOTE.to_owned());
-        }
+        account.notes = self.notes(!account.incidents.is_empty());
         account
+    }
+
+    /// Returns the sentences that say what was not observed.
+    fn notes(&self, has_incidents: bool) -> Vec<String> {
+        let has_unseen_waits = !self.has_workload && self.hidden_writes_note.is_none();
+        let notes = [
+            (self.has_unseen_silence, UNSEEN_SILENCE_NOTE),
+            (self.settings.is_none(), UNRECORDED_LINKS_NOTE),
+            (has_unseen_waits, UNSEEN_WAITS_NOTE),
+        ];
+
+        let relevant = (notes.into_iter()).filter(|(applies, _)| *applies && has_incidents);
+        let relevant = relevant.map(|(_, note)| note.to_owned());
+        relevant.chain(self.hidden_writes_note.clone()).collect()
     }
 }
 

@@ -115,6 +115,12 @@ impl ElectionFacts {
                 });
     }
 
+    /// Returns the last leader that was seen to serve in another epoch.
+    pub(super) fn leader_before(&self, epoch: i64) -> Option<NodeId> {
+        let previous = self.leaders.iter().rfind(|(_, known, _)| *known != epoch);
+        previous.map(|(.., leader)| *leader)
+    }
+
     fn served_leader(&self, election: &Election) -> Option<NodeId> {
         let next = (self.leaders).partition_point(|(t_us, ..)| *t_us < election.at_us);
         let neighbors = self.leaders[next.saturating_sub(1)..].iter().take(3);

@@ -388,6 +388,11 @@ impl EnsembleState {
         server.is_some_and(|server| server.serving_epoch.is_some())
     }
 
+    /// Returns true if the last epoch that the server has left is not the newest one.
+    pub(super) fn has_left_earlier_epoch(&self, node: NodeId) -> bool {
+        (self.servers.get(&node)).is_some_and(|server| server.left_epoch < self.epoch)
+    }
+
     /// Returns true if the server reports that it serves in the newest epoch.
     pub(crate) fn is_serving(&self, node: NodeId) -> bool {
         let server = self.servers.get(&node);

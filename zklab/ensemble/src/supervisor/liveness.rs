@@ -34,6 +34,13 @@ pub(super) async fn observe_until_down(lab: Weak<Ensemble>, wire: Arc<PacketObse
     let mut links = LinkWatch::default();
     let mut proposals = ProposalWatch::default();
 
+    if let Some(lab) = lab.upgrade()
+        && lab.net.links().is_some_and(|links| !links.has_dissector())
+    {
+        let kind = LabEventKind::LinksUnobserved;
+        lab.journal.push(now_us(), None, EventSource::Lab, kind);
+    }
+
     loop {
         let due_us = now_us() + CHECK_INTERVAL_US;
         sleep(Duration::from_micros(CHECK_INTERVAL_US)).await;
@@ -113,10 +120,13 @@ impl LinkWatch {
 
             // Every leader pings twice per tick.
             let config = lab.effective_config(leader);
-            let mut heartbeat_us =
-                config.map_or(lab.spec.tick_ms * 1000, |config| config.tick_us) / 2;
+            let tick_us = config.as_ref().map(|config| config.tick_us);
+            let mut heartbeat_us = tick_us.unwrap_or(lab.spec.tick_ms * 1000) / 2;
+
+            // With TLS, a connection that cannot be decoded need not be a heartbeat link.
             let are_zkd = pair.iter().all(|node| state.has_feed(*node));
-            if are_zkd && broadcast.has_opaque_connection(pair) {
+            let has_leader_timeout = config.is_none_or(|config| config.leader_timeout_us > 0);
+            if are_zkd && has_leader_timeout && broadcast.has_opaque_connection(pair) {
                 heartbeat_us = heartbeat_us.min(ZKD_HEARTBEAT_US);
             }
             let is_overdue = |since_us: u64| now_us > since_us + heartbeat_us * 5 / 2;

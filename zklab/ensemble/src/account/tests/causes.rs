@@ -439,3 +439,42 @@ fn incident_without_a_workload_has_a_note_on_the_waits_that_were_not_seen() {
     builder.add_workload_pause(1_000_000..2_000_000, true);
     assert!(!has_note(builder.account(0..2_000_000)));
 }
+
+#[test]
+fn link_fault_has_a_note_if_the_links_are_not_observed() {
+    for is_unobserved in [false, true] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        if is_unobserved {
+            lab.add(0, 0, "lab", "link.unobserved", json!({}));
+        }
+        lab.link_fault(1000, "fault.on", "loss", &LEADER_LINKS);
+
+        let notes = lab.account().notes.join("");
+        assert_eq!(notes.contains("only if a server gives up"), is_unobserved);
+    }
+}
+
+#[test]
+fn election_between_two_polls_is_listed_under_the_fault_of_the_old_leader() {
+    for first in 1..=2 {
+        let mut lab = RecordedLab::new(3, "probe");
+        lab.add(
+            1000,
+            3,
+            "lab",
+            "node.removing",
+            json!({"has_failed": false}),
+        );
+        lab.serve(1100, first, "follower", 2);
+        lab.add(1100, 0, "lab", "epoch.bumped", json!({"from": 1, "to": 2}));
+        lab.leave(1110, 3 - first);
+        lab.serve(1110, 3 - first, "leader", 2);
+
+        let account = lab.account();
+        assert_eq!(
+            Vec::from_iter(account.steps().map(|step| &step.what)),
+            ["remove n3"]
+        );
+        assert_eq!(account.elections().len(), 1);
+    }
+}

@@ -378,7 +378,9 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
                     )
                 });
             }
-            LabEventKind::LabStarted { .. } => {}
+            LabEventKind::LabStarted { .. }
+            | LabEventKind::LinksUnobserved
+            | LabEventKind::WritesUnmeasured { .. } => {}
             LabEventKind::LinksCut { .. } => {
                 current.retain(|other| !matches!(other.kind, LabEventKind::LinksCut { .. }));
             }
