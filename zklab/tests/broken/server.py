@@ -22,6 +22,7 @@ from pathlib import Path
 
 DEFECT = os.environ["DEFECT"]
 CREATE, DELETE, GET, SET, PING, CHILDREN, MULTI, SET_WATCHES = 1, 2, 4, 5, 11, 12, 14, 101
+CREATE2, CHECK_WATCHES, REMOVE_WATCHES, CONTAINER, TTL, MULTI_READ, AUTH = 15, 17, 18, 19, 21, 22, 100
 CONFIG = Path(sys.argv[2]).read_text()
 DATA = Path(re.findall(r"dataDir=(.*)", CONFIG)[0])
 SID = int((DATA / "myid").read_text())
@@ -199,8 +200,17 @@ class ProxiedConnection:
             return frame[:-4] + struct.pack(">i", -1)
         if DEFECT == "repeats-events" and op == SET_WATCHES:
             return frame[:8] + bytes(8) + frame[16:]
+        return self.change_rare_request(op, frame)
+
+    def change_rare_request(self, op: int, frame: bytes) -> bytes:
         if DEFECT == "denies-lock":
             return frame.replace(b"\x08/primary", b"\x0a/zookeeper")
+        if DEFECT == "ephemeral-ttl" and op == TTL:
+            return frame[:7] + bytes([CREATE2]) + frame[8:-12] + struct.pack(">i", 1)
+        if DEFECT == "accepts-any-password" and op == AUTH:
+            return frame.replace(b"\x0bprobe:wrong", b"\x0cprobe:secret")
+        if DEFECT == "keeps-removed-watch" and op == REMOVE_WATCHES:
+            return frame[:7] + bytes([CHECK_WATCHES]) + frame[8:]
         return frame
 
     def change_response(self, frame: bytes) -> bytes:
@@ -214,6 +224,12 @@ class ProxiedConnection:
             return frame[:12] + struct.pack(">i", -1)
         if DEFECT == "half-multi" and op == MULTI and b"\x7f\xff\xff\xff" in request:
             return frame[:12] + struct.pack(">i", -103)
+        if DEFECT == "fails-containers" and op == CONTAINER:
+            return frame[:12] + struct.pack(">i", -6)
+        if DEFECT == "keeps-dead-child" and op == DELETE and request[:-4].endswith(b"/lock"):
+            return frame[:12] + struct.pack(">i", -111)
+        if DEFECT == "corrupts-multi-read" and op == MULTI_READ:
+            return frame.replace(b"seen", b"lost")
         if DEFECT == "corrupts-reads" and op == GET:
             return frame.replace(b"....", b"XXXX")
         if DEFECT == "wrong-czxid" and op == GET and len(frame) > 68:

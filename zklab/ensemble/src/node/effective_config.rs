@@ -1,7 +1,7 @@
 //! The settings with which a server process started, as far as a verdict depends on them.
 
 use serde::{Deserialize, Serialize};
-use zkd_config::config::{Config, Property, jvm_flags, system_properties};
+use zkd_config::config::{Config, DigestAlgorithm, Property, jvm_flags, system_properties};
 
 use super::{NodeSpec, SERVER_JVMFLAGS, Settings};
 
@@ -50,6 +50,12 @@ pub struct EffectiveConfig {
     pub forces_sync: bool,
     /// Whether `watchManagerName` selects the manager that has no persistent watches.
     pub lacks_persistent_watches: bool,
+    /// `extendedTypesEnabled`.
+    #[serde(default)]
+    pub has_ttl_znodes: bool,
+    /// Whether the `digest` scheme is enabled, with its default algorithm.
+    #[serde(default)]
+    pub has_sha1_digests: bool,
 }
 
 impl EffectiveConfig {
@@ -163,6 +169,9 @@ impl EffectiveConfig {
             skips_acl: config.skip_acl,
             forces_sync: config.force_sync,
             lacks_persistent_watches: false,
+            has_ttl_znodes: config.extended_types_enabled,
+            has_sha1_digests: config.auth.digest_scheme
+                && config.auth.digest_algorithm == DigestAlgorithm::Sha1,
         }
     }
 

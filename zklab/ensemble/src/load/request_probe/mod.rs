@@ -1,5 +1,6 @@
 //! Probes that show whether one server responds to each kind of request, and responds correctly.
 
+mod features;
 mod model;
 mod script;
 mod script_client;
@@ -13,6 +14,7 @@ use zkd_proto::ids::SessionId;
 use zkd_proto::jute::{DecodeError, Reader};
 use zkd_proto::record::opcode::OpCode;
 
+pub use self::features::ServerFeatures;
 pub use self::script_client::probe_semantics;
 use super::request::{LoadRequest, RequestPart};
 use crate::history::OpKind;

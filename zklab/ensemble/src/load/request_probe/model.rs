@@ -5,21 +5,30 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{SessionId, Zxid};
 use zkd_proto::jute::{Reader, Record, Writer};
-use zkd_proto::record::data::{Acl, Stat};
+use zkd_proto::record::data::{Acl, Id, Stat, perms};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{
-    AclResponse, CreateRequest, DataResponse, MultiHeader, SetAclRequest,
+    AclResponse, AuthPacket, ClientInfo, CreateRequest, DataResponse, MultiHeader, SetAclRequest,
+    SetWatches2,
 };
 
 use super::ProbeError;
-use super::script::{EPHEMERAL, RelativePath, SEQUENTIAL, ScriptRequest};
+use super::script::{
+    CONTAINER, EPHEMERAL, RelativePath, SEQUENTIAL, ScriptRequest, USER, USER_ID, WITH_TTL,
+};
 
 /// Length of a new znode's data.
 const INITIAL_LENGTH: usize = 5;
 /// Result of the operations of a multi that follow the failed one.
 const RUNTIME_INCONSISTENCY: i32 = -2;
+/// Lifetime of a TTL znode, which no run reaches.
+const TTL_MS: i64 = 24 * 3_600_000;
+/// Mode of `addWatch` for a persistent recursive watch.
+const RECURSIVE_MODE: i32 = 1;
+const DIGEST_SCHEME: &str = "digest";
 
 #[derive(Debug, Default)]
 struct ModelZnode {
@@ -59,13 +68,49 @@ fn data_of(length: usize) -> Bytes {
     (length..2 * length).map(|number| number as u8).collect()
 }
 
+fn acl_of_user() -> Vec<Acl> {
+    let id = Id::new(DIGEST_SCHEME, USER_ID);
+    vec![Acl {
+        perms: perms::ALL,
+        id,
+    }]
+}
+
+/// Reads a list of strings, and sorts it.
+fn read_sorted(from: &mut Reader<'_>) -> Result<Vec<String>, ProbeError> {
+    let mut names = Vec::new();
+    for _ in 0..from.int("count")? {
+        names.push(from.string("name")?);
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Verifies that the response to `whoAmI` has the user. A server adds others, such as the address.
+fn verify_identities(from: &mut Reader<'_>) -> Result<(), ProbeError> {
+    let mut identities = Vec::new();
+    for _ in 0..from.int("count")? {
+        let ClientInfo { scheme, user } = ClientInfo::decode(from)?;
+        identities.push(format!("{scheme}:{user}"));
+    }
+
+    let wanted = format!("{DIGEST_SCHEME}:{USER}");
+    if identities.contains(&wanted) {
+        return Ok(());
+    }
+    compare("identities", identities, vec![wanted])
+}
+
 impl ScriptRequest {
     /// Returns the request's type and its znode.
     pub(super) fn target(self) -> (OpCode, RelativePath) {
         match self {
+            Self::Create(path, CONTAINER) => (OpCode::CreateContainer, path),
+            Self::Create(path, WITH_TTL) => (OpCode::CreateTtl, path),
             Self::Create(path, _) => (OpCode::Create, path),
+            Self::Create2(path) => (OpCode::Create2, path),
             Self::SetData(path, ..) => (OpCode::SetData, path),
-            Self::SetAcl(path, ..) => (OpCode::SetAcl, path),
+            Self::SetAcl(path, ..) | Self::RestrictToUser(path) => (OpCode::SetAcl, path),
             Self::Delete(path, _) => (OpCode::Delete, path),
             Self::Check(path, _) => (OpCode::Check, path),
             Self::Multi(_) => (OpCode::Multi, ""),
@@ -74,6 +119,17 @@ impl ScriptRequest {
             Self::GetChildren(path, _) => (OpCode::GetChildren, path),
             Self::GetChildren2(path, _) => (OpCode::GetChildren2, path),
             Self::GetAcl(path) => (OpCode::GetAcl, path),
+            Self::MultiRead(_) => (OpCode::MultiRead, ""),
+            Self::GetEphemerals(path) => (OpCode::GetEphemerals, path),
+            Self::CountDescendants(path) => (OpCode::GetAllChildrenNumber, path),
+            Self::Sync(path) => (OpCode::Sync, path),
+            Self::CheckWatches(path, _) => (OpCode::CheckWatches, path),
+            Self::RemoveWatches(path, _) => (OpCode::RemoveWatches, path),
+            Self::AddRecursiveWatch(path) => (OpCode::AddWatch, path),
+            Self::RestorePersistentWatch(path) => (OpCode::SetWatches2, path),
+            Self::Authenticate(_) => (OpCode::Auth, ""),
+            Self::WhoAmI => (OpCode::WhoAmI, ""),
+            Self::Ping => (OpCode::Ping, ""),
         }
     }
 }
@@ -127,7 +183,11 @@ impl SubtreeModel {
                     flags,
                 }
                 .encode(out);
+                if flags == WITH_TTL {
+                    out.long(TTL_MS);
+                }
             }
+            ScriptRequest::Create2(path) => self.encode(ScriptRequest::Create(path, 0), out),
             ScriptRequest::SetData(_, length, version) => {
                 out.string(&path);
                 out.buffer(Some(&data_of(length)));
@@ -137,11 +197,38 @@ impl SubtreeModel {
                 let acl = Some(vec![Acl::world(perms)]);
                 SetAclRequest { path, acl, version }.encode(out);
             }
-            ScriptRequest::Delete(_, version) | ScriptRequest::Check(_, version) => {
-                out.string(&path);
-                out.int(version);
+            ScriptRequest::RestrictToUser(_) => {
+                let acl = Some(acl_of_user());
+                let version = -1;
+                SetAclRequest { path, acl, version }.encode(out);
             }
-            ScriptRequest::Multi(parts) => {
+            ScriptRequest::Delete(_, number)
+            | ScriptRequest::Check(_, number)
+            | ScriptRequest::CheckWatches(_, number)
+            | ScriptRequest::RemoveWatches(_, number) => {
+                out.string(&path);
+                out.int(number);
+            }
+            ScriptRequest::AddRecursiveWatch(_) => {
+                out.string(&path);
+                out.int(RECURSIVE_MODE);
+            }
+            ScriptRequest::RestorePersistentWatch(_) => SetWatches2 {
+                relative_zxid: Zxid::ZERO,
+                data: Vec::new(),
+                exist: Vec::new(),
+                child: Vec::new(),
+                persistent: vec![path],
+                recursive: Vec::new(),
+            }
+            .encode(out),
+            ScriptRequest::Authenticate(password) => AuthPacket {
+                kind: 0,
+                scheme: Some(DIGEST_SCHEME.to_owned()),
+                auth: Some(format!("{USER}:{password}").into()),
+            }
+            .encode(out),
+            ScriptRequest::Multi(parts) | ScriptRequest::MultiRead(parts) => {
                 for part in parts {
                     let kind = part.target().0.code();
                     MultiHeader {
@@ -161,7 +248,11 @@ impl SubtreeModel {
                 out.string(&path);
                 out.bool(watch);
             }
-            ScriptRequest::GetAcl(_) => out.string(&path),
+            ScriptRequest::GetAcl(_)
+            | ScriptRequest::GetEphemerals(_)
+            | ScriptRequest::CountDescendants(_)
+            | ScriptRequest::Sync(_) => out.string(&path),
+            ScriptRequest::WhoAmI | ScriptRequest::Ping => {}
         }
     }
 
@@ -174,26 +265,28 @@ impl SubtreeModel {
     ) -> Result<(), ProbeError> {
         let path = request.target().1;
         match request {
+            ScriptRequest::Create(_, CONTAINER | WITH_TTL) => {
+                self.create(path, 0, zxid);
+                compare("path", from.string("path")?, self.absolute(path))?;
+            }
             ScriptRequest::Create(_, flags) => {
                 let created = self.create(path, flags, zxid);
                 return compare("path", from.string("path")?, self.absolute(&created));
             }
+            ScriptRequest::Create2(_) => self.apply(ScriptRequest::Create(path, 0), zxid, from)?,
             ScriptRequest::Delete(..) => {
-                self.znodes.remove(path);
-                self.change_parent(path, -1, zxid);
+                self.delete(path, zxid);
                 return Ok(());
             }
-            ScriptRequest::Check(..) => return Ok(()),
-            ScriptRequest::Multi(parts) => {
-                for part in parts {
-                    compare(
-                        "result type",
-                        MultiHeader::decode(from)?.kind,
-                        part.target().0.code(),
-                    )?;
-                    self.apply(*part, zxid, from)?;
-                }
-                return compare("end of the results", MultiHeader::decode(from)?.done, true);
+            ScriptRequest::Check(..)
+            | ScriptRequest::CheckWatches(..)
+            | ScriptRequest::RemoveWatches(..)
+            | ScriptRequest::AddRecursiveWatch(_)
+            | ScriptRequest::RestorePersistentWatch(_)
+            | ScriptRequest::Authenticate(_)
+            | ScriptRequest::Ping => return Ok(()),
+            ScriptRequest::Multi(parts) | ScriptRequest::MultiRead(parts) => {
+                return self.apply_parts(parts, zxid, from);
             }
             ScriptRequest::SetData(_, length, _) => {
                 let stat = &mut self.znode(path).stat;
@@ -201,11 +294,8 @@ impl SubtreeModel {
                 stat.data_length = length as i32;
                 stat.version += 1;
             }
-            ScriptRequest::SetAcl(_, perms, _) => {
-                let znode = self.znode(path);
-                znode.acl = vec![Acl::world(perms)];
-                znode.stat.aversion += 1;
-            }
+            ScriptRequest::SetAcl(_, perms, _) => self.set_acl(path, vec![Acl::world(perms)]),
+            ScriptRequest::RestrictToUser(_) => self.set_acl(path, acl_of_user()),
             ScriptRequest::GetData(..) => {
                 let response = DataResponse::decode(from)?;
                 if response.data != Some(data_of(self.znode(path).stat.data_length as usize)) {
@@ -223,9 +313,73 @@ impl SubtreeModel {
             ScriptRequest::GetChildren(..) => return self.verify_children(path, from),
             ScriptRequest::GetChildren2(..) => self.verify_children(path, from)?,
             ScriptRequest::Exists(..) => {}
+            ScriptRequest::GetEphemerals(_) => {
+                let own = self.ephemerals().filter(|other| other.starts_with(path));
+                let wanted = own.map(|other| self.absolute(other)).collect();
+                return compare("ephemerals", read_sorted(from)?, wanted);
+            }
+            ScriptRequest::CountDescendants(_) => {
+                let prefix = format!("{path}/");
+                let below = self
+                    .znodes
+                    .keys()
+                    .filter(|other| other.starts_with(&prefix));
+                return compare("count", from.int("count")?, below.count() as i32);
+            }
+            ScriptRequest::Sync(_) => {
+                return compare("path", from.string("path")?, self.absolute(path));
+            }
+            ScriptRequest::WhoAmI => return verify_identities(from),
         }
 
         self.verify_stat(path, Stat::decode(from)?)
+    }
+
+    /// Applies the operations of a multi or a multi-read, and verifies their results.
+    fn apply_parts(
+        &mut self,
+        parts: &[ScriptRequest],
+        zxid: Zxid,
+        from: &mut Reader<'_>,
+    ) -> Result<(), ProbeError> {
+        for part in parts {
+            let (opcode, path) = part.target();
+            let kind = MultiHeader::decode(from)?.kind;
+            if opcode.is_write() || self.znodes.contains_key(path) {
+                compare("result type", kind, opcode.code())?;
+                self.apply(*part, zxid, from)?;
+            } else {
+                compare("result type", kind, OpCode::Error.code())?;
+                compare("result code", from.int("err")?, ErrorCode::NoNode.code())?;
+            }
+        }
+        compare("end of the results", MultiHeader::decode(from)?.done, true)
+    }
+
+    /// Applies the end of the session at `zxid`, and continues with the session `next`.
+    pub(super) fn replace_session(&mut self, zxid: Zxid, next: SessionId) {
+        for path in Vec::from_iter(self.ephemerals().cloned()) {
+            self.delete(&path, zxid);
+        }
+        self.session = next;
+    }
+
+    /// Returns the relative paths of the session's ephemerals, in order.
+    fn ephemerals(&self) -> impl Iterator<Item = &String> {
+        let znodes = self.znodes.iter();
+        let own = znodes.filter(|(_, znode)| znode.stat.ephemeral_owner == self.session);
+        own.map(|(path, _)| path)
+    }
+
+    fn delete(&mut self, path: &str, zxid: Zxid) {
+        self.znodes.remove(path);
+        self.change_parent(path, -1, zxid);
+    }
+
+    fn set_acl(&mut self, path: &str, acl: Vec<Acl>) {
+        let znode = self.znode(path);
+        znode.acl = acl;
+        znode.stat.aversion += 1;
     }
 
     fn znode(&mut self, path: &str) -> &mut ModelZnode {
@@ -271,11 +425,7 @@ impl SubtreeModel {
     }
 
     fn verify_children(&self, path: &str, from: &mut Reader<'_>) -> Result<(), ProbeError> {
-        let mut got = Vec::new();
-        for _ in 0..from.int("children")? {
-            got.push(from.string("child")?);
-        }
-        got.sort_unstable();
+        let got = read_sorted(from)?;
         let all = self
             .znodes
             .keys()
@@ -349,6 +499,16 @@ mod tests {
                 AclResponse { acl, stat }.to_vec(),
             ),
             (ScriptRequest::GetChildren2("", false), listing.to_vec()),
+            (ScriptRequest::CountDescendants(""), vec![0, 0, 0, 1]),
+            (
+                ScriptRequest::GetEphemerals(""),
+                b"\0\0\0\x01\0\0\0\x07/root/a".to_vec(),
+            ),
+            (ScriptRequest::Sync(""), b"\0\0\0\x05/root".to_vec()),
+            (
+                ScriptRequest::WhoAmI,
+                b"\0\0\0\x01\0\0\0\x06digest\0\0\0\x05probe".to_vec(),
+            ),
         ] {
             let verify = |body: &[u8]| {
                 let mut model = SubtreeModel::new("/root".to_owned(), SessionId(3));

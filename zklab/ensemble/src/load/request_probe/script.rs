@@ -1,26 +1,42 @@
 //! A fixed series of requests, with the error and the watch events that each must produce.
 //!
 //! The workload's clients compete and lose responses, so several responses to their requests can be
-//! correct. This series runs alone in its own subtree, where only one is. It uses only requests
-//! that every release of Apache ZooKeeper has.
+//! correct. This series runs alone in its own subtree, where only one is. Each part names what
+//! the servers need for it. A part may depend only on parts whose requirement follows from its own.
 
 use zkd_proto::error::ErrorCode::{
-    self, BadVersion, NoAuth, NoChildrenForEphemerals, NoNode, NodeExists, NotEmpty,
+    self, BadVersion, NoAuth, NoChildrenForEphemerals, NoNode, NoWatcher, NodeExists, NotEmpty,
+    Unimplemented,
 };
 use zkd_proto::record::data::perms;
+use zkd_proto::record::opcode::OpCode;
 
 use self::ScriptAction::{Close, Reconnect, Request, SetWatches};
 use self::ScriptRequest::{
-    Check, Create, Delete, Exists, GetAcl, GetChildren, GetChildren2, GetData, Multi, SetAcl,
-    SetData,
+    AddRecursiveWatch, Authenticate, Check, CheckWatches, CountDescendants, Create, Create2,
+    Delete, Exists, GetAcl, GetChildren, GetChildren2, GetData, GetEphemerals, Multi, MultiRead,
+    Ping, RemoveWatches, RestorePersistentWatch, RestrictToUser, SetAcl, SetData, Sync, WhoAmI,
 };
+use super::features::{RELEASE_3_5, RELEASE_3_6, Requirement};
 use crate::history::WatchEventType::{self, Changed, Children, Created, Deleted};
 
 /// Create flag of an ephemeral znode.
 pub(super) const EPHEMERAL: i32 = 1;
 /// Create flag of a sequential znode.
 pub(super) const SEQUENTIAL: i32 = 2;
+/// Create flags of a container.
+pub(super) const CONTAINER: i32 = 4;
+/// Create flags of a persistent znode with a TTL.
+pub(super) const WITH_TTL: i32 = 5;
 const ANY_VERSION: i32 = -1;
+/// The watch types of `checkWatches` and `removeWatches`.
+const DATA_WATCHES: i32 = 2;
+const ALL_WATCHES: i32 = 3;
+
+/// The user of the `digest` scheme, with its password and the ACL id of both.
+pub(super) const USER: &str = "probe";
+const PASSWORD: &str = "secret";
+pub(super) const USER_ID: &str = "probe:1GwAe2GV79eS+ZvJdxE8/vp4LUQ=";
 
 /// Path relative to the script's subtree, whose root is the empty string.
 pub(super) type RelativePath = &'static str;
@@ -30,10 +46,14 @@ pub(super) type RelativePath = &'static str;
 pub(super) enum ScriptRequest {
     /// Creates a znode with these flags.
     Create(RelativePath, i32),
+    /// Creates a persistent znode, and returns its `Stat` too.
+    Create2(RelativePath),
     /// Writes this many bytes, if the znode has this version.
     SetData(RelativePath, usize, i32),
     /// Gives everyone these permissions, if the ACL has this version.
     SetAcl(RelativePath, i32, i32),
+    /// Gives all permissions to [`USER`], and none to others.
+    RestrictToUser(RelativePath),
     Delete(RelativePath, i32),
     Check(RelativePath, i32),
     /// A multi. If it must fail, its `Check` is the cause.
@@ -44,6 +64,21 @@ pub(super) enum ScriptRequest {
     GetChildren(RelativePath, bool),
     GetChildren2(RelativePath, bool),
     GetAcl(RelativePath),
+    /// A multi of reads. The read of a missing znode fails alone.
+    MultiRead(&'static [Self]),
+    GetEphemerals(RelativePath),
+    CountDescendants(RelativePath),
+    Sync(RelativePath),
+    /// Like `RemoveWatches`, selects the watches of this type.
+    CheckWatches(RelativePath, i32),
+    RemoveWatches(RelativePath, i32),
+    AddRecursiveWatch(RelativePath),
+    /// Registers a persistent watch as a client does after a reconnect.
+    RestorePersistentWatch(RelativePath),
+    /// Authenticates as [`USER`] with this password.
+    Authenticate(&'static str),
+    WhoAmI,
+    Ping,
 }
 
 /// What the client does in one step.
@@ -59,6 +94,18 @@ pub(super) enum ScriptAction {
     Close,
 }
 
+impl ScriptAction {
+    /// Returns the type of the action's request.
+    pub(super) fn opcode(self) -> OpCode {
+        match self {
+            Request(request, _) => request.target().0,
+            Reconnect => OpCode::CreateSession,
+            SetWatches(_) => OpCode::SetWatches,
+            Close => OpCode::CloseSession,
+        }
+    }
+}
+
 /// An action, and the watch events that must precede its response.
 pub(super) type ScriptStep = (ScriptAction, &'static [(WatchEventType, RelativePath)]);
 
@@ -70,9 +117,68 @@ const fn fails(request: ScriptRequest, error: ErrorCode) -> ScriptAction {
     Request(request, Some(error))
 }
 
-/// The steps. No request exceeds the 4 KiB that the workload needs of `jute.maxbuffer`.
+/// The parts of the series. No request exceeds the 4 KiB that the workload needs of
+/// `jute.maxbuffer`.
 #[rustfmt::skip]
-pub(super) const SCRIPT: &[ScriptStep] = &[
+pub(super) const SCRIPT: &[(Requirement, &[ScriptStep])] = &[
+    (Requirement::Nothing, FIRST_SESSION),
+    (Requirement::Nothing, &[
+        (ok(Multi(&[Create("/lock", 0), Create("/lock/e", EPHEMERAL)])), &[]),
+        (ok(Sync("/lock")), &[]),
+        (ok(Ping), &[]),
+    ]),
+    (Requirement::Since(RELEASE_3_5), &[
+        (ok(Create("/box", CONTAINER)), &[]),
+        (ok(Create2("/box/d")), &[]),
+        (ok(GetData("/box/d", true)), &[]),
+        (ok(GetChildren("/box/d", true)), &[]),
+        (ok(CheckWatches("/box/d", DATA_WATCHES)), &[]),
+        (ok(RemoveWatches("/box/d", DATA_WATCHES)), &[]),
+        (fails(CheckWatches("/box/d", DATA_WATCHES), NoWatcher), &[]),
+        (fails(RemoveWatches("/box/d", DATA_WATCHES), NoWatcher), &[]),
+        (ok(Multi(&[SetData("/box/d", 1, 0), Create("/box/d/child", 0)])), &[(Children, "/box/d")]),
+    ]),
+    (Requirement::TtlZnodes(true), &[(ok(Create("/ttl", WITH_TTL)), &[])]),
+    (Requirement::TtlZnodes(false), &[(fails(Create("/ttl", WITH_TTL), Unimplemented), &[])]),
+    (Requirement::Since(RELEASE_3_6), &[
+        (ok(MultiRead(&[GetData("/a", false), GetData("/none", false), GetChildren("/a", false)])), &[]),
+        (ok(GetEphemerals("/lock")), &[]),
+        (ok(GetEphemerals("/a")), &[]),
+        (ok(CountDescendants("")), &[]),
+    ]),
+    (Requirement::PersistentWatches, &[
+        (ok(AddRecursiveWatch("/a")), &[]),
+        (ok(RestorePersistentWatch("/c")), &[]),
+        (ok(Multi(&[SetData("/c", 1, 1), Delete("/a/seen", 0)])), &[(Changed, "/c"), (Deleted, "/a/seen")]),
+        (ok(RemoveWatches("/a", ALL_WATCHES)), &[]),
+        (ok(Multi(&[SetData("/c", 2, 2), Delete("/a/new", 0)])), &[(Changed, "/c")]),
+    ]),
+    (Requirement::DigestScheme, &[
+        (ok(Authenticate(PASSWORD)), &[]),
+        (ok(RestrictToUser("/b")), &[]),
+        (ok(GetAcl("/b")), &[]),
+    ]),
+    (Requirement::Identities, &[(ok(WhoAmI), &[])]),
+
+    // The end of a session removes its ephemeral from the parent too, and nothing else.
+    (Requirement::Nothing, &[
+        (Close, &[]),
+        (ok(GetChildren2("/lock", false)), &[]),
+        (ok(Delete("/lock", 0)), &[]),
+        (ok(GetChildren2("", false)), &[]),
+    ]),
+    (Requirement::DigestScheme, &[
+        (ok(Authenticate("wrong")), &[]),
+        (fails(GetData("/b", false), NoAuth), &[]),
+        (ok(Authenticate(PASSWORD)), &[]),
+        (ok(GetData("/b", false)), &[]),
+        (ok(Delete("/b", 0)), &[]),
+    ]),
+];
+
+/// The steps up to the end of the first session. Every release has their requests.
+#[rustfmt::skip]
+const FIRST_SESSION: &[ScriptStep] = &[
     (ok(Create("", 0)), &[]),
     (ok(GetChildren("", true)), &[]),
     (fails(Exists("/a", true), NoNode), &[]),
@@ -134,3 +240,35 @@ pub(super) const SCRIPT: &[ScriptStep] = &[
     (fails(Exists("/a/0000000001", false), NoNode), &[]),
     (ok(GetData("/b", false)), &[]),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_opcode_is_sent_or_listed_in_the_manual_as_unchecked() {
+        const START: &str = "The series does not check ";
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/verdicts.md"
+        );
+        let page = std::fs::read_to_string(page).unwrap().to_lowercase();
+        let (_, rest) = page.split_once(&START.to_lowercase()).expect(START);
+        let (sentence, _) = rest.split_once('.').unwrap();
+
+        let mut sent = Vec::new();
+        for (action, _) in SCRIPT.iter().flat_map(|(_, steps)| *steps) {
+            sent.push(action.opcode());
+            if let Request(Multi(parts), _) = action {
+                sent.extend(parts.iter().map(|part| part.target().0));
+            }
+        }
+
+        // `Error` is the type of a transaction, and not of a request.
+        let opcodes = (-1000..1000).filter_map(OpCode::from_code);
+        for opcode in opcodes.filter(|opcode| *opcode != OpCode::Error) {
+            let is_listed = sentence.contains(&format!("`{opcode:?}`").to_lowercase());
+            assert_ne!(sent.contains(&opcode), is_listed, "{opcode:?}");
+        }
+    }
+}

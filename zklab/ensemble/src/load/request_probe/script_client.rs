@@ -14,7 +14,7 @@ use zkd_proto::record::proto::{ReplyHeader, SetWatches, WatcherEvent, xid};
 
 use super::model::{SubtreeModel, compare, verify_failed_multi};
 use super::script::{SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
-use super::{ProbeError, ProbeResult, probe_path};
+use super::{ProbeError, ProbeResult, ServerFeatures, probe_path};
 use crate::history::WatchEventType;
 use crate::probe::session::{SessionError, handshake, read_frame};
 
@@ -36,11 +36,11 @@ struct ScriptClient {
 }
 
 /// Sends a fixed series of requests in a new subtree, which it leaves behind, and verifies every
-/// field of the responses. Without `checks_acls`, it omits the requests that an ACL forbids.
+/// field of the responses. Omits the requests for which a server lacks a feature.
 pub async fn probe_semantics(
     address: SocketAddr,
     timeout: Duration,
-    checks_acls: bool,
+    features: &ServerFeatures,
 ) -> ProbeResult {
     let mut session = SessionState::default();
     let opened = handshake(address, &mut session, timeout, timeout).await;
@@ -57,8 +57,10 @@ pub async fn probe_semantics(
         events: Vec::new(),
     };
 
-    for step in SCRIPT {
-        if checks_acls || !matches!(step.0, ScriptAction::Request(_, Some(ErrorCode::NoAuth))) {
+    let parts = SCRIPT.iter().filter(|(needed, _)| features.has(*needed));
+    for step in Vec::from_iter(parts.flat_map(|(_, steps)| *steps)) {
+        let is_forbidden = matches!(step.0, ScriptAction::Request(_, Some(ErrorCode::NoAuth)));
+        if features.checks_acls() || !is_forbidden {
             let result = client.run_step(*step).await;
             result.map_err(|error| (client.describe(step.0), error))?;
         }
@@ -79,8 +81,7 @@ impl ScriptClient {
                 format!("{op:?} {}", self.model.absolute(path))
             }
             ScriptAction::Reconnect => "reconnect".to_owned(),
-            ScriptAction::SetWatches(_) => "SetWatches".to_owned(),
-            ScriptAction::Close => "CloseSession".to_owned(),
+            ScriptAction::SetWatches(_) | ScriptAction::Close => format!("{:?}", action.opcode()),
         }
     }
 
@@ -120,9 +121,14 @@ impl ScriptClient {
         sent: ScriptRequest,
         error: Option<ErrorCode>,
     ) -> Result<(), ProbeError> {
-        let frame = request(self.xid, sent.target().0, |out| {
-            self.model.encode(sent, out)
-        });
+        let opcode = sent.target().0;
+        let xid = match opcode {
+            OpCode::Ping => xid::PING,
+            OpCode::Auth => xid::AUTH,
+            OpCode::SetWatches2 => xid::SET_WATCHES,
+            _ => self.xid,
+        };
+        let frame = request(xid, opcode, |out| self.model.encode(sent, out));
         let body = match self.call(&frame).await {
             Err(ProbeError::Failed(SessionError::Refused(code)))
                 if Some(code) == error.map(ErrorCode::code) =>
@@ -195,8 +201,12 @@ impl ScriptClient {
         self.call(&request(self.xid, OpCode::CloseSession, |_| ()))
             .await?;
         let closed = std::mem::take(&mut self.session);
+        let close_zxid = closed.last_zxid;
         self.expect_refusal(closed, "a closed session").await?;
-        self.connect().await
+
+        self.connect().await?;
+        self.model.replace_session(close_zxid, self.session.id);
+        Ok(())
     }
 
     async fn connect(&mut self) -> Result<(), ProbeError> {

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::executor::Executor;
 use crate::event::{LabEvent, LabEventKind};
 use crate::id::NodeId;
-use crate::load::request_probe::{ProbeError, probe_requests, probe_semantics};
+use crate::load::request_probe::{ProbeError, ServerFeatures, probe_requests, probe_semantics};
 use crate::probe::session::SessionError;
 use crate::scenario::artifacts::facts::{
     Convergence, ProbeFailure, ProbeKind, ProbeResponse, TreeComparison,
@@ -105,6 +105,12 @@ impl Executor {
         all.filter(|(node, _)| !left_out.contains(node)).collect()
     }
 
+    async fn server_features(&self) -> ServerFeatures {
+        let status = self.lab.status().await;
+        let nodes = status.map(|status| status.nodes).unwrap_or_default();
+        ServerFeatures::of(&self.current_facts().await.lab.starts, &nodes)
+    }
+
     /// Repeats a probe until it succeeds, or the verdict's rules need no further attempt. Records the
     /// last failure, or returns the microseconds that were spent before the success.
     async fn repeat_probe(
@@ -114,13 +120,13 @@ impl Executor {
         address: SocketAddr,
     ) -> u64 {
         let limit = Duration::from_micros(self.allowed().outage_us);
-        let checks_acls = !(self.records().facts.configs()).any(|config| config.skips_acl);
+        let features = self.server_features().await;
         let begin_us = self.lab.timeline_now_us();
         let mut attempt_us = begin_us;
         loop {
             let result = match kind {
                 ProbeKind::EachRequest => probe_requests(address, limit / 2).await,
-                ProbeKind::Semantics => probe_semantics(address, limit / 2, checks_acls).await,
+                ProbeKind::Semantics => probe_semantics(address, limit / 2, &features).await,
             };
             let Err((request, error)) = result else {
                 return attempt_us - begin_us;

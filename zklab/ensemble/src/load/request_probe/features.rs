@@ -1,0 +1,175 @@
+//! The requests that an ensemble must accept, which depend on its releases and settings.
+//!
+//! Invariant: no response decides this, or a server could skip a check by rejecting its request.
+
+use crate::ensemble::ServerStart;
+use crate::ensemble::status::NodeStatus;
+use crate::node::EffectiveConfig;
+
+/// The numbers of a release of Apache ZooKeeper.
+type Release = [u8; 3];
+
+/// The first stable release with containers, TTL znodes, `create2` and `removeWatches`.
+pub(super) const RELEASE_3_5: Release = [3, 5, 5];
+/// The release that added multi-reads, persistent watches and two queries.
+pub(super) const RELEASE_3_6: Release = [3, 6, 0];
+/// The release that added `whoAmI`.
+const RELEASE_3_7: Release = [3, 7, 0];
+
+/// What all servers must have for a part of the script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Requirement {
+    Nothing,
+    Since(Release),
+    /// `extendedTypesEnabled` has this value.
+    TtlZnodes(bool),
+    PersistentWatches,
+    /// The `digest` scheme with its default algorithm.
+    DigestScheme,
+    /// `whoAmI`, and the `digest` scheme.
+    Identities,
+}
+
+/// The releases and settings of an ensemble's servers.
+#[derive(Clone, Debug)]
+pub struct ServerFeatures {
+    /// The oldest release. zkd has the requests of all.
+    release: Release,
+    /// The settings of each process so far, if they are known.
+    configs: Vec<Option<EffectiveConfig>>,
+}
+
+impl ServerFeatures {
+    /// Returns the features of a lab that has started these processes, and has this status.
+    #[must_use]
+    pub fn of(starts: &[ServerStart], nodes: &[NodeStatus]) -> Self {
+        let is_current = |start: &&ServerStart| {
+            let last = starts.iter().rfind(|other| other.node == start.node);
+            last == Some(start)
+        };
+        let current = starts.iter().filter(is_current);
+        let releases = current.filter(|start| start.is_apache).map(|start| {
+            let status = nodes.iter().find(|node| node.id == start.node);
+            let version = status.and_then(|status| status.version.as_deref());
+            parse_release(version.unwrap_or_default())
+        });
+
+        let configs = starts.iter().map(|start| start.config.clone());
+        Self {
+            release: releases.min().unwrap_or([u8::MAX; 3]),
+            configs: configs.collect(),
+        }
+    }
+
+    /// Returns true unless a server skips the checks of ACLs.
+    pub(super) fn checks_acls(&self) -> bool {
+        !self.configs.iter().flatten().any(|config| config.skips_acl)
+    }
+
+    pub(super) fn has(&self, requirement: Requirement) -> bool {
+        match requirement {
+            Requirement::Nothing => true,
+            Requirement::Since(release) => self.release >= release,
+            Requirement::TtlZnodes(is_on) => {
+                self.release >= RELEASE_3_5
+                    && self.have_all(|config| config.has_ttl_znodes == is_on)
+            }
+            Requirement::PersistentWatches => {
+                self.release >= RELEASE_3_6
+                    && self.have_all(|config| !config.lacks_persistent_watches)
+            }
+            Requirement::DigestScheme => self.have_all(|config| config.has_sha1_digests),
+            Requirement::Identities => {
+                self.release >= RELEASE_3_7 && self.has(Requirement::DigestScheme)
+            }
+        }
+    }
+
+    fn have_all(&self, has_setting: impl Fn(&EffectiveConfig) -> bool) -> bool {
+        let mut configs = self.configs.iter();
+        !self.configs.is_empty() && configs.all(|config| config.as_ref().is_some_and(&has_setting))
+    }
+}
+
+/// Parses a version such as `3.9.4`. A missing number is 0, so an unknown version is the oldest.
+fn parse_release(version: &str) -> Release {
+    let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
+    std::array::from_fn(|_| numbers.next().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{NodeId, VotingRole};
+
+    /// Returns the features of nodes with these versions and lines of `zoo.cfg`.
+    fn features(servers: &[(&str, &str)]) -> ServerFeatures {
+        let mut starts = Vec::new();
+        let mut nodes = Vec::new();
+        for (number, (version, line)) in (1..).zip(servers) {
+            let zoo_cfg = format!("dataDir=/d\nclientPort=1\n{line}");
+            starts.push(ServerStart {
+                t_us: 0,
+                node: NodeId(number),
+                membership: VotingRole::Voter,
+                is_apache: *version != "zkd",
+                config: EffectiveConfig::parse(&zoo_cfg, ""),
+            });
+            let status = serde_json::json!({
+                "id": NodeId(number), "state": "serving", "membership": "voter", "addr": "",
+                "version": version,
+            });
+            nodes.push(serde_json::from_value(status).unwrap());
+        }
+        ServerFeatures::of(&starts, &nodes)
+    }
+
+    #[test]
+    fn oldest_release_decides() {
+        let requirements = [
+            Requirement::DigestScheme,
+            Requirement::TtlZnodes(false),
+            Requirement::PersistentWatches,
+            Requirement::Identities,
+        ];
+        for (version, count) in [
+            ("", 1),
+            ("3.4.14", 1),
+            ("3.5.4", 1),
+            ("3.5.5", 2),
+            ("3.5.10", 2),
+            ("3.6.0", 3),
+            ("3.7.0", 4),
+            ("3.10.0", 4),
+            ("zkd", 4),
+        ] {
+            let features = features(&[("zkd", ""), (version, ""), ("3.9.4", "")]);
+            for (index, requirement) in requirements.into_iter().enumerate() {
+                assert_eq!(features.has(requirement), index < count, "{version}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_server_needs_the_setting() {
+        const TTL: &str = "extendedTypesEnabled=true";
+        assert!(features(&[("zkd", TTL), ("zkd", TTL)]).has(Requirement::TtlZnodes(true)));
+
+        for (line, requirement) in [
+            (TTL, Requirement::TtlZnodes(true)),
+            (TTL, Requirement::TtlZnodes(false)),
+            ("watchManagerName=a.Other", Requirement::PersistentWatches),
+            (
+                "DigestAuthenticationProvider.enabled=false",
+                Requirement::DigestScheme,
+            ),
+            (
+                "DigestAuthenticationProvider.digestAlg=SHA-256",
+                Requirement::Identities,
+            ),
+        ] {
+            let features = features(&[("zkd", ""), ("zkd", line)]);
+            assert!(!features.has(requirement), "{line}");
+        }
+    }
+}
