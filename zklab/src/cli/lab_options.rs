@@ -14,12 +14,14 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use super::value::{duration, parse_node_server};
 use crate::disk::InterceptMode;
 use crate::ensemble::apps::AppRequest;
+use crate::error::LabError;
 use crate::fault::amount::AmountDistribution;
 use crate::id::NodeId;
 use crate::net::NetKind;
+use crate::node::secrets::conceal_arguments;
 use crate::node::settings::{parse_setting, parse_variable};
 use crate::scenario::spec::LabModel;
-use crate::supervisor::import::ImportSource;
+use crate::supervisor::config_import::{ImportedConfig, LabImport};
 
 /// Heading of the options in the help.
 const HEADING: &str = "Lab options";
@@ -82,12 +84,20 @@ pub(crate) struct LabOptions {
     /// is then not recorded
     #[arg(long, conflicts_with = "relay", hide_short_help = true)]
     pub(crate) no_relay: bool,
-    /// Start every node from a copy of this data: a server's dataDir, or its version-2 subdirectory
-    #[arg(long, value_name = "DIR")]
-    from: Option<PathBuf>,
+    /// Copy an ensemble. A zoo.cfg gives its settings, its size and its data. A dataDir gives only
+    /// data, and can follow in a second --from. The originals are only read
+    #[arg(long, value_name = "ZOO_CFG|DIR")]
+    from: Vec<PathBuf>,
+    /// What `from` and `from_logs` name, or why it cannot be read.
+    #[arg(skip)]
+    import: Option<Result<LabImport, LabError>>,
     /// With --from: the server's dataLogDir, if it is separate
     #[arg(long, value_name = "DIR", requires = "from", hide_short_help = true)]
     from_logs: Option<PathBuf>,
+    /// Use TLS between the servers and on a second client port, with certificates from the lab's
+    /// own CA; `zklab env` names the addresses and the files
+    #[arg(long, hide_short_help = true)]
+    tls: bool,
     /// Add a setting to every server's zoo.cfg: --set jute.maxbuffer=4194304 (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<(String, String)>,
@@ -127,8 +137,10 @@ impl LabOptions {
             restart_apps,
             relay,
             no_relay,
-            from,
-            from_logs,
+            from: _,
+            from_logs: _,
+            import,
+            tls,
             set,
             env,
             jvm,
@@ -163,9 +175,14 @@ impl LabOptions {
         setup.forces_relay = (setup.forces_relay || *relay) && !no_relay;
         setup.publish = publish.or(setup.publish);
         setup.no_wire |= no_wire;
-        if let Some(dir) = from.clone() {
-            let logs = from_logs.clone();
-            setup.from = Some(ImportSource { dir, logs });
+        if *tls {
+            setup.settings.enable_tls();
+        }
+        if let Some(Ok(import)) = import {
+            setup.from = import.data.clone().or(setup.from.take());
+            if let Some(config) = &import.config {
+                config.add_settings_to(&mut setup.settings);
+            }
         }
         if *disk_writes {
             setup.disks = InterceptMode::Writes;
@@ -178,6 +195,33 @@ impl LabOptions {
             Some(net) => lab.net = net.to_string(),
             None if needs_links && lab.net == "loopback" => lab.net = "auto".to_owned(),
             None => {}
+        }
+    }
+
+    /// Returns the `zoo.cfg` that `--from` names, if any. A command must call this before it applies
+    /// the options.
+    pub(crate) fn imported_config(&self) -> Result<Option<&ImportedConfig>, LabError> {
+        let import = self.import.as_ref().map(Result::as_ref).transpose();
+        Ok(import
+            .map_err(Clone::clone)?
+            .and_then(|import| import.config.as_ref()))
+    }
+
+    /// Reads what `--from` names. Its shape replaces the options for which `is_given` is false.
+    fn read_import(&mut self, is_given: impl Fn(&str) -> bool) {
+        self.import = Some(LabImport::open(&self.from, self.from_logs.as_deref()));
+        let Ok(Some(&ImportedConfig { shape, .. })) = self.imported_config() else {
+            return;
+        };
+
+        if !is_given("--nodes") {
+            self.nodes = Some(shape.voters);
+        }
+        if !is_given("--observers") {
+            self.observers = Some(shape.observers);
+        }
+        if !is_given("--tick") {
+            self.tick = Some(Duration::from_millis(shape.tick_ms));
         }
     }
 
@@ -221,7 +265,8 @@ impl LabArgs {
         flags
     }
 
-    /// Returns the arguments that repeat the given options, except those in `ignored`.
+    /// Returns the arguments that repeat the given options, except those in `ignored`. They are for
+    /// printing, and lack the values of secrets.
     pub(crate) fn arguments(&self, ignored: &[&str]) -> Vec<OsString> {
         let mut arguments = Vec::new();
         for (flag, value) in self
@@ -237,7 +282,7 @@ impl LabArgs {
                 _ => arguments.extend([flag.into()].into_iter().chain(value.clone())),
             }
         }
-        arguments
+        conceal_arguments(&arguments)
     }
 }
 
@@ -265,7 +310,8 @@ impl FromArgMatches for LabArgs {
             }
         }
 
-        let options = LabOptions::from_arg_matches(matches)?;
+        let mut options = LabOptions::from_arg_matches(matches)?;
+        options.read_import(|flag| given.iter().any(|(other, _)| other == flag));
         Ok(Self { options, given })
     }
 

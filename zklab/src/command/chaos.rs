@@ -139,7 +139,13 @@ impl RoundSource {
 
         let servers = ServerSelection::of(&lab.setup)?;
         let have_feeds = !servers.has_apache();
-        let mut rounds = ChaosRounds::new(spec, lab.observers, &args.lab.set, have_feeds, seed.0)?;
+        let mut rounds = ChaosRounds::new(
+            spec,
+            lab.observers,
+            &lab.setup.settings.config,
+            have_feeds,
+            seed.0,
+        )?;
         if let Some(tick) = args.lab.tick {
             rounds.set_tick(micros(tick));
         }

@@ -25,6 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for closing the session. The command has its result by then.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The options of `zkd cli` that make it use TLS.
+const TLS_OPTIONS: [&str; 3] = ["tls", "ca", "cert"];
+
 pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError> {
     let mut arguments = take_global_options(context, args.words);
     if let Some(first) = arguments.first_mut() {
@@ -112,6 +115,32 @@ fn zkd_cli(cluster: &str) -> Result<Command, LabError> {
     Ok(command)
 }
 
+/// Returns `zkd cli` for the TLS ports, with the lab's files unless `arguments` name others. Without
+/// such ports, the plaintext ports may accept TLS too.
+fn secure_zkd_cli(
+    context: &Context,
+    node: Option<String>,
+    arguments: &[String],
+) -> Result<Command, LabError> {
+    let info: LabInfo = context.request_supervisor(&Request::Info)?;
+    let chosen = context.select_nodes(&info, &Vec::from_iter(node))?;
+    let addresses = chosen
+        .iter()
+        .map(|node| node.secure_addr.as_ref().unwrap_or(&node.addr));
+    let mut command = zkd_cli(&Vec::from_iter(addresses.cloned()).join(","))?;
+
+    let files = info.tls_files.iter();
+    for (name, file) in files.flat_map(|files| [("ca", &files.ca), ("cert", &files.cert)]) {
+        if arguments
+            .iter()
+            .all(|word| word.trim_start_matches('-') != name)
+        {
+            command.arg(format!("-{name}")).arg(file);
+        }
+    }
+    Ok(command)
+}
+
 /// Runs a command in `zkd cli`, and converts its exit code to zklab's.
 fn forward(
     context: &Context,
@@ -122,13 +151,15 @@ fn forward(
         .iter()
         .any(|word| word == "-server" || word == "--server");
     let is_help = arguments.first().is_some_and(|word| word == "help");
-    let cluster = match node {
-        None if has_server || is_help => String::new(),
-        node => find_servers(context, node)?.1,
+    let mut options = arguments.iter().map(|word| word.trim_start_matches('-'));
+    let has_tls = arguments[0].starts_with('-') && options.any(|word| TLS_OPTIONS.contains(&word));
+    let mut command = match node {
+        None if has_server || is_help => zkd_cli("")?,
+        node if has_tls => secure_zkd_cli(context, node, arguments)?,
+        node => zkd_cli(&find_servers(context, node)?.1)?,
     };
 
     let out = &context.out;
-    let mut command = zkd_cli(&cluster)?;
     command
         .args(arguments)
         .stdin(Stdio::inherit())

@@ -17,6 +17,7 @@ mod exec;
 mod export;
 mod external;
 mod hangup;
+mod import;
 mod interrupt;
 mod kill_leader;
 mod kill_owner;
@@ -229,7 +230,7 @@ pub fn main() -> ExitCode {
         out,
     };
 
-    let done = dispatch(&mut context, cli.command);
+    let done = import::with_imported_config(&mut context, cli.command, dispatch);
     let done = hangup::check_lab_is_running()
         .and(done)
         .and_then(|exit| match exit {

@@ -11,6 +11,7 @@ mod application_faults;
 mod bench;
 mod customization;
 mod disk_and_clock_faults;
+mod imported_config;
 mod kubernetes_target;
 mod lifecycle;
 mod load;

@@ -22,8 +22,10 @@ use super::{Ensemble, ProcessExit};
 use crate::clock::now_us;
 use crate::error::LabError;
 use crate::event::{EventSource, FaultKind, LabEventKind};
+use crate::id::NodeId;
 use crate::net::matrix::FIRST_NON_NODE_ENDPOINT;
 use crate::node::process::{self, ExitReason, ProcessHandle};
+use crate::node::tls::{self, ClientFiles};
 
 #[doc(hidden)]
 pub use crate::compat::in_ensemble_apps::*;
@@ -250,10 +252,27 @@ impl Ensemble {
             ("ZKLAB_NODE", self.slot_name(slot)),
             ("ZKLAB_ADDR", own_address),
         ];
+        let secure = self.ids().into_iter();
+        let secure = Vec::from_iter(secure.filter_map(|id| self.secure_address(id, true)));
+        let tls_files = ClientFiles::of_lab(&self.spec.data_dir);
+
         let apps = self.apps.iter();
         apps.map(|app| address_variable(&app.request.name, address(app.place)))
+            .chain(tls::variables(&secure, tls_files.as_ref()))
             .chain(own.map(|(name, value)| (name.to_owned(), value)))
             .collect()
+    }
+
+    /// Returns the address of a node's TLS port for clients, inside the lab or on the host.
+    pub(crate) fn secure_address(&self, node: NodeId, is_inside: bool) -> Option<String> {
+        let mut ports = self.spec.settings.opened_ports().into_iter();
+        let (name, inside) = ports.find(|(name, _)| *name == "secure client")?;
+
+        let forwarder = self.net.port_forwarder().filter(|_| !is_inside);
+        let mut forwarded = forwarder.iter().flat_map(|ports| ports.node_ports());
+        let forwarded = forwarded.find(|port| port.name == name);
+        let port = forwarded.map_or(inside, |port| port.host);
+        Some(format!("{}:{port}", self.net.address(node)))
     }
 
     /// Makes the ports on which the applications now listen reachable from the host. A failure is

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
-use super::{NodeSpec, Settings, VotingRole};
+use super::tls::NodeEntries;
+use super::{NodeSpec, Settings, VotingRole, private_files};
 use crate::error::{ErrorContext, LabError};
 use crate::net::Network;
 
@@ -41,9 +42,18 @@ pub struct CommonConfig<'a> {
 /// Renders the `zoo.cfg` of `node`.
 #[must_use]
 pub fn zoo_cfg(node: &NodeSpec, common: CommonConfig<'_>) -> String {
+    render(&entries(node, common))
+}
+
+/// Returns the lab's and the user's entries of a node's `zoo.cfg`.
+fn entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, String)> {
     let mut lines = base_entries(node, common);
     let address = common.net.address(node.id).to_string();
     common.settings.apply(&mut lines, &address);
+    lines
+}
+
+fn render(lines: &[(String, String)]) -> String {
     let mut text = String::new();
     for (key, value) in lines {
         writeln!(text, "{key}={value}").expect("writing to a String cannot fail");
@@ -173,18 +183,24 @@ pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
         lines.push(dynamic_file_line);
     }
 
-    fs::write(&live, lines.join("\n") + "\n")
+    private_files::write(&live, lines.join("\n") + "\n")
         .doing(|| format!("cannot write {}", live.display()))?;
     Ok(live)
 }
 
-/// Writes the node's `zoo.cfg`.
+/// Writes the node's `zoo.cfg`, and the certificates that it lacks.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
 pub fn write(node: &NodeSpec, common: CommonConfig<'_>) -> Result<(), LabError> {
+    let mut lines = entries(node, common);
+    let flags = common.settings.jvm_flags().into_iter();
+    let flags = Vec::from_iter(flags.chain(common.settings.jvm.clone())).join(" ");
+    NodeEntries::new(&mut lines, &flags).supply_stores(node, common.net.address(node.id))?;
+
     let config = node.config_file();
-    fs::write(&config, zoo_cfg(node, common)).doing(|| format!("cannot write {}", config.display()))
+    private_files::write(&config, render(&lines))
+        .doing(|| format!("cannot write {}", config.display()))
 }
 
 /// Moves the node's client address out of the member list, and drops those of the other nodes.

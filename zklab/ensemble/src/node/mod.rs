@@ -6,8 +6,12 @@ pub mod descendants;
 mod effective_config;
 pub mod kind;
 mod maven;
+pub mod private_files;
 pub mod process;
+pub mod secrets;
+pub mod setting_values;
 pub mod settings;
+pub mod tls;
 
 use std::path::{Path, PathBuf};
 

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use zkd_config::config::{Config, FLAG_VARIABLES};
 
 use super::SERVER_JVMFLAGS;
+use super::secrets::{HIDDEN, conceal};
+use super::tls::NodeEntries;
 use crate::error::LabError;
 
 #[doc(hidden)]
@@ -126,21 +128,11 @@ impl Settings {
             if name.ends_with("FLAGS") || name.ends_with("_OPTIONS") {
                 entries.extend(value.split_whitespace().map(str::to_owned));
             } else {
-                entries.push(format!("{name}=…"));
+                entries.push(format!("{name}={HIDDEN}"));
             }
         }
 
-        let is_secret = |key: &str| {
-            let key = key.to_lowercase();
-            ["password", "secret", "superdigest"]
-                .iter()
-                .any(|word| key.contains(word))
-        };
-        let hide_secret = |entry: String| match entry.split_once('=') {
-            Some((key, _)) if is_secret(key) => format!("{key}=…"),
-            _ => entry,
-        };
-        entries.into_iter().map(hide_secret).collect()
+        entries.iter().map(|entry| conceal(entry)).collect()
     }
 
     /// Like [`Self::validate_with_tick`], for a `tickTime` of 2 s.
@@ -160,7 +152,9 @@ impl Settings {
         // Start with the mandatory keys. Only warnings about later lines are returned.
         let mut text = format!("tickTime={tick_ms}\ndataDir=/data\nclientPort=2181\n");
         let base_lines = text.lines().count();
-        for (key, value) in &self.config {
+        let mut entries = self.config.clone();
+        NodeEntries::new(&mut entries, &self.jvm.join(" ")).assume_stores();
+        for (key, value) in &entries {
             text.push_str(&format!("{key}={value}\n"));
         }
         match Config::parse(&text, "zoo.cfg") {
@@ -252,7 +246,8 @@ impl Settings {
     }
 
     /// Returns true if the servers encrypt their messages to each other.
-    pub(crate) fn has_quorum_tls(&self) -> bool {
+    #[must_use]
+    pub fn has_quorum_tls(&self) -> bool {
         self.value("sslQuorum")
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }

@@ -1,7 +1,8 @@
 //! Imports an existing server's data into a new lab, for `up --from`.
 //!
-//! The original files are only read. The copy is recovered as a server would recover it, before any
-//! server starts, so corruption gets its own error and leaves no lab behind.
+//! The original files are only read. Each server gets them unrepaired, and decides for itself whether
+//! it can start. The lab loads one more copy, to describe the data or to explain a failed start.
+//! Only their owner can read the copies.
 //!
 //! The original may be in use. A file that makes a claim about another is therefore copied first
 //! (the `synced.X` file before its transaction log), and the epoch files last.
@@ -19,9 +20,12 @@ use crate::clock::{ms, now_us};
 use crate::disk::free_space;
 use crate::error::{ErrorContext, LabError};
 use crate::event::HexZxid;
+use crate::node::private_files;
 
 /// Subdirectory of `dataDir` and `dataLogDir` that contains the data.
 const VERSION_DIR: &str = "version-2";
+/// Name of the lab's own copy, beside the data directory of the first node.
+const SCRATCH_DIR: &str = "import";
 /// Bytes copied at a time. A chunk of only zeros becomes a hole in the copy.
 const CHUNK_SIZE: usize = 64 << 10;
 /// Names of the epoch files, which are stored next to the snapshots.
@@ -54,7 +58,7 @@ impl ImportSource {
     /// # Errors
     /// Fails if the data is not found or cannot be copied.
     pub fn save_to(&self, dir: &Path) -> Result<(), LabError> {
-        copy_all(&self.find()?.files, &dir.join(VERSION_DIR))
+        copy_all(&self.find()?.files, dir)
     }
 
     /// Locates the files to import.
@@ -87,30 +91,37 @@ impl ImportSource {
 }
 
 impl ImportFiles {
-    /// Copies the files into each of the data directories `dirs`.
+    /// Copies the files into each of the data directories `dirs`. Also returns the reason for which
+    /// zkd would not start from them by default, if there is one.
     ///
     /// # Errors
-    /// Fails if there is not enough space, or a server could not start from the files.
-    pub(super) fn copy_to(&self, dirs: &[PathBuf]) -> Result<ImportedData, LabError> {
+    /// Fails if the files cannot be copied.
+    pub(super) fn copy_to(
+        &self,
+        dirs: &[PathBuf],
+    ) -> Result<(ImportedData, Option<LabError>), LabError> {
         let Some((first, others)) = dirs.split_first() else {
             return Err(LabError::usage(
                 "cannot copy data into a lab without servers",
             ));
         };
-        self.check_space(first, dirs.len())?;
+        self.check_space(first, dirs.len().max(2))?;
         let begin_us = now_us();
-        let first = first.join(VERSION_DIR);
-        copy_all(&self.files, &first)?;
-        let mut imported = self.run_recovery_on_copy(&first)?;
-        let files: Vec<PathBuf> = file_names(&first)?
-            .iter()
-            .map(|name| first.join(name))
-            .collect();
+        copy_all(&self.files, first)?;
+
+        // The originals may change, so all further copies are made from the first.
+        let copy_of = |file: &PathBuf| first.join(VERSION_DIR).join(file_name(file));
+        let files = Vec::from_iter(self.files.iter().map(copy_of));
+        let scratch = first.with_file_name(SCRATCH_DIR);
+        copy_all(&files, &scratch)?;
+        let (mut imported, defect) = self.describe_copy(&scratch);
+        fs::remove_dir_all(&scratch).doing(|| format!("cannot remove {}", scratch.display()))?;
+
         for dir in others {
-            copy_all(&files, &dir.join(VERSION_DIR))?;
+            copy_all(&files, dir)?;
         }
         imported.ms = ms(now_us() - begin_us);
-        Ok(imported)
+        Ok((imported, defect))
     }
 
     fn check_space(&self, dir: &Path, count: usize) -> Result<(), LabError> {
@@ -133,27 +144,41 @@ impl ImportFiles {
         }
     }
 
-    /// Recovers the copy as a server would, which also repairs the effects of a crash.
-    fn run_recovery_on_copy(&self, copy: &Path) -> Result<ImportedData, LabError> {
-        let data = copy.parent().unwrap_or(copy);
-        let options = StorageOptions {
-            force_sync: false,
-            ..StorageOptions::default()
+    /// Recovers the copy in the data directory `data` as zkd would, which changes that copy.
+    fn describe_copy(&self, data: &Path) -> (ImportedData, Option<LabError>) {
+        let recover = |trust_empty_snapshot| {
+            let options = StorageOptions {
+                force_sync: false,
+                trust_empty_snapshot,
+                ..StorageOptions::default()
+            };
+            let disk = RealDisk::open(data, data, false);
+            let opened = disk.and_then(|disk| Storage::open(disk, options));
+            opened
+                .map(|(_, found)| (found.last_zxid.0, found.tree.node_count() as u64))
+                .map_err(|error| self.recovery_error(&data.join(VERSION_DIR), &error))
         };
-        let opened =
-            RealDisk::open(data, data, false).and_then(|disk| Storage::open(disk, options));
-        let (_, recovered) = opened.map_err(|error| self.recovery_error(copy, &error))?;
-        Ok(ImportedData {
+
+        let strict = recover(false);
+        let defect = strict.as_ref().err().cloned();
+        let lenient = strict.or_else(|_| recover(true));
+        let unreadable = lenient.as_ref().err().map(|error| error.cause.clone());
+        let (zxid, znodes) = lenient.unwrap_or_default();
+
+        let imported = ImportedData {
             dir: self.snapshots.clone(),
             logs: (self.logs != self.snapshots).then(|| self.logs.clone()),
             ms: 0.0,
-            zxid: HexZxid(recovered.last_zxid.0),
-            znodes: recovered.tree.node_count() as u64,
+            zxid: HexZxid(zxid),
+            znodes,
+            unreadable,
+            has_lab_super_user: false,
             has_logs: self
                 .files
                 .iter()
                 .any(|file| file_name(file).starts_with("log.")),
-        })
+        };
+        (imported, defect)
     }
 
     /// Converts a recovery error, replacing the paths of the copy with those of the originals.
@@ -165,7 +190,7 @@ impl ImportFiles {
             &format!("{}log.", dir(&self.logs)),
         );
         LabError::usage(text.replace(&dir(copy), &dir(&self.snapshots))).hint(
-            "a server could not start from this data, so no lab was created; the files were not \
+            "the servers did not start from this data, so no lab was created; the files were not \
              changed",
         )
     }
@@ -196,7 +221,9 @@ pub(super) fn reject_server_data_dir(dir: &Path) -> Result<(), LabError> {
 fn version_dir(dir: &Path) -> Result<PathBuf, LabError> {
     let text = dir.display();
     if !dir.is_dir() {
-        return Err(LabError::usage(format!("directory {text} does not exist")));
+        return Err(LabError::usage(format!(
+            "{text} does not exist or is no directory"
+        )));
     }
     // Report a permission error as such, and not as missing data.
     file_names(dir)?;
@@ -221,6 +248,11 @@ fn version_dir(dir: &Path) -> Result<PathBuf, LabError> {
         Some(near) => format!("did you mean {}?", near.display()),
         None => "use the dataDir from the server's zoo.cfg".to_owned(),
     }))
+}
+
+/// Returns true if `dir` or its `version-2` subdirectory has snapshots or transaction logs.
+pub(super) fn is_data_dir(dir: &Path) -> bool {
+    holds_data(dir) || holds_data(&dir.join(VERSION_DIR))
 }
 
 fn holds_data(dir: &Path) -> bool {
@@ -325,8 +357,13 @@ fn needed_files(snapshots: &[String], logs: &[String]) -> Vec<String> {
     files.chain(epochs.cloned()).collect()
 }
 
-fn copy_all(files: &[PathBuf], to: &Path) -> Result<(), LabError> {
-    fs::create_dir_all(to).doing(|| format!("cannot create {}", to.display()))?;
+/// Copies the files into the data directory `data`.
+fn copy_all(files: &[PathBuf], data: &Path) -> Result<(), LabError> {
+    let to = data.join(VERSION_DIR);
+    private_files::create_dir(data)
+        .and_then(|()| fs::create_dir_all(&to))
+        .doing(|| format!("cannot create {}", to.display()))?;
+
     for file in files {
         let name = file.file_name().unwrap_or_default();
         copy(file, &to.join(name)).map_err(|error| match error.kind() {
@@ -350,7 +387,7 @@ fn copy_all(files: &[PathBuf], to: &Path) -> Result<(), LabError> {
 /// Copies a file sparsely. Servers preallocate their transaction logs with zeros, and space on
 /// tmpfs is scarce.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let (mut source, mut target) = (File::open(from)?, File::create(to)?);
+    let (mut source, mut target) = (File::open(from)?, private_files::create(to)?);
     let (mut chunk, zeros) = (vec![0; CHUNK_SIZE], vec![0; CHUNK_SIZE]);
     let mut length = 0;
     loop {

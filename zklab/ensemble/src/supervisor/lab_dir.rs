@@ -523,6 +523,7 @@ impl LabDir {
             for dir in cleanup.dirs() {
                 ignore_not_found(fs::remove_dir_all(dir))?;
             }
+            crate::node::tls::remove_authority(&cleanup.data_dir);
             // This fails if the directory contains other files, in which case it must stay.
             let _ = fs::remove_dir(&cleanup.data_dir);
             if let Some(shared) = cleanup.data_dir.parent() {

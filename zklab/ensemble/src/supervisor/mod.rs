@@ -10,6 +10,7 @@
 mod apps;
 pub mod client;
 pub mod command_log;
+pub mod config_import;
 mod election_results;
 mod faults;
 mod first_use;
@@ -28,6 +29,7 @@ pub mod pcap;
 pub mod protocol;
 pub mod reaper;
 mod startup_logs;
+mod tls_failure;
 pub mod up;
 mod validation;
 mod znode_owners;
@@ -67,6 +69,7 @@ use crate::fault::{FaultContext, LinkProfile};
 use crate::id::NodeId;
 use crate::net::{self, NetKind};
 use crate::node::descendants;
+use crate::node::tls::ClientFiles;
 use crate::observe::stall::StallMeter;
 use crate::probe::open_sockets;
 
@@ -520,6 +523,7 @@ impl Lab {
             disks: ensemble.intercept_mode(),
             clocks: ensemble.spec.follows_clocks,
             relay: ensemble.relay_info(),
+            tls_files: ClientFiles::of_lab(&ensemble.spec.data_dir),
             apps: ensemble
                 .apps
                 .iter()
@@ -540,6 +544,7 @@ impl Lab {
                 .map(|node| NodeInfo {
                     id: node.id,
                     addr: ensemble.net.client(node.id).to_string(),
+                    secure_addr: ensemble.secure_address(node.id, false),
                     inside: format!(
                         "{}:{}",
                         ensemble.net.address(node.id),

@@ -39,6 +39,8 @@ use crate::load::writers::WriterStats;
 
 use crate::net::{NamespacePaths, NetKind};
 
+use crate::node::tls::{self, ClientFiles};
+
 use crate::node::{ServerKind, Settings, VotingRole};
 
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
@@ -463,6 +465,12 @@ pub struct ImportedData {
     pub zxid: HexZxid,
     /// Number of znodes.
     pub znodes: u64,
+    /// Why zklab cannot load the data, although the servers can. `zxid` and `znodes` are then 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
+    /// Whether the lab's super user, whose password is public, can access the data.
+    #[serde(default)]
+    pub has_lab_super_user: bool,
     /// Time to copy the data for all servers, in milliseconds.
     pub ms: f64,
 }
@@ -529,6 +537,9 @@ pub struct LabInfo {
     /// The addresses of the client relay, if the lab has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<RelayInfo>,
+    /// The files for TLS clients, if the lab has issued certificates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_files: Option<ClientFiles>,
     /// The lab's nodes.
     pub nodes: Vec<NodeInfo>,
     /// The lab's applications.
@@ -550,10 +561,19 @@ impl LabInfo {
         }
     }
 
-    /// Returns the environment variables that hold the addresses of the applications.
+    /// Returns the environment variables that hold the addresses of the applications and of the TLS
+    /// ports, and the files for those ports.
     pub fn address_variables(&self) -> impl Iterator<Item = (String, String)> {
+        let secure = self
+            .nodes
+            .iter()
+            .filter_map(|node| node.secure_addr.clone());
         let apps = self.apps.iter();
         apps.map(|app| address_variable(&app.name, app.addr.clone()))
+            .chain(tls::variables(
+                &Vec::from_iter(secure),
+                self.tls_files.as_ref(),
+            ))
     }
 
     /// Returns the client address of each node.
@@ -575,6 +595,9 @@ pub struct NodeInfo {
     pub id: NodeId,
     /// The address to which clients on the host connect.
     pub addr: String,
+    /// The address to which TLS clients on the host connect, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secure_addr: Option<String>,
     /// The node's client address inside the lab's network.
     #[serde(default)]
     pub inside: String,

@@ -20,7 +20,7 @@ use super::protocol::{
     HexSeed, ImportedData, NodeStateAfterStart, ProgressMessage, StateAfterNodeStart, UpNode,
     UpReport, UpRequest,
 };
-use super::{Lab, ProgressSink, network_setup};
+use super::{Lab, ProgressSink, network_setup, tls_failure};
 use crate::clock::{ms, now_us};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::ensemble::{Ensemble, LabSpec, apps};
@@ -28,7 +28,7 @@ use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::{self, Network};
-use crate::node::{NodeSpec, ServerKind, VotingRole, tail};
+use crate::node::{NodeSpec, ServerKind, VotingRole, tail, tls};
 use crate::probe::four_letter;
 use crate::probe::session::{Session, SessionError};
 use crate::syscall::seccomp;
@@ -139,8 +139,27 @@ pub async fn run(
     ensemble.check_leader_is_observable()?;
     let dir = &ensemble.spec.data_dir;
     fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
-    let from = import_data(ensemble, request, &progress).await?;
+    tls::remove_authority(dir);
+    let (from, defect) = import_data(ensemble, request, &progress).await?.unzip();
 
+    let started = start_servers(lab, request, from, progress).await;
+    started.map_err(|failure| match defect.flatten() {
+        // Apache may fail for another reason than zkd would, so both are shown.
+        Some(defect) if failure.exit != Exit::Usage => LabError {
+            cause: format!("{}\n{}", defect.cause, failure.cause),
+            ..defect
+        },
+        _ => tls_failure::explain(ensemble, failure),
+    })
+}
+
+async fn start_servers(
+    lab: &Lab,
+    request: &UpRequest,
+    from: Option<ImportedData>,
+    progress: ProgressSink,
+) -> Result<UpReport, LabError> {
+    let ensemble = &lab.ensemble;
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
     ensemble.write_configuration()?;
     let mut steps = Vec::new();
@@ -184,7 +203,10 @@ pub async fn run(
         *first = (*first - from.ms).max(0.0);
         report.phases.insert(1, ("data".to_owned(), from.ms));
     }
-    report.from = from;
+    report.from = from.map(|from| ImportedData {
+        has_lab_super_user: request.settings.allows_lab_super_user(),
+        ..from
+    });
     report.doubts = request.setting_warnings()?;
     Ok(report)
 }
@@ -225,7 +247,7 @@ async fn import_data(
     ensemble: &Ensemble,
     request: &UpRequest,
     progress: &ProgressSink,
-) -> Result<Option<ImportedData>, LabError> {
+) -> Result<Option<(ImportedData, Option<LabError>)>, LabError> {
     let Some(from) = request.from.clone() else {
         return Ok(None);
     };

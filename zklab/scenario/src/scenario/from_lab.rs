@@ -130,6 +130,7 @@ fn describe_lab(up: &UpRequest) -> LabDescription {
             forces_relay: up.relay,
             leader: None,
             from: up.from.clone(),
+            import_notes: Vec::new(),
             publish: None,
             no_wire: up.no_wire,
             disks: up.disks,

@@ -15,6 +15,7 @@ use super::{Evidence, zxids};
 use crate::check::{Rule, logs};
 use crate::history::HistoryLine;
 use crate::scenario::CheckResult;
+use crate::scenario::RunDir;
 
 /// Consecutive transactions that a server, or the whole ensemble, has lost.
 pub(super) struct MissingTxns {
@@ -35,7 +36,7 @@ impl MissingTxns {
         let (dir, mut paths) = (&evidence.run_dir.dir, BTreeSet::new());
         let is_missing = |zxid| after < zxid && zxid < before;
         for node in &evidence.nodes {
-            let log = logs::read(node, &dir.join(node).join("data"), |it| {
+            let log = logs::read(node, &RunDir::saved_data_dir(dir, node), |it| {
                 is_missing(it.header.zxid)
             });
             for txn in log.unwrap_or_default().txns {

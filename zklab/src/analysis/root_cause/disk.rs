@@ -7,6 +7,7 @@ use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zkd_proto::record::txn::TxnRecord;
 
 use crate::check::logs::{self, LoggedTxn, OnDiskState};
+use crate::scenario::RunDir;
 use crate::scenario::artifacts::divergence::divergence_points;
 
 /// Saved on-disk state of all servers for which it is available.
@@ -41,7 +42,8 @@ impl SavedDisks {
             zxids.contains(&header.zxid) || requests.contains(&(header.client_id, header.cxid))
         };
         // Skip a directory that cannot be read, so that no conclusion is drawn from it.
-        let read = |node: &String| logs::read(node, &dir.join(node).join("data"), select).ok();
+        let read =
+            |node: &String| logs::read(node, &RunDir::saved_data_dir(dir, node), select).ok();
         Self::of(nodes.iter().filter_map(read).collect())
     }
 

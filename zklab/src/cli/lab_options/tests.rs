@@ -13,6 +13,7 @@ use crate::cli::{
 use crate::fault::syntax::word_to_path;
 use crate::scenario::spec::discover;
 use crate::scenario::{LabDescription, Plan, RunDir, ServerSelection};
+use crate::supervisor::import::ImportSource;
 use crate::supervisor::protocol::HexSeed;
 
 /// The commands that start labs, each with its required arguments.
@@ -71,7 +72,9 @@ fn draw_values(id: &str, dir: &Path, prng: &mut Prng) -> Vec<String> {
         "from" => path("snapshots"),
         "from_logs" => path("logs"),
         "jvm" => format!("-Dx={}", prng.pick(&TEXTS)),
-        "no_wire" | "relay" | "no_relay" | "disk_faults" | "disk_writes" => return Vec::new(),
+        "no_wire" | "tls" | "relay" | "no_relay" | "disk_faults" | "disk_writes" => {
+            return Vec::new();
+        }
         _ => panic!("the test generates no value for the option {id}"),
     }]
 }

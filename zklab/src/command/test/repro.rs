@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use crate::node::secrets::conceal_arguments;
 use crate::scenario::shell_join;
 use crate::supervisor::protocol::HexSeed;
 
@@ -62,7 +63,10 @@ fn split(
             _ => {}
         }
     }
-    (shell_join(&kept), format!("-- {}", shell_join(&command)))
+    (
+        shell_join(&conceal_arguments(&kept)),
+        format!("-- {}", shell_join(&command)),
+    )
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::analysis::rule_text::capitalize;
 use crate::analysis::time_text::{format_duration, format_time_since_start};
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
+use crate::node::secrets::conceal;
 use crate::scenario::artifacts::read::{RecordedAction, RunData};
 use crate::scenario::plan::{PlannedStep, StepTrigger};
 use crate::scenario::spec::condition::WhenCondition;
@@ -82,7 +83,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
 
     let settings = plan.own.settings.config.iter();
     let settings = String::from_iter(
-        settings.map(|(key, value)| format!(", {}", code(&format!("{key}={value}")))),
+        settings.map(|(key, value)| format!(", {}", code(&conceal(&format!("{key}={value}"))))),
     );
     text += &format!(
         "## Steps\n\n1. Start {} voters (n1, …) and {} observers with `tickTime={}`{settings}. Let {} \

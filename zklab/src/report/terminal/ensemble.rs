@@ -78,6 +78,9 @@ pub fn up(out: &Printer, report: &UpReport) {
     }
     if let Some(from) = &report.from {
         out.line(&format!("  {}", describe_import(from)));
+        if from.has_lab_super_user {
+            out.line("  any user of this host can read the copy as the super user zklab:zklab");
+        }
     }
 
     out.line(&out.wrap(&format!("  {}", describe_roles(out, report)), 4));
@@ -164,6 +167,9 @@ fn print_ports(out: &Printer, report: &UpReport) {
             let line = format!("  {purpose} ports: {}", addresses.join(" "));
             out.line(&out.wrap(&line, 4));
         }
+        if purpose == "secure client" {
+            out.line("  request faults and traces do not reach TLS clients; see `zklab env`");
+        }
         if purpose == "relay" {
             out.line("  request faults reach only the clients of the relay ports; see `zklab env`");
         }
@@ -179,12 +185,11 @@ fn describe_import(from: &ImportedData) -> String {
             separate dataLogDir)"
             .to_owned(),
     };
-    format!(
-        "copied from {}: {} znodes, last zxid {}{logs}",
-        from.dir.display(),
-        from.znodes,
-        from.zxid
-    )
+    let contents = match &from.unreadable {
+        Some(reason) => format!("zkd would not start from it ({reason})"),
+        None => format!("{} znodes, last zxid {}", from.znodes, from.zxid),
+    };
+    format!("copied from {}: {contents}{logs}", from.dir.display())
 }
 
 /// Formats milliseconds without a unit, with one decimal below 10.

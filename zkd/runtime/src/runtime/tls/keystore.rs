@@ -131,6 +131,17 @@ pub(super) fn read_trusted_certificates(
     parsed.ok_or_else(|| fail(StoreError::MalformedCertificate))
 }
 
+/// Returns the certificates of a trust store in DER. `key` is the start of its settings' keys.
+///
+/// # Errors
+/// Fails with a message if the store is unreadable or has no certificate.
+#[doc(hidden)]
+pub fn trusted_certificates(file: &StoreFile, key: &str) -> Result<Vec<Vec<u8>>, String> {
+    let trusted = read_trusted_certificates(file, key).map_err(|error| error.to_string())?;
+    let encoded = trusted.iter().map(|certificate| certificate.der.to_vec());
+    Ok(encoded.collect())
+}
+
 /// Reads the CRLs of a file: any number in PEM, or one in DER. A JKS or PKCS12 file has none.
 pub(super) fn read_revocation_lists(
     path: Option<&Path>,

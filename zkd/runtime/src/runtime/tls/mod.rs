@@ -57,6 +57,7 @@ use self::expiry::{ExpiringKind, Validity};
 use self::handshake_limiter::HandshakeLimiter;
 pub(super) use self::hosts::HostnameRules;
 use self::identity::Identities;
+pub use self::keystore::trusted_certificates;
 use self::load_error::StoreError;
 pub(super) use self::load_error::TlsLoadError;
 pub use self::local_client::LocalTlsClient;

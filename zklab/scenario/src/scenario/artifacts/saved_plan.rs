@@ -5,14 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::RunDir;
 use crate::error::{ErrorContext, LabError};
 use crate::fault::LinkProfile;
+use crate::node::private_files;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::lab::is_directory;
 use crate::scenario::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
+use crate::scenario::spec::private::{self, PRIVATE_DIR};
 use crate::supervisor::import::ImportSource;
 
 /// Last line of `scenario.toml`. Without it, deleting the last tables would look like a cut.
@@ -35,10 +37,12 @@ impl RunDir {
         }
 
         if let Some(from) = &mut setup.from {
-            let dir = Path::new(SAVED_FILES_DIR).join("data");
+            let dir = Path::new(PRIVATE_DIR).join("data");
+            self.create_private_dir()?;
             from.save_to(&self.path().join(&dir))?;
             *from = ImportSource { dir, logs: None };
         }
+        private::save(&mut setup.settings, self.path())?;
         if let Some(profile) = saved
             .profile
             .as_mut()
@@ -55,6 +59,26 @@ impl RunDir {
     #[must_use]
     pub fn has_saved_files(dir: &Path) -> bool {
         dir.join(SAVED_FILES_DIR).is_dir()
+    }
+
+    /// Returns the copy of a node's data directory in the run directory `dir`. That of a lab with
+    /// imported data is private.
+    #[must_use]
+    pub fn saved_data_dir(dir: &Path, node: &str) -> PathBuf {
+        let private = dir.join(PRIVATE_DIR).join(node);
+        let parent = if private.exists() {
+            private
+        } else {
+            dir.join(node)
+        };
+        parent.join("data")
+    }
+
+    /// Creates the directory that only its owner can read, and returns its path.
+    pub(crate) fn create_private_dir(&self) -> Result<PathBuf, LabError> {
+        let dir = self.file(PRIVATE_DIR);
+        private_files::create_dir(&dir).doing(|| format!("cannot create {}", dir.display()))?;
+        Ok(dir)
     }
 
     /// Copies each file that the steps name once, and makes the steps name the copies.

@@ -10,6 +10,7 @@ use crate::id::NodeId;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::condition::WhenCondition;
 use crate::scenario::spec::lab::LabDescription;
+use crate::scenario::spec::private;
 use crate::scenario::spec::setup::LabSetup;
 use crate::supervisor::import::ImportSource;
 use crate::supervisor::lab_dir::DataLocation;
@@ -25,7 +26,7 @@ impl LabDescription {
     /// its `server` and `version_of`.
     ///
     /// # Errors
-    /// Fails if the link profile cannot be read.
+    /// Fails if the link profile or a saved secret cannot be read.
     pub fn request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
         let Self {
             nodes,
@@ -42,7 +43,9 @@ impl LabDescription {
             version_of: _,
             // The runner elects it in the started lab.
             leader: _,
-            settings,
+            // The validation of the plan reports them.
+            import_notes: _,
+            mut settings,
             apps,
             restart_apps_us,
             forces_relay,
@@ -52,6 +55,10 @@ impl LabDescription {
             disks,
         } = setup;
         let profile = profile.as_deref().map(LinkProfile::open).transpose()?;
+        private::resolve(&mut settings)?;
+        if let Some(from) = &from {
+            private::check_is_present(&from.dir.to_string_lossy())?;
+        }
 
         let mut request = UpRequest {
             observers,
@@ -117,11 +124,17 @@ impl Plan {
             );
             return Err(LabError::usage(cause).hint("raise --nodes"));
         }
-        if let Some(id) = self.step_needing_messages().filter(|_| self.own.no_wire) {
+        if let Some(id) = self.step_needing_messages() {
             let cause = format!("step {id:?} needs the messages between the servers");
-            return Err(LabError::usage(cause).hint("remove --no-wire"));
+            if self.own.no_wire {
+                return Err(LabError::usage(cause).hint("remove --no-wire"));
+            }
+            if self.own.settings.has_quorum_tls() {
+                let error = LabError::usage(format!("{cause}, but sslQuorum encrypts them"));
+                return Err(error.hint("add --set sslQuorum=false"));
+            }
         }
-        request.validate()
+        Ok([self.own.import_notes.clone(), request.validate()?].concat())
     }
 
     /// Returns the id of a step that waits for a message between servers, or withholds one.

@@ -37,6 +37,7 @@ mod violation_trace;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +69,7 @@ use crate::event::{EventSource, LabEvent, LabEventKind};
 use crate::id::NodeId;
 use crate::load::{self, LoadHandle, LoadSummary, OpMix};
 use crate::net::NetKind;
+use crate::node::secrets::HIDDEN;
 use crate::supervisor::protocol::{LabInfo, Request};
 use crate::traffic::experience::FaultPeriods;
 use crate::traffic::summary::SUMMARY_FILE;
@@ -146,7 +148,10 @@ impl Case {
     fn repro_command(&self) -> String {
         let plan = &self.plan;
         let has_scenario = Path::new(&plan.file).exists() || builtin::by_name(&plan.file).is_some();
-        let Some(options) = self.lab_options.as_ref().filter(|_| has_scenario) else {
+        // The run directory has the secrets that the options have lost.
+        let is_complete = |options: &&Vec<OsString>| !shell_join(options).contains(HIDDEN);
+        let options = self.lab_options.as_ref().filter(is_complete);
+        let Some(options) = options.filter(|_| has_scenario) else {
             return format!("zklab replay {}", shell_path(&self.folder));
         };
 
@@ -709,8 +714,19 @@ fn save_server_log(lab: &Lab, run_dir: &RunDir, node: NodeId) -> Result<(), LabE
 }
 
 fn save_data_dirs(lab: &Lab, run_dir: &RunDir, nodes: &[NodeId]) -> Result<(), LabError> {
+    // Imported data is in directories that only their owner can enter, and reaches added nodes too.
+    let is_private = |node: &NodeId| {
+        let metadata = lab.node_dir(*node).join("data").metadata();
+        metadata.is_ok_and(|metadata| metadata.mode() & 0o777 == 0o700)
+    };
+    let parent = if nodes.iter().any(is_private) {
+        run_dir.create_private_dir()?
+    } else {
+        run_dir.path().to_owned()
+    };
+
     for node in nodes {
-        let to = run_dir.file(&node.to_string()).join("data");
+        let to = parent.join(node.to_string()).join("data");
         let copied = copy_tree(&lab.node_dir(*node).join("data"), &to);
         // An existing lab keeps running, so its files can vanish during the copy.
         if lab.existing.is_none() {

@@ -9,7 +9,7 @@
 //! `..`, so that a new field does not compile until each of them handles it.
 
 use super::reader::{Section, Value};
-use super::setup::{LabSetup, quoted};
+use super::setup::{LabSetup, parse_import, quoted};
 use super::{LabModel, bounded_choice, paths};
 use crate::error::LabError;
 use crate::fault::LinkProfile;
@@ -17,7 +17,7 @@ use crate::fault::amount::{AmountDistribution, Unit};
 use crate::net::NetKind;
 
 /// Keys of the `lab` table.
-pub(super) const KEYS: [&str; 21] = [
+pub(super) const KEYS: [&str; 22] = [
     "nodes",
     "observers",
     "tick",
@@ -35,6 +35,7 @@ pub(super) const KEYS: [&str; 21] = [
     "leader",
     "from",
     "from_logs",
+    "tls",
     "publish",
     "no_wire",
     "disk_faults",
@@ -166,10 +167,17 @@ impl LabModel {
         };
 
         let lab = value.section("lab", &KEYS)?;
+        let import = parse_import(&lab)?;
+        if let Some(config) = &import.config {
+            model.nodes = AmountDistribution::fixed(config.shape.voters.into());
+            model.observers = AmountDistribution::fixed(config.shape.observers.into());
+            model.tick = AmountDistribution::fixed(config.shape.tick_ms * 1000);
+        }
+
         if let Some(nodes) = lab.get("nodes") {
             model.nodes = bounded_choice(&nodes, Unit::Count, 1, 25)?;
         }
-        model.own = LabSetup::parse(&lab, model.nodes.smallest())?;
+        model.own = LabSetup::parse(&lab, model.nodes.smallest(), import)?;
         if let Some(observers) = lab.get("observers") {
             model.observers = bounded_choice(&observers, Unit::Count, 0, 25)?;
         }

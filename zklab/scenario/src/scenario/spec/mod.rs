@@ -19,6 +19,7 @@ pub(crate) mod lab;
 pub(crate) mod limits;
 pub mod matrix;
 pub(crate) mod paths;
+pub mod private;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;

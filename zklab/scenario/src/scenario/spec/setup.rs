@@ -1,8 +1,10 @@
 //! The options of a lab that a seed does not choose. Their keys in a scenario's `lab` table are
 //! named like the options of the commands.
 
-use super::paths;
+use std::path::PathBuf;
+
 use super::reader::{Section, Value};
+use super::{paths, private};
 use crate::disk::InterceptMode;
 use crate::ensemble::apps::AppRequest;
 use crate::ensemble::select::expand_numbers;
@@ -11,6 +13,7 @@ use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::node::Settings;
 use crate::node::settings::{parse_setting, parse_variable};
+use crate::supervisor::config_import::LabImport;
 use crate::supervisor::import::ImportSource;
 
 /// The servers, settings, initial data and applications of a lab.
@@ -32,6 +35,8 @@ pub struct LabSetup {
     pub leader: Option<NodeId>,
     /// Existing data, of which every node gets a copy.
     pub from: Option<ImportSource>,
+    /// What was kept and replaced of a `zoo.cfg` that the scenario itself names.
+    pub import_notes: Vec<String>,
     /// The first client port on 127.0.0.1, if the user chose it.
     pub publish: Option<u16>,
     /// Whether the traffic between the servers is not decoded.
@@ -45,7 +50,11 @@ impl LabSetup {
     ///
     /// # Errors
     /// Fails if a value is invalid.
-    pub(crate) fn parse(lab: &Section<'_>, voters: u64) -> Result<Self, LabError> {
+    pub(crate) fn parse(
+        lab: &Section<'_>,
+        voters: u64,
+        import: LabImport,
+    ) -> Result<Self, LabError> {
         let flag = |key| lab.get(key).map_or(Ok(false), |value| value.boolean());
         let server = lab.get("server").map(|value| {
             let word = value.text()?;
@@ -57,7 +66,7 @@ impl LabSetup {
             .get("restart_apps")
             .map(|value| value.amount(Unit::Time));
 
-        Ok(Self {
+        let mut setup = Self {
             server: server.transpose()?,
             version_of: parse_versions(lab)?,
             settings: Settings {
@@ -69,7 +78,8 @@ impl LabSetup {
             restart_apps_us: restart.transpose()?,
             forces_relay: flag("relay")?,
             leader: leader.transpose()?,
-            from: parse_import(lab)?,
+            from: import.data,
+            import_notes: Vec::new(),
             publish: lab.get("publish").map(parse_port).transpose()?,
             no_wire: flag("no_wire")?,
             disks: match (flag("disk_writes")?, flag("disk_faults")?) {
@@ -77,7 +87,19 @@ impl LabSetup {
                 (false, true) => InterceptMode::Syncs,
                 (false, false) => InterceptMode::No,
             },
-        })
+        };
+
+        if let Some(value) = ["set", "jvm", "env"].iter().find_map(|key| lab.get(key)) {
+            private::locate(&mut setup.settings, value.file())?;
+        }
+        if flag("tls")? {
+            setup.settings.enable_tls();
+        }
+        if let Some(config) = import.config {
+            config.add_settings_to(&mut setup.settings);
+            setup.import_notes = config.notes;
+        }
+        Ok(setup)
     }
 
     /// Returns the application names, which steps may use like node names.
@@ -105,6 +127,8 @@ impl LabSetup {
             forces_relay,
             leader,
             from,
+            // The settings that the notes describe are saved.
+            import_notes: _,
             publish,
             no_wire,
             disks,
@@ -115,7 +139,7 @@ impl LabSetup {
         let apps = apps
             .iter()
             .map(|app| (app.name.clone(), app.command.clone()));
-        let path = |path: &std::path::PathBuf| quoted(&path.to_string_lossy());
+        let path = |path: &PathBuf| quoted(&path.to_string_lossy());
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
 
         let entries = [
@@ -180,17 +204,18 @@ fn parse_versions(lab: &Section<'_>) -> Result<Vec<(NodeId, String)>, LabError> 
     })
 }
 
-fn parse_import(lab: &Section<'_>) -> Result<Option<ImportSource>, LabError> {
-    let path =
-        |value: Value<'_>| Ok::<_, LabError>(paths::locate(value.file(), &value.text()?).into());
-    match (lab.get("from"), lab.get("from_logs")) {
-        (Some(dir), logs) => Ok(Some(ImportSource {
-            dir: path(dir)?,
-            logs: logs.map(path).transpose()?,
-        })),
-        (None, Some(logs)) => Err(logs.error("\"from_logs\" needs \"from\"")),
-        (None, None) => Ok(None),
-    }
+/// Reads the data and the configuration that the `lab` table names.
+pub(super) fn parse_import(lab: &Section<'_>) -> Result<LabImport, LabError> {
+    let logs = lab.get("from_logs");
+    let Some(from) = lab.get("from") else {
+        let error = logs.map(|logs| logs.error("\"from_logs\" needs \"from\""));
+        return error.map_or(Ok(LabImport::default()), Err);
+    };
+
+    let locate = |path: String| PathBuf::from(paths::locate(from.file(), &path));
+    let sources = Vec::from_iter(from.texts()?.into_iter().map(locate));
+    let logs = logs.map(|logs| logs.text()).transpose()?.map(locate);
+    LabImport::open(&sources, logs.as_deref())
 }
 
 fn parse_port(value: Value<'_>) -> Result<u16, LabError> {

@@ -1,0 +1,154 @@
+//! Tests what a lab keeps of a configuration, and what it rejects.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+
+const ENSEMBLE: &str = "tickTime=500\ninitLimit=7\nsyncLimit=3\ndataDir=/srv/prod-zk/data\n\
+                        server.1=prod1:2888:3888\nserver.2=prod2:2888:3888\n";
+
+/// Imports `conf/zoo.cfg` from a directory with these files.
+fn import(files: &[(&str, &str)]) -> (Result<LabImport, LabError>, TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let file = dir.path().join(name);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    }
+    (
+        LabImport::open(&[dir.path().join("conf/zoo.cfg")], None),
+        dir,
+    )
+}
+
+#[test]
+fn nothing_of_the_original_host_reaches_the_settings_and_all_of_it_is_named() {
+    let lines = [
+        "clientPortAddress=prod1",
+        "secureClientPortAddress=prod1",
+        "admin.serverAddress=prod1",
+        "metricsProvider.httpHost=prod1",
+        "dataLogDir=/srv/prod-zk/logs",
+        "ssl.quorum.crl.location=/prod/crl",
+        "DigestAuthenticationProvider.superDigest=super:prod",
+    ];
+    let flags = [
+        "zookeeper.log.dir=/prod/log",
+        "java.rmi.server.hostname=prod1",
+        "zookeeper.ssl.crl.location=/prod/crl",
+    ];
+    let text = format!("\u{feff}{ENSEMBLE}{}\n", lines.join(" \r\n"));
+    let script = format!(
+        "export SERVER_JVMFLAGS=\"-Xmx2g -Xloggc:/p -Djute.maxbuffer=9 -D{}\"\r\n",
+        flags.join(" -D")
+    );
+
+    let (import, _dir) = import(&[("conf/zoo.cfg", &text), ("conf/java.env", &script)]);
+    let config = import.unwrap().config.unwrap();
+    let notes = config.notes.join("\n");
+    assert!(
+        !format!("{:?}{notes}", config.settings).contains("prod"),
+        "{config:?}"
+    );
+    for entry in lines.iter().chain(&flags) {
+        assert!(
+            notes.contains(entry.split('=').next().unwrap()),
+            "{entry}: {notes}"
+        );
+    }
+    assert_eq!(config.settings.jvm, ["-Xmx2g", "-Djute.maxbuffer=9"]);
+}
+
+#[test]
+fn given_settings_precede_the_file_and_the_file_precedes_the_defaults_of_the_lab() {
+    let (import, _dir) = import(&[("conf/zoo.cfg", &format!("{ENSEMBLE}maxClientCnxns 9"))]);
+    let mut settings = Settings::default();
+    settings.add_unless_set("initLimit", "20");
+    import
+        .unwrap()
+        .config
+        .unwrap()
+        .add_settings_to(&mut settings);
+
+    let entries = settings
+        .config
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"));
+    assert_eq!(
+        Vec::from_iter(entries).join(" "),
+        "syncLimit=3 maxClientCnxns=9 autopurge.purgeInterval=0 reconfigEnabled=false \
+         maxSessionTimeout=-1 initLimit=20"
+    );
+}
+
+#[test]
+fn dynamic_file_and_data_are_found_beside_a_copied_configuration() {
+    let text = format!("{ENSEMBLE}dynamicConfigFile=/etc/prod-zk/zoo.cfg.dynamic.1a");
+    let members =
+        "server.0=a:1:2;3\nserver.4=b:1:2:observer;3\nserver.7=c:1:2;3;4\nserver.8=d:1:2;3";
+    let (import, dir) = import(&[
+        ("conf/zoo.cfg", &text),
+        ("conf/zoo.cfg.dynamic.1a", members),
+        ("data/version-2/snapshot.0", ""),
+    ]);
+
+    let import = import.unwrap();
+    assert_eq!(import.data.unwrap().dir, dir.path().join("conf/../data"));
+    let config = import.config.unwrap();
+    assert_eq!(
+        config.shape.to_string(),
+        "3 voters, 1 observer, tickTime 500 ms"
+    );
+    assert!(config.notes[1].ends_with("server.0 is n1, server.7 is n2, server.8 is n3"));
+    assert!(
+        config
+            .settings
+            .config
+            .iter()
+            .any(|(key, _)| key == "secureClientPort")
+    );
+}
+
+#[test]
+fn what_a_lab_cannot_copy_is_rejected_with_its_line() {
+    for (line, reason) in [
+        ("server.3=", "server.3"),
+        ("tickTime=0", "from 1 to 60000"),
+        ("tickTime=60001", "from 1 to 60000"),
+        ("group.1=1\ngroup.2=2", "majority"),
+        ("dynamicConfigFile=/prod/list", "was not found"),
+        ("dataLogDir=/prod/logs", "no transaction log"),
+        ("oraclePath=/prod/oracle", "was not found"),
+        ("a=\\u12", "invalid escape"),
+    ] {
+        let text = format!("{ENSEMBLE}{line}");
+        let (import, _dir) = import(&[("conf/zoo.cfg", &text), ("data/snapshot.0", "")]);
+        let cause = import.unwrap_err().cause;
+        assert!(
+            cause.contains("zoo.cfg:7") && cause.contains(reason),
+            "{line}: {cause}"
+        );
+    }
+
+    let one_group = format!("{ENSEMBLE}group.1=1:2\nweight.1=2\nweight.2=2\ntickTime=60000");
+    assert!(import(&[("conf/zoo.cfg", &one_group)]).0.is_ok());
+}
+
+#[test]
+fn commands_of_a_script_are_named_and_not_run() {
+    let script = "JVMFLAGS=-Djute.maxbuffer=9\ntouch \"$ZOOCFGDIR/ran\"\n";
+    let (import, dir) = import(&[("conf/zoo.cfg", ENSEMBLE), ("conf/java.env", script)]);
+
+    let config = import.unwrap().config.unwrap();
+    assert!(!dir.path().join("conf/ran").exists());
+    assert!(config.notes.iter().any(|note| note.contains("java.env:2")));
+    let error = config.explain(LabError::usage("jute.maxbuffer=9: too small"));
+    assert!(
+        error
+            .hint
+            .unwrap()
+            .ends_with("java.env:1 sets jute.maxbuffer")
+    );
+}

@@ -1,0 +1,149 @@
+//! Tests labs that copy an ensemble from its `zoo.cfg`, and labs with TLS.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::fixture::LabFixture;
+
+const PASSWORD: &str = "store-pw-4711";
+const ZNODE_DATA: &str = "private-payload";
+
+/// Writes `production/zoo.cfg` of three servers with TLS, and their data beside it.
+fn create_production(lab: &LabFixture) {
+    lab.expect(0, "up --nodes 1 --data ./production");
+    lab.expect(0, &format!("cli create /app {ZNODE_DATA}"));
+    lab.expect(0, "down");
+
+    let members = (1..=3).map(|sid| format!("server.{sid}=192.0.2.{sid}:2888:3888\n"));
+    let config = format!(
+        "tickTime=300\ninitLimit=30\nsyncLimit=20\ndataDir=/srv/n1/data\nsecureClientPort=2181\n\
+         sslQuorum=true\nssl.keyStore.location=/srv/zk.p12\nssl.keyStore.password={PASSWORD}\n{}",
+        String::from_iter(members)
+    );
+    fs::write(lab.dir().join("production/zoo.cfg"), config).unwrap();
+}
+
+fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).unwrap().flatten() {
+        if entry.path().is_dir() {
+            files.extend(files_below(&entry.path()));
+        } else {
+            files.push(entry.path());
+        }
+    }
+    files
+}
+
+#[test]
+fn lab_has_the_shape_settings_and_data_of_a_zoo_cfg_and_its_own_certificates() {
+    let lab = LabFixture::new();
+    create_production(&lab);
+
+    let output = lab.expect(0, "up --from production/zoo.cfg --set syncLimit=21");
+    assert!(output.contains("3 voters, tickTime 300 ms"), "{output}");
+    assert!(output.contains("ssl.keyStore.*") && !output.contains(PASSWORD));
+    assert_eq!(lab.expect(0, "cli n2 -tls get /app").trim(), ZNODE_DATA);
+
+    let env = lab.json("env");
+    let config = fs::read_to_string(env["nodes"][2]["config"].as_str().unwrap()).unwrap();
+    for line in [
+        "tickTime=300",
+        "initLimit=30",
+        "syncLimit=21",
+        "sslQuorum=true",
+    ] {
+        assert!(config.lines().any(|other| other == line), "{config}");
+    }
+    assert!(
+        !config.contains("192.0.2.") && !config.contains("/srv/"),
+        "{config}"
+    );
+    assert_eq!(
+        env["ZK_SECURE_HOSTS"].as_str().unwrap().split(',').count(),
+        3
+    );
+
+    let key = Path::new(env["ZK_CERT"].as_str().unwrap());
+    assert_eq!(key.metadata().unwrap().mode() & 0o077, 0);
+    lab.expect(0, "down");
+    assert!(!key.exists());
+}
+
+#[test]
+fn setting_that_a_server_rejects_is_reported_with_its_line() {
+    let lab = LabFixture::new();
+    fs::write(
+        lab.dir().join("zoo.cfg"),
+        "clientPort=1\n\nmaxClientCnxns=many",
+    )
+    .unwrap();
+
+    let error = lab.expect(2, "up --from zoo.cfg");
+    assert!(error.contains("zoo.cfg:3 sets maxClientCnxns"), "{error}");
+}
+
+#[test]
+fn run_keeps_secrets_and_imported_data_in_its_private_directory_and_can_be_replayed() {
+    let lab = LabFixture::new();
+    create_production(&lab);
+    fs::write(lab.dir().join("pw"), PASSWORD).unwrap();
+    let step = format!("test $(cat $(sed -n 's/.*passwordPath=//p' $CONFIG)) = {PASSWORD}");
+    let check = format!(
+        "CONFIG=$({} --json env | grep -o '/[^\"]*/zoo.cfg'); {step} && exit 9",
+        env!("CARGO_BIN_EXE_zklab")
+    );
+    fs::write(lab.dir().join("check.sh"), check).unwrap();
+    fs::write(
+        lab.dir().join("x.toml"),
+        "step = [{ exec = 'sh check.sh' }]",
+    )
+    .unwrap();
+
+    let options = format!(
+        "-n1 --from production/n1/data --set ssl.keyStore.password={PASSWORD} \
+         --set ssl.trustStore.passwordPath=pw --env JVMFLAGS=-Dmy.password={PASSWORD}"
+    );
+    let output = lab.expect(7, &format!("run x.toml {options}"));
+    assert!(
+        output.contains("exit code 9") && !output.contains(PASSWORD),
+        "{output}"
+    );
+
+    let run = lab.dir().join("runs/last").canonicalize().unwrap();
+    let private = run.join("lab-files/private");
+    assert_eq!(private.metadata().unwrap().mode() & 0o077, 0);
+    for file in files_below(&run)
+        .iter()
+        .filter(|file| !file.starts_with(&private))
+    {
+        let text = String::from_utf8_lossy(&fs::read(file).unwrap()).into_owned();
+        assert!(
+            !text.contains(PASSWORD) && !text.contains(ZNODE_DATA),
+            "{file:?}"
+        );
+    }
+
+    fs::remove_file(lab.dir().join("pw")).unwrap();
+    let replay = format!("replay {}", run.display());
+    assert!(lab.expect(7, &replay).contains("exit code 9"));
+    fs::remove_dir_all(private).unwrap();
+    assert!(lab.expect(2, &replay).contains("is not published"));
+}
+
+#[test]
+fn server_decides_whether_it_starts_from_logs_without_a_snapshot() {
+    let lab = LabFixture::new();
+    create_production(&lab);
+    for file in files_below(&lab.dir().join("production/n1/data")) {
+        if file.to_string_lossy().contains("/snapshot.") {
+            fs::remove_file(file).unwrap();
+        }
+    }
+
+    let up = "up -n1 --from production/n1/data";
+    assert!(lab.expect(2, up).contains("No snapshot found"));
+    lab.expect(0, &format!("{up} --set snapshot.trust.empty=true"));
+    assert_eq!(lab.expect(0, "cli get /app").trim(), ZNODE_DATA);
+}
