@@ -307,7 +307,8 @@ pub const KINDS: [&str; 33] = [
 pub const DISK_ERROR_KIND: &str = "disk.error";
 
 /// Serialized names of the events that are recorded for the account of a lab.
-pub const ACCOUNT_KINDS: [&str; 13] = [
+pub const ACCOUNT_KINDS: [&str; 14] = [
+    "log.warning",
     "link.unobserved",
     "link.silent",
     "link.contact",
@@ -637,6 +638,15 @@ pub enum LabEventKind {
     WritesUnmeasured {
         /// What hides the writes.
         why: String,
+    },
+    /// There is no quorum, and this is the warning that the servers have logged most often
+    /// since one of them last left or returned.
+    #[serde(rename = "log.warning")]
+    ServerWarning {
+        /// The servers that have logged the warning.
+        nodes: Vec<NodeId>,
+        /// The first such warning. The others can have other numbers.
+        text: String,
     },
     /// The lab cannot see whether a link between two servers is silent.
     #[serde(rename = "link.unobserved")]

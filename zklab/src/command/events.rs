@@ -360,6 +360,7 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::LinksCut { links } => links.join(" "),
         K::WritePause { took_us } => format_span(*took_us),
         K::WritesUnmeasured { why } => why.clone(),
+        K::ServerWarning { text, .. } => text.clone(),
         K::LinksUnobserved => "the lab was started with --no-wire".to_owned(),
         K::LinkSilent {
             leader, silent_us, ..

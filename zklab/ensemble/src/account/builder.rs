@@ -9,9 +9,10 @@ use super::catch_ups::CatchUpTracker;
 use super::causes::{Cause, CauseId, Causes};
 use super::election_recorder::ElectionRecorder;
 use super::elections::{ElectionFacts, is_transfer};
+use super::joins::JoinTracker;
 use super::state::{EnsembleState, parse_link};
 use super::steps::StepList;
-use super::{Account, Election, Outage, are_simultaneous, format_span, length_us};
+use super::{Account, Election, Outage, QuotedWarning, are_simultaneous, format_span, length_us};
 use crate::event::election::ElectionRecord;
 use crate::event::fault_class::FaultGroup;
 use crate::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
@@ -45,6 +46,7 @@ pub struct AccountBuilder {
     elections: ElectionFacts,
     state: EnsembleState,
     catch_ups: CatchUpTracker,
+    joins: JoinTracker,
     causes: Causes,
     list: StepList,
     settings: Option<Vec<String>>,
@@ -143,6 +145,14 @@ impl AccountBuilder {
                     "writes were not measured, apart from those of the lab's own clients: {why}"
                 ));
             }
+            LabEventKind::ServerWarning { nodes, text } => {
+                if let Some(outage) = self.list.open_outage() {
+                    outage.warning = Some(QuotedWarning {
+                        nodes: nodes.clone(),
+                        text: text.clone(),
+                    });
+                }
+            }
             _ if self.has_started => leaving_step = self.on_action(event, was_running, was_serving),
             _ => {}
         }
@@ -151,6 +161,16 @@ impl AccountBuilder {
         if has_changed || has_progressed || is_step {
             self.update(event, leaving_step);
         }
+
+        let step = event.node.and_then(|node| self.step_of_return(node));
+        (self.joins).observe(event, &self.state, step, &mut self.list.steps);
+    }
+
+    /// Returns the step after which a server has to join a leader.
+    fn step_of_return(&self, node: NodeId) -> Option<usize> {
+        let of_outage = self.list.step_of_open_outage().and(self.recovery_step);
+        let of_catch_up = self.catch_ups.pending_step(node);
+        of_outage.or(of_catch_up).or(self.list.last_open())
     }
 
     fn keep_for_applications(&mut self, event: &LabEvent) {
@@ -665,6 +685,7 @@ impl AccountBuilder {
                 noticed_us: leaving_step.map(|_| t_us),
                 healed_us: self.healed_us.filter(|us| *us > from_us),
                 to_us: None,
+                warning: None,
             },
         );
         self.recovery_step = Some(step);

@@ -10,6 +10,7 @@
 //! - **Caught up:** the server serves, and has applied what the leader had when the server was
 //!   started or healed. Time in which a fault keeps the server away or there is no quorum does not
 //!   count (`catch_ups`).
+//! - **Attempt to join:** from a learner's choice of a leader until it serves or gives up (`joins`).
 //! - **Write pause:** a write was waiting, and no write was acknowledged (`write_pause`).
 //!
 //! Each finding belongs to a step that has hit the servers concerned (`causes`), or else has a step
@@ -22,6 +23,7 @@ mod election_faults;
 pub mod election_recorder;
 mod elections;
 pub mod fault_periods;
+mod joins;
 pub(crate) mod state;
 mod steps;
 #[cfg(test)]
@@ -34,6 +36,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 pub use self::builder::AccountBuilder;
+pub use self::joins::{JoinAttempt, JoinOutcome};
 pub use self::text::{
     Finding, describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
 };
@@ -109,6 +112,9 @@ pub struct IncidentStep {
     pub elections: Vec<Election>,
     /// The catch-ups after this step or its heal.
     pub catch_ups: Vec<NodeCatchUp>,
+    /// The attempts of learners to join their leader after this step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub joins: Vec<JoinAttempt>,
     /// The longest write pause after this step, if one was observed.
     pub write_pause_us: Option<Range<u64>>,
     /// Whether that pause had not ended at the end of the observation.
@@ -144,6 +150,18 @@ pub struct Outage {
     pub healed_us: Option<u64>,
     /// When a leader served again, if one has.
     pub to_us: Option<u64>,
+    /// The warning that the servers logged most often during a long outage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<QuotedWarning>,
+}
+
+/// A warning from the server logs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct QuotedWarning {
+    /// The servers that logged the warning.
+    pub nodes: Vec<NodeId>,
+    /// The message.
+    pub text: String,
 }
 
 /// A new epoch with its leader.
@@ -264,6 +282,14 @@ impl Account {
     /// Returns the steps of all incidents, in time order.
     pub fn steps(&self) -> impl DoubleEndedIterator<Item = &IncidentStep> {
         self.incidents.iter().flat_map(|incident| &incident.steps)
+    }
+
+    /// Sets the `initLimit` of each attempt to join. `limit_us_of` returns that of a server at a time.
+    pub fn set_init_limits(&mut self, limit_us_of: impl Fn(NodeId, u64) -> Option<u64>) {
+        let steps = (self.incidents.iter_mut()).flat_map(|incident| &mut incident.steps);
+        for attempt in steps.flat_map(|step| &mut step.joins) {
+            attempt.init_limit_us = limit_us_of(attempt.node, attempt.from_us);
+        }
     }
 
     /// Returns the outages of all incidents.

@@ -259,9 +259,11 @@ impl StepList {
         step.outages.retain(|outage| is_recent(outage.to_us));
         step.elections.retain(|election| election.at_us >= from_us);
         step.catch_ups.retain(|catch_up| is_recent(catch_up.to_us));
+        step.joins.retain(|attempt| is_recent(attempt.to_us));
         step.is_write_pending = self.is_open(step.write_pause_us.as_ref());
 
         let has_findings = step.write_pause_us.is_some()
+            || !step.joins.is_empty()
             || !(step.outages.is_empty() && step.elections.is_empty() && step.catch_ups.is_empty());
         (has_findings || step.healed_us.unwrap_or(step.at_us) >= from_us).then_some(step)
     }
@@ -278,6 +280,7 @@ fn adopt_findings(parent: &mut IncidentStep, child: IncidentStep) {
     parent.elections.extend(child.elections);
     parent.elections.sort_by_key(|election| election.at_us);
     parent.catch_ups.extend(child.catch_ups);
+    parent.joins.extend(child.joins);
     keep_longer(&mut parent.write_pause_us, child.write_pause_us);
 }
 

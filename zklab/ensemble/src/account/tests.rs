@@ -1,6 +1,7 @@
 //! Tests of the account on constructed events. `scripts/accounts` tests it on real labs.
 
 mod causes;
+mod joins;
 
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use zkd_proto::event::SyncMode;
 
 use super::{
-    Account, CatchUpCause, Election, IncidentStep, NodeCatchUp, Outage, OwnerGap, length_us,
+    Account, CatchUpCause, Election, IncidentStep, JoinAttempt, JoinOutcome, NodeCatchUp, Outage,
+    OwnerGap, QuotedWarning, length_us,
 };
 use crate::clock::ms;
 use crate::event::election::Criterion;
@@ -14,6 +15,8 @@ use crate::event::election::Criterion;
 const FINDINGS_LISTED_MAX: usize = 4;
 /// Difference up to which two times are alike however short they are, in microseconds.
 const ALIKE_US: u64 = 10_000;
+/// Percentage of `initLimit` from which an attempt to join is listed although it has not failed.
+const NOTABLE_JOIN_PERCENT: u64 = 10;
 
 /// One line about what followed a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +90,10 @@ fn format_times(count: usize) -> String {
         2 => "twice".to_owned(),
         _ => format!("{count} times"),
     }
+}
+
+fn format_mode(mode: SyncMode) -> String {
+    format!("{mode:?}").to_uppercase()
 }
 
 fn so_far(is_open: bool) -> &'static str {
@@ -192,6 +199,37 @@ impl Outage {
     }
 }
 
+impl JoinAttempt {
+    /// Describes the attempt, if it has failed, needs a snapshot or takes a part of `initLimit`.
+    fn describe(&self, end_us: u64) -> Option<String> {
+        let length_us = self.length_us(end_us);
+        let is_long = (self.init_limit_us)
+            .is_some_and(|limit_us| length_us * 100 >= limit_us * NOTABLE_JOIN_PERCENT);
+        let is_notable = is_long || self.mode == Some(SyncMode::Snap);
+
+        let node = self.node;
+        let length = format_span(length_us);
+        let mode = (self.mode).map(|mode| format!(" ({})", format_mode(mode)));
+        let mode = mode.unwrap_or_default();
+        let limit = (self.init_limit_us).map(|us| format!("; initLimit is {}", format_span(us)));
+        let limit = limit.unwrap_or_default();
+
+        match &self.outcome {
+            JoinOutcome::Abandoned(why) => Some(format!(
+                "{node} abandoned an attempt to join the leader{mode} after {length}{limit}; \
+                 reason: {why}"
+            )),
+            JoinOutcome::Joined if is_notable => {
+                Some(format!("{node} joined the leader{mode} in {length}{limit}"))
+            }
+            JoinOutcome::Pending if is_notable => Some(format!(
+                "{node} has been joining the leader{mode} for {length} so far{limit}"
+            )),
+            _ => None,
+        }
+    }
+}
+
 impl OwnerGap {
     /// Describes the gap, such as `/lock: b took over from a after 4.1 s; no owner for 4.0 s`.
     fn describe(&self) -> String {
@@ -260,6 +298,11 @@ impl IncidentStep {
                 finding,
             )
         });
+        let joins = self.joins.iter().filter_map(|attempt| {
+            let weight = (attempt.to_us.is_none(), attempt.length_us(end_us));
+            let at_us = attempt.to_us.unwrap_or(attempt.from_us);
+            Some((weight, Finding::new(at_us, attempt.describe(end_us)?)))
+        });
         let gaps = self.owner_gaps.iter().map(|gap| {
             let at_us = (gap.successor.as_ref()).map_or(gap.during_us.start, |_| gap.during_us.end);
             let weight = (gap.successor.is_some(), length_us(&gap.during_us));
@@ -270,13 +313,26 @@ impl IncidentStep {
         for (kind, weighted) in [
             ("outages", outages),
             ("elections", elections.collect()),
+            ("attempts to join", joins.collect()),
             ("catch-ups", catch_ups.collect()),
             ("lost owners", gaps.collect()),
         ] {
             findings.extend(select(weighted, kind, is_complete));
         }
+        findings.extend(self.quote_warnings(is_complete));
         findings.sort_by_key(|finding| finding.at_us);
         findings
+    }
+
+    /// Quotes the warning of an outage that has not ended, or of all if `is_complete` is set.
+    fn quote_warnings(&self, is_complete: bool) -> impl Iterator<Item = Finding> {
+        let outages = self.outages.iter();
+        let outages = outages.filter(move |outage| is_complete || outage.to_us.is_none());
+        outages.filter_map(|outage| {
+            let QuotedWarning { nodes, text } = outage.warning.as_ref()?;
+            let text = format!("most frequent warning, from {}: {text}", join_names(nodes));
+            Some(Finding::new(outage.from_us, text))
+        })
     }
 
     /// Appends the write pause to the line of its outage, or else returns a line for it.
@@ -426,7 +482,7 @@ fn describe_means(group: &[&NodeCatchUp]) -> Option<String> {
         return Some(format!("kept serving, {lacked} behind"));
     };
 
-    let mut parts = vec![format!("{:?}", sync.mode).to_uppercase()];
+    let mut parts = vec![format_mode(sync.mode)];
     parts.extend(amount(|each| each.snapshot_bytes, format_size).map(|(_, size)| size));
     match amount(|each| each.sync?.discarded, txns) {
         Some((1.., discarded)) => parts.push(format!("discarded {discarded}")),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Ensemble;
+use super::{Ensemble, ServerStart};
 use crate::account::election_recorder::ElectionRecorder;
 use crate::account::state::EnsembleState;
 use crate::account::{Account, AccountBuilder, length_us};
@@ -66,6 +66,14 @@ impl LiveAccount {
     }
 }
 
+impl ServerStart {
+    /// Returns the `initLimit` of a server at `t_us`, according to the starts in time order.
+    pub fn init_limit_us(starts: &[Self], node: NodeId, t_us: u64) -> Option<u64> {
+        let start = (starts.iter()).rfind(|start| start.node == node && start.t_us <= t_us)?;
+        Some(start.config.as_ref()?.init_limit_us)
+    }
+}
+
 impl Ensemble {
     /// Processes the new events, and returns the result.
     pub(crate) fn live_account(&self) -> MutexGuard<'_, LiveAccount> {
@@ -109,10 +117,16 @@ impl Ensemble {
         self.await_accounted().await;
 
         let period = self.journal.since_start(since_us)..now_us;
+        let starts = self.server_starts();
         let mut live = self.live_account();
         let open_pause = live.open_pauses.values().cloned().max_by_key(length_us);
         live.builder.set_open_write_pause(open_pause);
-        live.builder.account(period)
+
+        let mut account = live.builder.account(period);
+        account.set_init_limits(|node, t_us| {
+            ServerStart::init_limit_us(&starts, node, self.start_us + t_us)
+        });
+        account
     }
 
     /// Sets the source of the links that [`Self::record_cut_links`] records.

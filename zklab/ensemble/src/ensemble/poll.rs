@@ -123,6 +123,7 @@ impl Ensemble {
                     kind,
                     LabEventKind::HostStall { .. }
                         | LabEventKind::WritePause { .. }
+                        | LabEventKind::ServerWarning { .. }
                         | LabEventKind::WritesUnmeasured { .. }
                 )
             };

@@ -8,6 +8,7 @@ pub mod stall;
 #[doc(hidden)]
 pub mod tree_readers;
 pub mod txn_trace;
+pub(crate) mod warnings;
 pub mod waterfall;
 
 #[doc(hidden)]

@@ -1,5 +1,6 @@
 //! Observes what the servers do not report until a timeout expires: suspended processes, silent
-//! links, and proposals that wait for their commit. It sends no write.
+//! links, and proposals that wait for their commit. It sends no write. Without a quorum, it also
+//! reads the servers' warnings.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -8,6 +9,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use zkd_proto::ids::Zxid;
+use zkd_proto::log;
 
 use super::packet_events::PacketObserverState;
 use crate::account::state::{EnsembleState, Obstacle};
@@ -17,10 +19,13 @@ use crate::ensemble::{Ensemble, WaitSource};
 use crate::event::{EventSource, LabEventKind};
 use crate::id::NodeId;
 use crate::observe::broadcast::to_pause;
+use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
 
 /// Interval between two checks, in microseconds.
 const CHECK_INTERVAL_US: u64 = 50_000;
+/// Interval between two looks at the server logs, in microseconds.
+const LOG_INTERVAL_US: u64 = 500_000;
 /// Interval of the heartbeats between two zkd servers, in microseconds.
 const ZKD_HEARTBEAT_US: u64 = 100_000;
 /// Timeout of one request for the leader's status.
@@ -33,6 +38,7 @@ pub(super) async fn observe_until_down(lab: Weak<Ensemble>, wire: Arc<PacketObse
     let mut processes = ProcessWatch::default();
     let mut links = LinkWatch::default();
     let mut proposals = ProposalWatch::default();
+    let mut logs = LogWatch::default();
 
     if let Some(lab) = lab.upgrade()
         && lab.net.links().is_some_and(|links| !links.has_dissector())
@@ -57,6 +63,49 @@ pub(super) async fn observe_until_down(lab: Weak<Ensemble>, wire: Arc<PacketObse
         processes.check(&lab, &state);
         links.check(&lab, &state, &wire);
         proposals.check(&lab, &state, &wire);
+        logs.check(&lab, &state);
+    }
+}
+
+/// Records the servers' most frequent warning once an outage has lasted for two looks.
+#[derive(Default)]
+struct LogWatch {
+    warnings: WarningCounter,
+    due_us: u64,
+    had_no_quorum: bool,
+    /// What kept each server away at the last look.
+    obstacles: Vec<Option<Obstacle>>,
+}
+
+impl LogWatch {
+    fn check(&mut self, lab: &Ensemble, state: &EnsembleState) {
+        if now_us() < self.due_us {
+            return;
+        }
+        self.due_us = now_us() + LOG_INTERVAL_US;
+
+        // A lab that is starting has no outage.
+        let has_outage = state.epoch().is_some() && !state.has_quorum();
+        let is_lasting = std::mem::replace(&mut self.had_no_quorum, has_outage) && has_outage;
+
+        // The warnings about a server that has since returned explain nothing.
+        let obstacles = Vec::from_iter(state.nodes().iter().map(|node| state.obstacle(*node)));
+        if !is_lasting || obstacles != self.obstacles {
+            self.warnings.clear();
+        }
+        self.obstacles = obstacles;
+
+        for node in lab.nodes().iter() {
+            if !has_outage {
+                self.warnings.skip_log(node.id, &node.log_file());
+            } else if let Err(error) = self.warnings.read_log(node.id, &node.log_file()) {
+                log::debug!(node = %node.id, %error, "failed to read the server log");
+            }
+        }
+
+        if is_lasting && let Some(kind) = self.warnings.take_change() {
+            lab.journal.push(now_us(), None, EventSource::Lab, kind);
+        }
     }
 }
 

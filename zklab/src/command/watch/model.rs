@@ -538,6 +538,7 @@ fn is_shown_in_event_list(event: &RecordedEvent) -> bool {
                 | "client.write_acked"
                 | "client.write_pause"
                 | "client.unmeasured"
+                | "link.unobserved"
                 | "txn.committed"
                 | "catchup.goal"
                 | "catchup.zxid"

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::facts::RunFacts;
 use super::write_pauses::WritePauses;
 use crate::account::{Account, AccountBuilder};
+use crate::ensemble::ServerStart;
 use crate::event::LabEvent;
 use crate::fault::takeover::add_owner_gaps;
 
@@ -27,6 +28,7 @@ pub(crate) fn of_run(facts: &RunFacts, events: &[LabEvent], pauses: &WritePauses
 
     let mut account = builder.account(facts.begin_us..reload_us.unwrap_or(facts.end_us));
     add_owner_gaps(&mut account, builder.application_events(), facts.begin_us);
+    account.set_init_limits(|node, t_us| ServerStart::init_limit_us(&facts.lab.starts, node, t_us));
     account.convergence_us = convergence_us(&account, facts, &pauses.observed);
     account
         .notes

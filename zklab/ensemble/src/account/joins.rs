@@ -1,0 +1,150 @@
+//! Follows each attempt of a learner to join its leader. `initLimit` applies to such an attempt: the
+//! connection, the agreement on the epoch, and the learner synchronization.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use zkd_proto::event::SyncMode;
+
+use super::IncidentStep;
+use super::state::{EnsembleState, Obstacle};
+use crate::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, Role};
+use crate::id::NodeId;
+
+/// One attempt of a learner to join its leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct JoinAttempt {
+    /// The learner.
+    pub node: NodeId,
+    /// When the learner had chosen its leader.
+    pub from_us: u64,
+    /// End of the attempt, unless it has not ended.
+    pub to_us: Option<u64>,
+    /// How the attempt has ended.
+    pub outcome: JoinOutcome,
+    /// The kind of synchronization, if one was seen to begin.
+    pub mode: Option<SyncMode>,
+    /// The learner's `initLimit`, if it is known.
+    pub init_limit_us: Option<u64>,
+}
+
+/// Result of a [`JoinAttempt`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum JoinOutcome {
+    /// The attempt has not ended.
+    Pending,
+    /// The learner serves.
+    Joined,
+    /// The learner has given up, with its reason.
+    Abandoned(String),
+    /// The learner's process has ended.
+    Interrupted,
+}
+
+impl JoinAttempt {
+    /// Returns the duration. An attempt that has not ended lasts until `end_us`.
+    pub fn length_us(&self, end_us: u64) -> u64 {
+        self.to_us.unwrap_or(end_us).saturating_sub(self.from_us)
+    }
+}
+
+/// The attempts that have not ended, each as its step and its position there.
+#[derive(Debug, Default)]
+pub(super) struct JoinTracker(BTreeMap<NodeId, (usize, usize)>);
+
+impl JoinTracker {
+    /// Processes an event that `state` has already applied. `step` is the step under which a new
+    /// attempt of the event's server is listed.
+    pub(super) fn observe(
+        &mut self,
+        event: &LabEvent,
+        state: &EnsembleState,
+        step: Option<usize>,
+        steps: &mut [IncidentStep],
+    ) {
+        if let Some((learner, mode)) = synchronization_of(&event.kind)
+            && let Some((step, index)) = self.0.get(&learner)
+        {
+            steps[*step].joins[*index].mode = Some(mode);
+        }
+
+        // A server's own feed takes precedence over its packets.
+        let Some(node) = event.node else {
+            return;
+        };
+        if event.src == EventSource::Wire && state.has_feed(node) {
+            return;
+        }
+
+        let is_down = state.obstacle(node) == Some(Obstacle::Down);
+        let outcome = if is_down {
+            Some(JoinOutcome::Interrupted)
+        } else {
+            outcome_of(event)
+        };
+        if let Some(outcome) = outcome
+            && let Some((step, index)) = self.0.remove(&node)
+        {
+            let attempt = &mut steps[step].joins[index];
+            attempt.to_us = Some(event.t_us);
+            attempt.outcome = outcome;
+        }
+
+        if let Some(step) = step.filter(|_| is_start(&event.kind) && !is_down) {
+            self.0.insert(node, (step, steps[step].joins.len()));
+            steps[step].joins.push(JoinAttempt {
+                node,
+                from_us: event.t_us,
+                to_us: None,
+                outcome: JoinOutcome::Pending,
+                mode: None,
+                init_limit_us: None,
+            });
+        }
+    }
+}
+
+/// Returns true if the event shows that its server begins to join a leader.
+fn is_start(kind: &LabEventKind) -> bool {
+    match kind {
+        LabEventKind::NodeRole { role, .. } => matches!(role, Role::Follower | Role::Observer),
+        LabEventKind::WireMessage(message) => {
+            message.fate == DeliveryStatus::Delivered
+                && matches!(message.msg.as_str(), "FOLLOWERINFO" | "OBSERVERINFO")
+        }
+        _ => false,
+    }
+}
+
+/// Returns how the event ends an attempt of its server, if it does.
+fn outcome_of(event: &LabEvent) -> Option<JoinOutcome> {
+    let why = match &event.kind {
+        LabEventKind::NodeServing { .. } | LabEventKind::UpToDate { .. } => {
+            return Some(JoinOutcome::Joined);
+        }
+        // A poll cannot tell an election from a synchronization.
+        _ if event.src == EventSource::Probe => return None,
+        LabEventKind::SteppedDown { why, .. } | LabEventKind::ElectionStarted { reason: why } => {
+            why
+        }
+        kind if is_start(kind) => "it began another attempt",
+        _ => return None,
+    };
+    Some(JoinOutcome::Abandoned(why.to_owned()))
+}
+
+/// Returns the learner and the kind of the synchronization that an event shows.
+fn synchronization_of(kind: &LabEventKind) -> Option<(NodeId, SyncMode)> {
+    match kind {
+        LabEventKind::Sync { to, mode, .. } => Some((to.parse().ok()?, *mode)),
+        // The packets yield a `sync` event only once the data has been sent.
+        LabEventKind::WireMessage(message) => match message.msg.as_str() {
+            "DIFF" => Some((message.to, SyncMode::Diff)),
+            "TRUNC" => Some((message.to, SyncMode::Trunc)),
+            "SNAP" => Some((message.to, SyncMode::Snap)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
