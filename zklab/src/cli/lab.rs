@@ -119,7 +119,7 @@ pub struct DownArgs {
     /// Tear down all labs
     #[arg(long, conflicts_with = "name")]
     pub all: bool,
-    /// Succeed if the lab does not exist
+    /// Succeed if the lab does not exist, and refuse to stop one whose --owner is another job
     #[arg(long)]
     pub if_up: bool,
 }

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
+use zklab_base::process_stat::{ProcessStat, StatField, stat_field};
+
 use super::{Context, hangup};
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};
 use crate::ensemble::status::{NodeState, Status};
@@ -12,6 +14,7 @@ use crate::probe::readiness;
 use crate::report::terminal::ensemble;
 use crate::scenario::runner::program::variables;
 use crate::supervisor::client::Connection;
+use crate::supervisor::command_log::CommandsReport;
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{DownReport, LabInfo, Request};
 
@@ -31,6 +34,9 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
             ensemble::not_up(&context.out, &lab);
             continue;
         }
+        if args.if_up {
+            reject_lab_of_another_job(&root, &lab)?;
+        }
 
         let mut connection = Connection::open(&root, &lab).map_err(|failure| {
             let hint = failure.hint.clone().unwrap_or_default();
@@ -46,6 +52,30 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Fails if the lab's `--owner` is running, and has not started this command. Such a lab is no
+/// leftover.
+fn reject_lab_of_another_job(root: &RuntimeDir, lab: &str) -> Result<(), LabError> {
+    // A lab that does not respond to this request must still be stoppable.
+    let report = Connection::open(root, lab)
+        .and_then(|mut connection| connection.call::<CommandsReport>(&Request::Commands, |_| true));
+    let Some(owner) = report.ok().flatten().and_then(|report| report.up.owner) else {
+        return Ok(());
+    };
+
+    let is_running = ProcessStat::of(owner).is_some_and(|stat| !stat.is_zombie());
+    let parent_of = |pid: &u64| stat_field(pid, StatField::Parent);
+    let mut ancestors = std::iter::successors(Some(std::process::id().into()), parent_of);
+    if !is_running || ancestors.any(|pid| pid == u64::from(owner)) {
+        return Ok(());
+    }
+
+    let cause = format!("lab {lab} belongs to another job: its owner, process {owner}, is running");
+    Err(LabError::usage(cause).hint(format!(
+        "give each job its own lab with `export ZKLAB_LAB=job-$$`, or stop this one anyway with \
+         `zklab down {lab}`"
+    )))
 }
 
 pub(super) fn ls(context: &Context) -> Result<Exit, LabError> {

@@ -1,6 +1,8 @@
 //! Tests what scripts and shells rely on: exit codes that show whether the ensemble serves, node
 //! selectors that mean the same in every command, and workloads that clean up their znodes.
 
+use std::process::{Command, Stdio};
+
 use crate::fixture::{LabFixture, expect_exit};
 use serde_json::Value;
 
@@ -56,6 +58,30 @@ fn a_script_can_clean_up_first() {
         let (name, value) = line.split_once('=').unwrap();
         assert!(name.starts_with("ZK") && !value.contains(['\'', '"']));
     }
+    lab.expect(0, "down --if-up");
+    lab.expect(2, "status");
+}
+
+#[test]
+fn cleanup_stops_only_a_lab_whose_owner_has_started_it() {
+    let lab = LabFixture::new();
+    let mut other_job = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    lab.expect(
+        0,
+        &format!("up -n 1 --net loopback --owner {}", other_job.id()),
+    );
+    for command in ["down --if-up", "down --all --if-up"] {
+        let output = lab.expect(2, command);
+        assert!(output.contains("belongs to another job"), "{output}");
+    }
+    lab.expect(0, "status --check");
+    lab.expect(0, "down");
+    other_job.wait().unwrap();
+
+    lab.expect(
+        0,
+        &format!("up -n 1 --net loopback --owner {}", std::process::id()),
+    );
     lab.expect(0, "down --if-up");
     lab.expect(2, "status");
 }
