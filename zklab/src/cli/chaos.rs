@@ -131,9 +131,10 @@ pub struct ReplayArgs {
 /// Arguments of `zklab shrink`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A smaller case counts only if it fails with the same signature. The directory \
-        RUN/bug-report always holds the smallest one so far: the release, the cause, the steps in \
-        plain words, the scenario and the logs. A later `zklab shrink RUN` continues from there."
+    after_help = "A smaller case counts only if it fails in the same way: with the same \
+        signature, missed limit, or error of your program. The directory RUN/bug-report always \
+        holds the smallest one so far: the release, the cause, the steps in plain words, the \
+        scenario and the logs. A later `zklab shrink RUN` continues from there."
 )]
 #[command(mut_args(for_scenarios))]
 #[command(mut_arg("server", default_text("the same as in the original run")))]

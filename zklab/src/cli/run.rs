@@ -25,6 +25,7 @@ pub use crate::compat::in_cli_run::*;
         \n  zklab run leader-kill-loop\
         \n  zklab run clean --nodes 3 --set snapCount=100\
         \n  zklab run all --count 20 --jobs 2 --junit junit.xml\
+        \n  zklab run scenarios@all --retries 3 --inconclusive-as fail\
         \n  zklab run leader-kill-loop --kubernetes default/zkd"
 )]
 #[command(mut_args(for_scenarios))]
@@ -41,7 +42,8 @@ pub struct RunArgs {
     #[command(flatten)]
     pub(crate) lab: LabArgs,
     /// Built-in scenarios (see `zklab scenario ls`) or `all`; TOML or JSON files; directories of
-    /// such files; or - for standard input
+    /// such files; or - for standard input. NAME@all selects every variant of a matrix, and also
+    /// the subdirectories of a directory
     #[arg(required = true, value_name = "SCENARIO")]
     pub files: Vec<PathBuf>,
     /// First seed, such as 8f21c0, or `random`
@@ -67,7 +69,7 @@ pub struct RunArgs {
     /// The value of `--net`.
     #[arg(from_global)]
     pub net: NetKind,
-    /// Write the results as JUnit XML
+    /// Write the results as JUnit XML, and update the file after each case
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
     /// Write an HTML report for every case into this directory
@@ -85,6 +87,10 @@ pub struct RunArgs {
     /// How to count inconclusive and skipped cases
     #[arg(long, value_name = "VERDICT")]
     pub inconclusive_as: Option<InconclusiveAs>,
+    /// Repeat a case up to N times while a slow host makes it inconclusive. A failure, or a step
+    /// without an effect, is never repeated
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    pub(crate) retries: u8,
     /// TOML file of known bugs, such as configs/apache-signatures.toml. A case whose failures all
     /// have one of their signatures is shown, but does not fail
     #[arg(long, value_name = "FILE")]
@@ -145,4 +151,14 @@ pub enum InconclusiveAs {
     Pass,
     /// Count them as failed
     Fail,
+}
+
+impl InconclusiveAs {
+    /// Returns the value on the command line and in `summary.json`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Pass => "pass",
+            Self::Fail => "fail",
+        }
+    }
 }

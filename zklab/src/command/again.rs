@@ -1,23 +1,28 @@
 //! The `replay` and `shrink` commands, which build on `run`.
 
+mod failure;
 mod saved_run;
 mod shrink;
 
 use std::path::{Path, PathBuf};
 
+use self::failure::FailureIdentity;
 use self::saved_run::SavedRun;
 pub(super) use self::shrink::shrink;
 use super::Context;
-use super::run::{FindLog, RunOptions, assign_run_dir, exit_status, network_for_plan, run_cases};
+use super::queue::CaseQueue;
+use super::run::{
+    FindLog, ResultLog, RunOptions, assign_run_dir, exit_status, network_for_plan, run_queue,
+};
 use crate::cli::ReplayArgs;
 use crate::cli::run::KeepPolicy;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::fault::registry::StepOptions;
 use crate::net::NetKind;
 use crate::report::terminal::cases as report;
-use crate::scenario::artifacts::record::ScheduleLine;
+use crate::scenario::artifacts::record::{ScheduleLine, Summary};
 use crate::scenario::plan::PlannedStep;
-use crate::scenario::{Case, Plan, ServerSelection};
+use crate::scenario::{Case, Plan, RunDir, ServerSelection};
 
 /// A longer host stall can excuse a missed expectation.
 pub(super) const STALL_LIMIT_US: u64 = 100_000;
@@ -27,6 +32,7 @@ pub(super) fn run_options(keep: KeepPolicy) -> RunOptions {
         jobs: 1,
         keep,
         fail_fast: false,
+        retries: 0,
         inconclusive_as: None,
         html: None,
         deadline_us: None,
@@ -67,29 +73,54 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
     }
 
     let options = run_options(KeepPolicy::All);
-    let summary = run_cases(context, &cases, &options)?;
+    let mut log = ResultLog::new(&options);
+    run_queue(
+        context,
+        CaseQueue::of(&cases, None),
+        &options,
+        &mut log,
+        |_| (),
+    )?;
+    log.finish()?;
+    let summary = &log.summary;
 
     if let Some(attempt) = summary.cases.first() {
         saved.warn_about_other_servers(context, attempt);
     }
+    report::summary(&context.out, summary, options.jobs);
 
-    let record = &saved.record;
-    let same = summary
-        .cases
-        .iter()
-        .filter(|case| case.verdict == record.verdict && case.rule == record.rule)
-        .count();
-    report::summary(&context.out, &summary, options.jobs);
-    context.out.line(&format!(
-        "same verdict as the original run ({}{}) in {same} of {} attempts",
-        record.verdict,
-        record
-            .rule
-            .as_ref()
-            .map_or_else(String::new, |rule| format!(", {rule}")),
+    let original = FailureIdentity::of(&saved.record, &args.run);
+    compare_attempts(context, &original, summary)?;
+    Ok(exit_status(summary, &options))
+}
+
+/// Prints how many attempts have ended like the original, and each failure that differs from its.
+fn compare_attempts(
+    context: &Context,
+    original: &FailureIdentity,
+    summary: &Summary,
+) -> Result<(), LabError> {
+    let out = &context.out;
+    let mut same = 0;
+    for (index, case) in summary.cases.iter().enumerate() {
+        // The summary omits the checks.
+        let dir = Path::new(&case.folder);
+        let attempt = FailureIdentity::of(&RunDir::open(dir)?.record()?, dir);
+
+        if original.is_repeated_by(&attempt) {
+            same += 1;
+        } else if original.is_failure() && attempt.is_failure() {
+            out.line(&format!("attempt {} has a different failure:", index + 1));
+            out.line(&original.describe_difference(&attempt));
+        }
+    }
+
+    out.line(&format!(
+        "same verdict as the original run ({}) in {same} of {} attempts",
+        original.headline(),
         summary.cases.len(),
     ));
-    Ok(exit_status(&summary, &options))
+    Ok(())
 }
 
 /// Returns the steps that a run actually executed, at their recorded times.

@@ -11,21 +11,20 @@ use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
 use super::results_dir::ResultsDir;
 use super::run::{
-    ChaosRound, FindLog, RunOptions, assign_run_dir, exit_status, report_entry, run_queue,
-    save_summary,
+    ChaosRound, FindLog, ResultLog, RunOptions, assign_run_dir, exit_status, run_queue,
 };
-use super::{Context, target_lab};
+use super::{Context, interrupt, target_lab};
 use crate::cli::ChaosArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
-use crate::clock::{ms, now_us};
+use crate::clock::now_us;
 use crate::error::{Exit, LabError};
 use crate::fault::amount::Unit;
-use crate::report::run::{self as page, CaseEntry, RunIndex};
+use crate::report::run::{self as page, RunIndex};
 use crate::report::terminal::cases as report;
-use crate::scenario::artifacts::record::{ScheduleLine, Summary};
+use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
 use crate::scenario::{
-    Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
+    Case, ExistingLab, LabDescription, Plan, RunDir, Scenario, ServerSelection, shell_join,
 };
 use crate::supervisor::protocol::HexSeed;
 
@@ -42,9 +41,9 @@ struct ChaosSearch<'a> {
     args: &'a ChaosArgs,
     first_seed: HexSeed,
     source: RoundSource,
-    summary: Summary,
-    /// The rounds, for the JUnit report and the HTML index.
-    entries: Vec<CaseEntry>,
+    log: ResultLog,
+    /// Directory of the summary. It is dropped before `last_kept`, which then takes `runs/last`.
+    home: ResultsDir,
     /// The round that `runs/last` names in the end, and whether it failed. That is the newest kept
     /// one that failed, or else the newest kept one that finished. Otherwise it names the summary.
     last_kept: Option<(ResultsDir, bool)>,
@@ -55,20 +54,7 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
         FirstSeed::Given(seed) => seed,
         FirstSeed::Random => super::seed::draw()?,
     };
-    let mut search = ChaosSearch {
-        context,
-        args,
-        first_seed,
-        source: RoundSource::new(context, args, first_seed)?,
-        summary: Summary {
-            v: 1,
-            ..Summary::default()
-        },
-        entries: Vec::new(),
-        last_kept: None,
-    };
-    // An unwritable path must not be noticed only at the end.
-    search.write_junit()?;
+    let source = RoundSource::new(context, args, first_seed)?;
 
     let mut only_round = args.only_round;
     if only_round.is_none() && args.for_ < args.round {
@@ -82,12 +68,30 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
         ..run_options(args.keep.unwrap_or(keep))
     };
 
+    // An unwritable path must not be noticed only at the end.
+    let mut log = ResultLog::new(&options);
+    log.keep_junit(args.junit.as_deref())?;
+    let home = ResultsDir::create(&args.runs, None)?;
+    log.keep_summary(home.path())?;
+
+    let mut search = ChaosSearch {
+        context,
+        args,
+        first_seed,
+        source,
+        log,
+        home,
+        last_kept: None,
+    };
     let result = search.run_rounds(only_round, &mut options);
+
     // An error must not lose the rounds before it.
-    if result.is_ok() || !search.summary.cases.is_empty() {
+    if result.is_ok() || !search.log.summary.cases.is_empty() {
         search.report(&options.finds)?;
+    } else {
+        RunDir::create(search.home.path())?.remove();
     }
-    result.map(|()| exit_status(&search.summary, &options))
+    result.map(|()| exit_status(&search.log.summary, &options))
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -205,45 +209,35 @@ impl ChaosSearch<'_> {
                 repeat_command: self.repeat_command(number),
                 end_us,
             });
-            let round = self.run_round(number, options)?;
+            let is_finished = self.run_round(number, options)?;
 
             // If a lab does not start, further rounds would fail in the same way, and at once.
-            let cannot_run = round.cases.iter().any(|case| case.servers.is_empty());
-            let must_stop = round.cases.is_empty() || self.args.fail_fast && round.failed > 0;
-            let all = &mut self.summary;
-            all.cases.extend(round.cases);
-            all.passed += round.passed;
-            all.failed += round.failed;
-            all.skipped += round.skipped;
-            all.unfinished += round.unfinished;
-            all.interrupted = round.interrupted;
-
-            if must_stop || cannot_run || all.interrupted || now_us() >= limit_us {
+            let summary = &self.log.summary;
+            let cannot_run = (summary.cases.last()).is_some_and(|case| case.servers.is_empty());
+            let must_stop = !is_finished || self.args.fail_fast && summary.failed > 0;
+            if must_stop || cannot_run || interrupt::is_requested() || now_us() >= limit_us {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Runs a round and prints its result. The summary has no case if the round did not finish.
-    fn run_round(&mut self, number: u32, options: &RunOptions) -> Result<Summary, LabError> {
+    /// Runs a round and prints its result. Returns false if the round did not finish.
+    fn run_round(&mut self, number: u32, options: &RunOptions) -> Result<bool, LabError> {
         let seed = HexSeed(self.first_seed.0.wrapping_add(u64::from(number - 1)));
         let mut cases = [self.source.next_case(seed, self.args)?];
         let dir = assign_run_dir(&mut cases[0], &self.args.runs)?;
 
+        let finished_before = self.log.summary.cases.len();
+        let failed_before = self.log.summary.failed;
+        let queue = CaseQueue::of(&cases, None);
         let mut ineffective = Vec::new();
-        let round = run_queue(
-            self.context,
-            CaseQueue::of(&cases, None),
-            options,
-            |queued| {
-                self.entries.extend(report_entry(queued, options));
-                ineffective = describe_ineffective_steps(&queued.case.folder);
-            },
-        )?;
+        run_queue(self.context, queue, options, &mut self.log, |case| {
+            ineffective = describe_ineffective_steps(&case.folder);
+        })?;
 
-        let is_finished = !round.cases.is_empty();
-        let has_failed = round.failed > 0;
+        let is_finished = self.log.summary.cases.len() > finished_before;
+        let has_failed = self.log.summary.failed > failed_before;
         let has_earlier_failure = matches!(self.last_kept, Some((_, true)));
         if is_finished && dir.path().exists() && (has_failed || !has_earlier_failure) {
             self.last_kept = Some((dir, has_failed));
@@ -260,7 +254,7 @@ impl ChaosSearch<'_> {
             out.line(&format!("       no effect: {step}"));
         }
         out.line(&format!("       repeat: {repeat}"));
-        Ok(round)
+        Ok(is_finished)
     }
 
     /// Returns the command that runs only this round, with every option that determines it.
@@ -289,22 +283,18 @@ impl ChaosSearch<'_> {
         shell_join(&words)
     }
 
-    fn write_junit(&self) -> Result<(), LabError> {
-        let write = |name: &Path| page::write(name, &page::junit(&self.entries));
-        self.args.junit.as_deref().map_or(Ok(()), write)
-    }
-
-    /// Writes the JUnit report and the HTML index, and prints the coverage, finds and summary.
+    /// Writes the last summary and the HTML index, and prints the coverage, finds and totals.
     fn report(&mut self, finds: &FindLog) -> Result<(), LabError> {
-        self.write_junit()?;
-        let (out, all) = (&self.context.out, &mut self.summary);
-        all.ms = ms(now_us().saturating_sub(self.context.started_us));
+        self.log.finish()?;
+        let out = &self.context.out;
+        let all = &self.log.summary;
+
         let index = RunIndex {
-            cases: std::mem::take(&mut self.entries),
+            cases: self.log.entries(),
             interrupted: all.interrupted,
             ..RunIndex::default()
         };
-        let name = page::write_index(save_summary(&self.args.runs, all)?.path(), &index)?;
+        let name = page::write_index(self.home.path(), &index)?;
         for line in index.coverage().describe() {
             out.line(&out.wrap(&line, 2));
         }

@@ -12,6 +12,8 @@ pub(super) struct QueuedCase {
     pub(super) case: Case,
     /// Why this host cannot run the case, if it cannot.
     pub(super) unsupported: Option<LabError>,
+    /// Index of the case's scenario among those that the summary plans, if it plans any.
+    pub(super) scenario_index: usize,
 }
 
 /// Cases of one scenario, which are planned only when they are needed.
@@ -48,6 +50,7 @@ impl CaseQueue {
             Box::new(std::iter::once(Ok(QueuedCase {
                 case: case.clone(),
                 unsupported: None,
+                scenario_index: 0,
             })))
         };
         Self::new(
@@ -86,6 +89,12 @@ impl CaseQueue {
                 }
             }
         }
+    }
+
+    /// Returns true if something that takes this long would end before the deadline.
+    pub(super) fn has_time_for(&self, duration_us: u64, now_us: u64) -> bool {
+        self.deadline_us
+            .is_none_or(|until| now_us + duration_us <= until)
     }
 
     /// Records the duration of a finished case, to improve later estimates.

@@ -13,9 +13,9 @@ use crate::cli::ReportArgs;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::account::{self, FailureAccount, RowStyle};
 use crate::report::run::{
-    self, CaseEntry, DiscardedRuns, InconclusiveMapping, RunData, RunIndex, RunJson, RunOutcome,
-    cause_of, compare, comparison, comparison_markdown, discarded_runs, find, junit,
-    markdown_in_style, page, table, write_index_as,
+    self, CaseEntry, CaseListing, InconclusiveMapping, ListedCase, RunData, RunIndex, RunJson,
+    RunOutcome, cause_of, compare, comparison, comparison_markdown, find, junit, markdown_of_cases,
+    page, table, write_index_as,
 };
 use crate::report::{Printer, format_uptime};
 
@@ -34,49 +34,37 @@ pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError
         return report_running_lab(context, args);
     }
 
-    let mut dirs = Vec::new();
-    let mut discarded = DiscardedRuns::default();
-    for path in &args.runs {
-        let gone = discarded_runs(path);
-        match find(path) {
-            Ok(found) => dirs.extend(found),
-            // All cases passed, so no run directory was kept.
-            Err(_) if !gone.runs.is_empty() => {}
-            Err(failure) => return Err(failure),
+    let listing = CaseListing::read(&args.runs)?;
+    if args.md {
+        let runs = listing.cases.iter().map(ListedCase::read);
+        let runs = runs.collect::<Result<Vec<_>, _>>()?;
+        let mappings = listing.cases.iter().map(|case| case.mapping);
+        let cases = Vec::from_iter(runs.iter().zip(mappings));
+        print_markdown(context, &cases, &listing.notes);
+    } else {
+        for note in &listing.notes {
+            context.out.stderr_line(&format!("note: {note}"));
         }
-        discarded.runs.extend(gone.runs);
-        discarded.interrupted |= gone.interrupted;
     }
 
-    if args.md {
-        let kept = dirs.iter().map(|dir| RunData::read(dir));
-        let others = discarded.runs.iter().cloned();
-        let all = kept.chain(others.map(|run| {
-            Ok(RunData {
-                run,
-                ..RunData::default()
-            })
-        }));
-        print_markdown(context, &all.collect::<Result<Vec<_>, _>>()?);
-    }
     if let Some(name) = &args.junit {
-        write_junit(context, name, &dirs, &discarded)?;
+        write_junit(context, name, &listing)?;
     }
     if args.html.is_some() || (!args.md && args.junit.is_none()) {
-        write_pages(context, args, &dirs, discarded)?;
+        write_pages(context, args, &listing)?;
     }
     Ok(Exit::Ok)
 }
 
-fn print_markdown(context: &Context, runs: &[RunData]) {
+fn print_markdown(context: &Context, cases: &[(&RunData, InconclusiveMapping)], notes: &[String]) {
     let out = &context.out;
-    let style = runs
+    let style = cases
         .first()
-        .map(|first| RowStyle::of_terminal(out, &first.run));
-    let text = markdown_in_style(runs, style.unwrap_or_default());
+        .map(|(first, _)| RowStyle::of_terminal(out, &first.run));
+    let text = markdown_of_cases(cases, notes, style.unwrap_or_default());
 
-    let account = match runs {
-        [one] => one.run.account.as_ref(),
+    let account = match cases {
+        [(only, _)] => only.run.account.as_ref(),
         _ => None,
     };
     out.json(&json!({"v": 1, "cmd": "report", "markdown": text, "account": account}));
@@ -95,7 +83,7 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
         },
     )?;
     if args.md {
-        print_markdown(context, std::slice::from_ref(&lab));
+        print_markdown(context, &[(&lab, InconclusiveMapping::Skipped)], &[]);
     }
     if args.html.is_some() || !args.md {
         let paths = OutputPaths::of(args, true);
@@ -144,31 +132,23 @@ pub(super) fn write_lab_page(
 }
 
 /// Builds the entry of a run for the HTML index or the JUnit report.
-fn case(run: RunJson, cause: Option<String>, report: Option<&Path>) -> CaseEntry {
+fn entry(case: &ListedCase, data: RunData, report: Option<&Path>) -> CaseEntry {
     CaseEntry {
-        run,
+        cause: case.dir.as_ref().and_then(|_| cause_of(&data)),
+        run: data.run,
         report: report.map(|name| name.display().to_string()),
-        cause,
-        doubt: InconclusiveMapping::default(),
+        doubt: case.mapping,
     }
 }
 
-fn write_junit(
-    context: &Context,
-    name: &Path,
-    dirs: &[PathBuf],
-    discarded: &DiscardedRuns,
-) -> Result<(), LabError> {
+fn write_junit(context: &Context, name: &Path, listing: &CaseListing) -> Result<(), LabError> {
     let mut cases = Vec::new();
-    for dir in dirs {
-        let report = dir.join("report.html");
-        let report = Some(report.as_path()).filter(|name| name.is_file());
-        let data = RunData::read(dir)?;
-        let cause = cause_of(&data);
-        cases.push(case(data.run, cause, report));
+    for case in &listing.cases {
+        let report = case.dir.as_ref().map(|dir| dir.join("report.html"));
+        let report = report.filter(|name| name.is_file());
+        cases.push(entry(case, case.read()?, report.as_deref()));
     }
-    let lost = discarded.runs.iter().cloned();
-    cases.extend(lost.map(|run| case(run, None, None)));
+
     run::write(name, &junit(&cases))?;
     let name = name.display().to_string();
     context
@@ -233,35 +213,36 @@ impl OutputPaths {
 fn write_pages(
     context: &Context,
     args: &ReportArgs,
-    dirs: &[PathBuf],
-    discarded: DiscardedRuns,
+    listing: &CaseListing,
 ) -> Result<(), LabError> {
-    let paths = OutputPaths::of(args, dirs.len() == 1 && discarded.runs.is_empty());
+    let kept_count = listing.cases.iter().flat_map(|case| &case.dir).count();
+    let paths = OutputPaths::of(args, kept_count == 1 && listing.cases.len() == 1);
     if let Some(dir) = &paths.dir {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
 
     let mut cases = Vec::new();
     let mut taken = HashSet::new();
-    for dir in dirs {
-        let name = paths.unused_report_path(dir, &mut taken);
-        let folder = RunData::read(dir)?;
-        write_page(context, &folder, &name)?;
-        if dirs.len() == 1 {
-            print_run_account(&context.out, &folder.run);
+    for case in &listing.cases {
+        let data = case.read()?;
+        let name = (case.dir.as_ref()).map(|dir| paths.unused_report_path(dir, &mut taken));
+        if let Some(name) = &name {
+            write_page(context, &data, name)?;
+            if kept_count == 1 {
+                print_run_account(&context.out, &data.run);
+            }
         }
-        let cause = cause_of(&folder);
-        cases.push(case(folder.run, cause, Some(&name)));
+        cases.push(entry(case, data, name.as_deref()));
     }
 
     let Some(name) = paths.index else {
         return Ok(());
     };
-    cases.extend(discarded.runs.into_iter().map(|run| case(run, None, None)));
     let count = cases.len();
     let index = RunIndex {
         cases,
-        interrupted: discarded.interrupted,
+        interrupted: listing.is_interrupted,
+        notes: listing.notes.clone(),
         ..RunIndex::default()
     };
     write_index_as(&name, &index)?;

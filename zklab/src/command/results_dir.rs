@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::error::{ErrorContext as _, LabError};
+use crate::report::run::LAST_LINK;
 use crate::scenario::utc_timestamp;
 use crate::supervisor::protocol::HexSeed;
 
@@ -38,18 +39,29 @@ impl ResultsDir {
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
+
+    /// Makes `runs/last` name the directory, unless it has been deleted.
+    pub(super) fn link_as_last(&self) {
+        // The link is only a convenience, so errors are ignored.
+        if let Some(name) = self.path.file_name().filter(|_| self.path.exists()) {
+            let last = self.path.with_file_name(LAST_LINK);
+            let _ = fs::remove_file(&last);
+            let _ = std::os::unix::fs::symlink(name, &last);
+        }
+    }
 }
 
 impl Drop for ResultsDir {
     fn drop(&mut self) {
         // This fails unless the directory is empty.
         let _ = fs::remove_dir(&self.path);
-
-        // The link is only a convenience, so errors are ignored.
-        if let Some(name) = self.path.file_name().filter(|_| self.path.exists()) {
-            let last = self.path.with_file_name("last");
-            let _ = fs::remove_file(&last);
-            let _ = std::os::unix::fs::symlink(name, &last);
-        }
+        self.link_as_last();
     }
+}
+
+/// Replaces a path that leads through `runs/last` with the real one, because the link will change.
+pub(super) fn resolve_last_link(path: &Path) -> PathBuf {
+    let has_link = path.iter().any(|part| part == LAST_LINK);
+    let real = path.canonicalize().ok().filter(|_| has_link);
+    real.unwrap_or_else(|| path.to_owned())
 }

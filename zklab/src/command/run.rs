@@ -4,39 +4,36 @@ mod accept;
 mod cases;
 mod finds;
 mod kubernetes;
+mod recorder;
+mod result_log;
+mod staged_file;
 mod workers;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use self::cases::CaseGenerator;
 pub(super) use self::finds::FindLog;
-use self::workers::{SharedQueue, lock};
+pub(super) use self::recorder::run_queue;
+pub(super) use self::result_log::ResultLog;
 use super::queue::{CaseQueue, QueuedCase};
-use super::results_dir::ResultsDir;
-use super::{Context, interrupt, target_lab};
+use super::results_dir::{ResultsDir, resolve_last_link};
+use super::{Context, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
-use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::net::NetKind;
 use crate::report::run as page;
 use crate::report::terminal::availability::AvailabilityTable;
 use crate::report::terminal::cases as report;
-use crate::report::terminal::progress::Progress;
 use crate::scenario::artifacts::availability::Availability;
 use crate::scenario::artifacts::record::Summary;
 use crate::scenario::runner::kubernetes::ClusterTarget;
-use crate::scenario::spec::discover;
-use crate::scenario::{Case, HostMonitor, Plan, RunDir, RunRecord, Verdict, shell_path};
+use crate::scenario::spec::discover::ScenarioSelection;
+use crate::scenario::{Case, Plan, RunRecord, Scenario, Verdict};
 use crate::supervisor::client;
 use crate::supervisor::protocol::HexSeed;
-
-/// Interval at which the runner checks for Ctrl-C.
-const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options for running cases and keeping their results.
 #[derive(Debug)]
@@ -44,6 +41,8 @@ pub(super) struct RunOptions {
     pub(super) jobs: u8,
     pub(super) keep: KeepPolicy,
     pub(super) fail_fast: bool,
+    /// Maximum number of further attempts of a case that the host has spoiled.
+    pub(super) retries: u8,
     pub(super) inconclusive_as: Option<InconclusiveAs>,
     /// Directory that receives the HTML report of every case.
     pub(super) html: Option<PathBuf>,
@@ -74,21 +73,26 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
     };
 
     // On a cluster, `--tick` describes the pods, and the scenario keeps its own for scaling.
-    let mut scenarios = discover::scenarios_with(&args.files, args.filter.as_deref(), &|lab| {
+    let mut selection = ScenarioSelection::for_run(&args.files, args.filter.as_deref(), &|lab| {
         if cluster.is_none() {
             args.lab.apply(lab);
         }
     })?;
-    if let Some(existing) = &on {
-        for scenario in &mut scenarios {
+    for scenario in &mut selection.scenarios {
+        if let Some(existing) = &on {
             existing.adapt_scenario(scenario);
         }
-    }
-    if let Some(cluster) = &cluster {
-        for scenario in &mut scenarios {
+        if let Some(cluster) = &cluster {
             cluster.adapt_scenario(scenario);
         }
     }
+
+    let notes = list_notes(&selection, args);
+    for note in &notes {
+        context.out.stderr_line(&format!("note: {note}"));
+    }
+    let mut scenarios = selection.scenarios;
+    scenarios.iter_mut().for_each(resolve_paths_through_last);
 
     let generators = CaseGenerator::for_scenarios(&scenarios, on.as_ref(), cluster.as_ref(), args)?;
     if on.is_none() && cluster.is_none() {
@@ -105,7 +109,35 @@ pub(super) fn run(context: &Context, args: &RunArgs) -> Result<Exit, LabError> {
         }
         return Ok(Exit::Ok);
     }
-    run_and_report_cases(context, args, generators, cluster, args.server.len() > 1)
+    run_and_report_cases(context, args, generators, cluster, notes)
+}
+
+/// Describes what the arguments leave out, and what the options override.
+fn list_notes(selection: &ScenarioSelection, args: &RunArgs) -> Vec<String> {
+    let mut notes = selection.notes();
+    for scenario in &selection.scenarios {
+        if let Some((count, seeds)) = args.count.zip(scenario.seeds)
+            && count != seeds
+        {
+            notes.push(format!(
+                "--count overrides seeds = {seeds} in {}",
+                scenario.file
+            ));
+        }
+    }
+    notes
+}
+
+/// Keeps the files of an earlier run readable when `runs/last` changes, which it does before the
+/// first case starts.
+fn resolve_paths_through_last(scenario: &mut Scenario) {
+    if let Some(from) = &mut scenario.lab.own.from {
+        from.dir = resolve_last_link(&from.dir);
+        from.logs = from.logs.as_deref().map(resolve_last_link);
+    }
+    for profile in &mut scenario.lab.profile {
+        *profile = resolve_last_link(Path::new(profile)).display().to_string();
+    }
 }
 
 /// Validates the labs that the cases start, and prints the warnings about them.
@@ -115,7 +147,9 @@ fn validate_labs(
     generators: &[CaseGenerator],
 ) -> Result<(), LabError> {
     let has_overrides = !args.lab.flags(&["--server", "--net"]).is_empty();
-    let has_several_labs = generators.len() > 1 || generators.iter().any(|one| one.count() > 1);
+    let has_several_labs = args.retries > 0
+        || generators.len() > 1
+        || generators.iter().any(|generator| generator.count() > 1);
     for generator in generators {
         for plan in generator.first_plans().filter(|_| has_several_labs) {
             plan?.lab().check_several_labs(args.jobs > 1)?;
@@ -134,6 +168,7 @@ fn prepare(
     args: &RunArgs,
     generators: &[CaseGenerator],
     options: &RunOptions,
+    log: &mut ResultLog,
 ) -> Result<(), LabError> {
     let validated = generators.iter().map(CaseGenerator::validate_first_seeds);
     let validated = validated.collect::<Result<Vec<_>, _>>()?;
@@ -142,95 +177,90 @@ fn prepare(
         Some(cluster) => kubernetes::confirm(context, args, cluster, generators),
         None if is_all_unsupported => {
             let unsupported: Vec<_> = validated.into_iter().flatten().flatten().collect();
-            fail_all_unsupported(&unsupported, args, options).map(drop)
+            fail_all_unsupported(&unsupported, args, options, log)
         }
         None => (generators.iter().flat_map(CaseGenerator::first_plans))
             .try_for_each(|plan| target_lab::prepare_disks(context, &plan?)),
     }
 }
 
-/// Runs the cases and writes their reports. With `compares`, each plan runs on several servers.
+/// Runs the cases and writes their reports.
 fn run_and_report_cases(
     context: &Context,
     args: &RunArgs,
     generators: Vec<CaseGenerator>,
     cluster: Option<Arc<ClusterTarget>>,
-    compares: bool,
+    notes: Vec<String>,
 ) -> Result<Exit, LabError> {
     let count = generators
         .iter()
         .map(CaseGenerator::count)
         .fold(0, u64::saturating_add);
     let is_single = count == 1;
+    let compares = args.server.len() > 1;
     let options = RunOptions {
         cluster,
         finds: FindLog::open(args.accept.as_deref())?,
         ..run_options(context, args, is_single || compares)
     };
 
-    prepare(context, args, &generators, &options)?;
-    let results = ResultsDir::create(&args.runs, is_single.then(|| generators[0].first_seed))?;
-    let home = results.path().to_owned();
+    let mut log = ResultLog::new(&options);
+    log.summary.planned = generators.iter().map(CaseGenerator::planned).collect();
+    log.summary.notes = notes;
+    prepare(context, args, &generators, &options, &mut log)?;
+
+    // An unwritable path must not be noticed only at the end.
+    log.keep_junit(args.junit.as_deref())?;
     if let Some(dir) = &options.html {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
+    let results = ResultsDir::create(&args.runs, is_single.then(|| generators[0].first_seed))?;
+    let home = results.path();
+    log.keep_summary(home)?;
+    results.link_as_last();
 
     let streams = generators
         .into_iter()
-        .map(|generator| generator.into_stream(&home, is_single));
+        .map(|generator| generator.into_stream(home, is_single));
     let queue = CaseQueue::new(streams.collect(), count, options.deadline_us);
-    let mut entries = Vec::new();
     let mut comparable = ComparableRuns::new();
     let mut availability = AvailabilityTable::new(&args.server);
-    let summary = run_queue(context, queue, &options, |queued| {
-        availability.add(&queued.case);
-        let plan = &queued.case.plan;
-        let folder = &queued.case.folder;
-        entries.extend(report_entry(queued, &options));
+    run_queue(context, queue, &options, &mut log, |case| {
+        availability.add(case);
         if compares {
+            let plan = &case.plan;
             let key = (plan.stem.clone(), plan.seed.0, plan.file.clone());
             let mut words = args.server.iter();
-            let position = words.position(|word| *word == queued.case.servers.word);
-            comparable
-                .entry(key)
-                .or_default()
-                .push((position, folder.clone()));
+            let position = words.position(|word| *word == case.servers.word);
+            let runs = comparable.entry(key).or_default();
+            runs.push((position, case.folder.clone()));
         }
     })?;
 
-    if let Some(name) = &args.junit {
-        let missing = count.saturating_sub(entries.len() as u64);
-        let rest = (missing > 0).then(|| page::CaseEntry::without_result(missing));
-        page::write(
-            name,
-            &page::junit(&Vec::from_iter(entries.iter().cloned().chain(rest))),
-        )?;
-    }
-
-    let pages = options.html.as_ref().unwrap_or(&home);
-    let compared = write_comparisons(context, comparable, pages)?;
-    // The summary is the only record of a case whose run directory was not kept.
-    if !is_single || !summary.cases.is_empty() && RunDir::open(&home).is_err() {
-        RunDir::create(&home)?.write_json("summary.json", &summary)?;
-    }
-    if !is_single || options.html.is_some() {
-        let index = page::RunIndex {
-            planned: usize::try_from(count).unwrap_or(usize::MAX),
-            cases: entries,
-            compared,
-            interrupted: summary.interrupted,
-        };
-        write_index(context, pages, &index)?;
-    }
-
-    drop(results);
+    let saved = log.finish();
+    let pages = options.html.as_deref().unwrap_or(home);
+    let rendered = write_comparisons(context, comparable, pages).and_then(|compared| {
+        if is_single && options.html.is_none() {
+            return Ok(());
+        }
+        write_index(context, pages, &log, compared)
+    });
 
     availability.print(&context.out);
     if !is_single {
         options.finds.print_groups(&context.out);
     }
-    report::summary(&context.out, &summary, options.jobs);
-    Ok(exit_status(&summary, &options))
+    report::summary(&context.out, &log.summary, options.jobs);
+
+    // A report that cannot be written must not hide a failure.
+    match (exit_status(&log.summary, &options), saved.and(rendered)) {
+        (Exit::Ok, Err(error)) => Err(error),
+        (exit, Err(error)) => {
+            context.out.warn(&error.cause);
+            Ok(exit)
+        }
+        (exit, Ok(())) => Ok(exit),
+    }
 }
 
 /// Builds the run options. If `few` is true, all run directories are kept by default.
@@ -247,6 +277,7 @@ fn run_options(context: &Context, args: &RunArgs, few: bool) -> RunOptions {
             KeepPolicy::OnFail
         }),
         fail_fast: args.fail_fast,
+        retries: args.retries,
         inconclusive_as: args.inconclusive_as,
         html: args.html.clone(),
         deadline_us: args.for_at_most.map(until),
@@ -257,8 +288,21 @@ fn run_options(context: &Context, args: &RunArgs, few: bool) -> RunOptions {
 }
 
 /// Writes the HTML index of all cases, and prints its path if it links to any report.
-fn write_index(context: &Context, dir: &Path, index: &page::RunIndex) -> Result<(), LabError> {
-    let name = page::write_index(dir, index)?;
+fn write_index(
+    context: &Context,
+    dir: &Path,
+    log: &ResultLog,
+    compared: Vec<(String, PathBuf)>,
+) -> Result<(), LabError> {
+    let index = page::RunIndex {
+        cases: log.entries(),
+        compared,
+        interrupted: log.summary.interrupted,
+        notes: log.summary.notes.clone(),
+        ..page::RunIndex::default()
+    };
+
+    let name = page::write_index(dir, &index)?;
     if !index.compared.is_empty() || index.cases.iter().any(|case| case.report.is_some()) {
         context
             .out
@@ -273,87 +317,35 @@ fn fail_all_unsupported(
     unsupported: &[QueuedCase],
     args: &RunArgs,
     options: &RunOptions,
-) -> Result<Exit, LabError> {
+    log: &mut ResultLog,
+) -> Result<(), LabError> {
     let Some(QueuedCase {
         case,
         unsupported: Some(why),
+        ..
     }) = unsupported.first()
     else {
         return Err(LabError::usage("there is no case to run"));
     };
 
-    if let Some(name) = args.junit.as_ref().filter(|_| why.exit != Exit::Usage) {
-        let entries = unsupported
-            .iter()
-            .filter_map(|queued| report_entry(queued, options));
-        page::write(name, &page::junit(&entries.collect::<Vec<_>>()))?;
-    }
-
     if why.exit != Exit::Usage {
-        let record = |queued: &QueuedCase| {
-            let why = queued.unsupported.as_ref()?;
-            Some(queued.case.skipped_record(&why.cause))
-        };
-        let summary = Summary {
-            v: 1,
-            cases: unsupported.iter().filter_map(record).collect(),
-            skipped: unsupported.len(),
-            ..Summary::default()
-        };
-        save_summary(&args.runs, &summary)?;
+        for queued in unsupported {
+            let why = queued.unsupported.as_ref().unwrap_or(why);
+            let record = queued.case.skipped_record(&why.cause);
+            log.count_start(queued.scenario_index);
+            log.add(
+                &record,
+                recorder::report_entry(&record, None, options),
+                None,
+            );
+        }
+
+        log.keep_junit(args.junit.as_deref())?;
+        let results = ResultsDir::create(&args.runs, None)?;
+        log.keep_summary(results.path())?;
+        log.finish()?;
     }
     Err(nothing_started_error(&case.plan.file, why))
-}
-
-/// Saves a summary in a new directory under `runs`, where `zklab report` finds its cases.
-/// Returns that directory.
-pub(super) fn save_summary(runs: &Path, summary: &Summary) -> Result<ResultsDir, LabError> {
-    let dir = ResultsDir::create(runs, None)?;
-    RunDir::create(dir.path())?.write_json("summary.json", summary)?;
-    Ok(dir)
-}
-
-/// Builds the entry of a case for the JUnit report and the index. Returns `None` if the case ran
-/// but has no run directory.
-pub(super) fn report_entry(queued: &QueuedCase, options: &RunOptions) -> Option<page::CaseEntry> {
-    let case = &queued.case;
-    if let Some(why) = &queued.unsupported {
-        let record = skipped_record(case, why, options.cluster.as_deref());
-        let record = serde_json::to_value(record).unwrap_or_default();
-        return Some(page::CaseEntry {
-            run: page::RunJson::from_json(&record),
-            report: None,
-            cause: None,
-            doubt: match options.inconclusive_as {
-                Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
-                _ => page::InconclusiveMapping::Skipped,
-            },
-        });
-    }
-
-    let run = page::read_run(&case.folder).ok()?;
-    let has_passed = run.outcome == page::RunOutcome::Pass;
-    let report = match &options.html {
-        Some(dir) => dir.join(page_name(&case.folder)),
-        None => case.folder.join("report.html"),
-    };
-    let is_kept = options.html.is_some() || options.keep.keeps(has_passed);
-    let is_unfinished = RunDir::open(&case.folder)
-        .and_then(|dir| dir.record())
-        .is_ok_and(|record| record.unfinished);
-
-    Some(page::CaseEntry {
-        run,
-        report: (is_kept && report.is_file()).then(|| report.display().to_string()),
-        cause: (!has_passed)
-            .then(|| page::read_root_cause(&case.folder))
-            .flatten(),
-        doubt: match options.inconclusive_as.filter(|_| !is_unfinished) {
-            None => page::InconclusiveMapping::Skipped,
-            Some(InconclusiveAs::Pass) => page::InconclusiveMapping::Passed,
-            Some(InconclusiveAs::Fail) => page::InconclusiveMapping::Failed,
-        },
-    })
 }
 
 /// Returns the record of a case that this host, or the cluster, cannot run.
@@ -363,12 +355,6 @@ fn skipped_record(case: &Case, why: &LabError, cluster: Option<&ClusterTarget>) 
         Some(cluster) => cluster.label_record(case, record),
         None => record,
     }
-}
-
-/// Returns the file name of a case's report in a shared directory.
-fn page_name(folder: &Path) -> String {
-    let case = folder.file_name().unwrap_or_default();
-    format!("{}.html", case.to_string_lossy())
 }
 
 /// Returns the best network type that this host supports, detected once.
@@ -461,171 +447,6 @@ fn write_comparisons(
     Ok(pages)
 }
 
-/// Writes the HTML report of a case, unless it passed and no report is wanted.
-fn write_page(record: &RunRecord, folder: &Path, options: &RunOptions) {
-    if record.verdict == Verdict::Pass && options.html.is_none() && options.keep != KeepPolicy::All
-    {
-        return;
-    }
-    // A failure to write the report must not lose the verdict.
-    let Ok(name) = page::write_html(folder) else {
-        return;
-    };
-    if let Some(dir) = &options.html {
-        let _ = std::fs::copy(name, dir.join(page_name(folder)));
-    }
-}
-
-/// Runs the cases, `jobs` at a time, and prints each result as it arrives.
-pub(super) fn run_cases(
-    context: &Context,
-    cases: &[Case],
-    options: &RunOptions,
-) -> Result<Summary, LabError> {
-    run_queue(
-        context,
-        CaseQueue::of(cases, options.deadline_us),
-        options,
-        |_| (),
-    )
-}
-
-/// Like [`run_cases`], but calls `inspect` for every case before its run directory may be deleted.
-pub(super) fn run_queue(
-    context: &Context,
-    queue: CaseQueue,
-    options: &RunOptions,
-    mut inspect: impl FnMut(&QueuedCase),
-) -> Result<Summary, LabError> {
-    let out = &context.out;
-    let begun = now_us();
-    interrupt::install_signal_handler()?;
-    // Start monitoring the host now.
-    let _ = HostMonitor::start();
-    let progress = Progress::bar(out, queue.remaining());
-    let (work, results) = SharedQueue::start_workers(queue, options)?;
-
-    let mut summary = Summary {
-        v: 1,
-        ..Summary::default()
-    };
-    let mut shown_hint = None;
-    loop {
-        // Running labs stop when this process exits.
-        if interrupt::is_requested() && !work.has_records_to_check() {
-            work.abort(&results, |line| progress.line(out, line));
-            break;
-        }
-        let (queued, mut record) = match results.recv_timeout(INTERRUPT_POLL_INTERVAL) {
-            Ok(Err(_)) if interrupt::is_requested() => break work.abort(&results, |_| ()),
-            Ok(done) => done?,
-            Err(RecvTimeoutError::Disconnected) => break,
-            Err(RecvTimeoutError::Timeout) => continue,
-        };
-
-        let case = &queued.case;
-        target_lab::delete_workload_znodes(case);
-        lock(&work.running).remove(&case.folder);
-        prefer_replay(case, &mut record, options)?;
-        if record.unfinished {
-            summary.unfinished += 1;
-            progress.suspend_while(|| report::unfinished_case(out, &record));
-            inspect(&queued);
-            apply_keep_policy(case, &record, options);
-            continue;
-        }
-
-        let has_run = queued.unsupported.is_none();
-        let analysis = page::analyze(&record);
-        let accepted = options.finds.add(&record, &analysis);
-        let failed =
-            accepted.is_none() && count_verdict(&mut summary, record.verdict, has_run, options);
-        if has_run {
-            write_page(&record, &case.folder, options);
-        }
-
-        progress
-            .suspend_while(|| report::analyzed_case(out, &record, &analysis, accepted.as_deref()));
-        let hint = queued.unsupported.as_ref().and_then(|why| why.hint.clone());
-        if let Some(hint) = hint.filter(|hint| shown_hint.as_ref() != Some(hint)) {
-            progress.line(out, &format!("       {hint}"));
-            shown_hint = Some(hint);
-        }
-
-        inspect(&queued);
-        apply_keep_policy(case, &record, options);
-        if failed && options.fail_fast {
-            work.stop.store(true, Ordering::Relaxed);
-        }
-        summary.cases.push(RunRecord {
-            checks: Vec::new(),
-            account: None,
-            files: BTreeMap::new(),
-            ..record
-        });
-        progress.advance(&report::totals(&summary));
-    }
-
-    summary.interrupted = interrupt::is_requested();
-    if options.deadline_us.is_some() && !summary.interrupted && !work.stop.load(Ordering::Relaxed) {
-        summary.left_out = usize::try_from(lock(&work.queue).remaining()).unwrap_or(usize::MAX);
-    }
-    summary.ms = ms(now_us() - begun);
-    Ok(summary)
-}
-
-/// Makes `replay` the command that reproduces a kept case, if the original command would use files
-/// that may change, or a data directory that the case has changed.
-fn prefer_replay(
-    case: &Case,
-    record: &mut RunRecord,
-    options: &RunOptions,
-) -> Result<(), LabError> {
-    let has_own_lab = case.on.is_none() && options.cluster.is_none();
-    let is_kept = options.keep.keeps(record.verdict == Verdict::Pass);
-    let names_files = RunDir::has_saved_files(&case.folder) || case.plan.lab().has_data_directory();
-    match RunDir::open(&case.folder) {
-        Ok(dir) if has_own_lab && is_kept && names_files => {
-            record.repro = format!("zklab replay {}", shell_path(&case.folder));
-            dir.write_json("run.json", record)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Adds a verdict to the summary. Returns true if it counts as failed. A case that has not run
-/// never counts as passed.
-fn count_verdict(
-    summary: &mut Summary,
-    verdict: Verdict,
-    has_run: bool,
-    options: &RunOptions,
-) -> bool {
-    match (verdict, options.inconclusive_as) {
-        (Verdict::Pass, _) | (Verdict::Inconclusive, Some(InconclusiveAs::Pass)) if has_run => {
-            summary.passed += 1;
-            false
-        }
-        (Verdict::Inconclusive, None | Some(InconclusiveAs::Pass)) => {
-            summary.skipped += 1;
-            false
-        }
-        _ => {
-            summary.failed += 1;
-            true
-        }
-    }
-}
-
-/// Deletes the run directory unless `--keep` retains it.
-fn apply_keep_policy(case: &Case, record: &RunRecord, options: &RunOptions) {
-    if !options.keep.keeps(record.verdict == Verdict::Pass)
-        && let Ok(folder) = RunDir::open(&case.folder)
-    {
-        folder.remove();
-    }
-}
-
 /// Returns the exit status for the worst verdict of all cases.
 pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
     if summary.interrupted {
@@ -636,7 +457,7 @@ pub(super) fn exit_status(summary: &Summary, options: &RunOptions) -> Exit {
         .cases
         .iter()
         .map(|case| {
-            if options.finds.is_accepted(case) {
+            if summary.accepted.contains_key(&case.folder) {
                 Verdict::Pass
             } else {
                 case.verdict

@@ -101,7 +101,7 @@ fn invalid_options_start_nothing() {
         ("--version-of n6=zkd", "n1 to n5"),
         ("--only-round 2", "--seed"),
         ("--round 10ms", "--round"),
-        ("--junit missing/j.xml", "missing/j.xml"),
+        ("--junit /dev/null/j.xml", "/dev/null/j.xml"),
         ("-L other --set snapCount=5", "only to a new lab"),
     ] {
         let (code, text) = lab.run_line(&format!("chaos {options}"));

@@ -7,6 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::LabFixture;
+use super::reports::assert_has_all;
 
 /// Without fsync, a power cut loses what the servers have acknowledged. The proxy shows their
 /// messages on every host.
@@ -134,4 +135,36 @@ fn shrink_does_not_exchange_one_failure_for_another() {
         shrunk.contains("touch") && shrunk.contains("test !"),
         "{shrunk}"
     );
+}
+
+#[test]
+fn replay_and_shrink_distinguish_two_errors_of_one_step() {
+    let fixture = LabFixture::new();
+    let steps = r#"[{ exec = 'touch "$ZKLAB_CASE_DIR/config"' }, { exec = 'sh check.sh' }]"#;
+    let (lab, _) = FAILING.split_once("step = ").unwrap();
+    fixture.file("failing.toml", &format!("{lab}step = {steps}"));
+    fixture.file(
+        "check.sh",
+        r#"test -e "$ZKLAB_CASE_DIR/config" && echo "stale cache in $$" || echo "no config"; exit 1"#,
+    );
+    fixture.expect(7, "run failing.toml");
+    let both = [
+        "original: failed",
+        "stale cache",
+        "attempt:  failed",
+        "no config",
+    ];
+
+    let output = fixture.expect(7, "replay runs/last --runs again");
+    assert!(output.contains("in 1 of 1 attempts"), "{output}");
+
+    let output = fixture.expect(0, "shrink runs/last --tries 1");
+    assert_has_all(&output, &both);
+    assert!(output.contains("2 steps → 2"), "{output}");
+
+    fixture.file("check.sh", "echo no config; exit 1");
+    let output = fixture.expect(7, "replay runs/last --runs again");
+    assert_has_all(&output, &both);
+    assert!(output.contains("in 0 of 1 attempts"), "{output}");
+    assert_has_all(&fixture.expect(4, "shrink runs/last --tries 1"), &both);
 }

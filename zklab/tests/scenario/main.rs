@@ -4,6 +4,7 @@
 //! The labs use the loopback network, which is available on every host.
 
 mod chaos;
+mod ci_jobs;
 mod exit_codes;
 mod finds;
 #[path = "../fixture/mod.rs"]

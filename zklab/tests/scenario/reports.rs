@@ -3,7 +3,7 @@
 use super::{LabFixture, assert_not_failed, run_case};
 
 #[track_caller]
-fn assert_has_all(text: &str, wanted: &[&str]) {
+pub(super) fn assert_has_all(text: &str, wanted: &[&str]) {
     for part in wanted {
         assert!(text.contains(part), "{part:?} is missing from:\n{text}");
     }
@@ -14,7 +14,7 @@ impl LabFixture {
         self.run(&line.split(' ').collect::<Vec<_>>())
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(super) fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.dir().join(name)).unwrap()
     }
 }

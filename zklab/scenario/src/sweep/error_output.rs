@@ -2,6 +2,8 @@
 //!
 //! The result is a guess, and no further pattern can make it exact. Do not add any.
 
+mod same_error;
+
 use std::collections::HashMap;
 use std::sync::LazyLock;
 

@@ -3,7 +3,6 @@
 //! Invariant: that directory always holds the smallest run that has failed so far, so an
 //! interruption loses nothing.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -11,11 +10,12 @@ use std::{fs, thread};
 use serde_json::json;
 
 use super::case;
+use super::failure::FailureIdentity;
 use super::saved_run::SavedRun;
 use crate::cli::ShrinkArgs;
 use crate::command::{Context, interrupt};
 use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::report::run::{self as page, RunData};
+use crate::report::run::{self as page, RunData, SUMMARY_FILE};
 use crate::report::terminal::progress::Progress;
 use crate::scenario::plan::shrink as smaller;
 use crate::scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
@@ -34,8 +34,11 @@ struct Shrinker<'a> {
     context: &'a Context,
     args: &'a ShrinkArgs,
     original: SavedRun,
-    /// The signature of the original's cause. A run with another cause is another failure.
-    signature: Option<String>,
+    failure: FailureIdentity,
+    /// The original failure and the first different one of an attempt, if there was one.
+    first_difference: Option<String>,
+    /// Number of attempts that had a different failure.
+    different_count: u32,
     begun: Instant,
     attempts: u32,
     has_conclusive_attempt: bool,
@@ -108,7 +111,9 @@ impl<'a> Shrinker<'a> {
         let mut shrinker = Self {
             context,
             args,
-            signature: page::analyze(&original).signatures().into_iter().next(),
+            failure: FailureIdentity::of(&original, &args.run),
+            first_difference: None,
+            different_count: 0,
             begun: Instant::now(),
             attempts: 0,
             has_conclusive_attempt: false,
@@ -162,7 +167,7 @@ impl<'a> Shrinker<'a> {
             self.has_conclusive_attempt |= record.as_ref().is_some_and(|record| {
                 !matches!(record.verdict, Verdict::Inconclusive | Verdict::Environment)
             });
-            if let Some(record) = record.filter(|record| self.is_same_failure(record)) {
+            if let Some(record) = record.filter(|record| self.compare(record, &dir)) {
                 return self.save(&dir, record, plan).map(|()| Some(true));
             }
             // Leftover files are harmless.
@@ -194,11 +199,30 @@ impl<'a> Shrinker<'a> {
             .ok()
     }
 
-    fn is_same_failure(&self, record: &RunRecord) -> bool {
-        has_same_harm(&self.original.record, record)
-            && (self.signature.as_ref()).is_none_or(|signature| {
-                page::analyze(record).signatures().first() == Some(signature)
-            })
+    /// Returns true if the attempt in `dir` has failed like the original, and counts it if it has
+    /// another failure.
+    fn compare(&mut self, record: &RunRecord, dir: &Path) -> bool {
+        let attempt = FailureIdentity::of(record, dir);
+        if self.failure.is_repeated_by(&attempt) {
+            return true;
+        }
+
+        if attempt.is_failure() {
+            self.different_count += 1;
+            (self.first_difference)
+                .get_or_insert_with(|| self.failure.describe_difference(&attempt));
+        }
+        false
+    }
+
+    fn describe_different_failures(&self) -> Option<String> {
+        let difference = self.first_difference.as_ref()?;
+        Some(match self.different_count {
+            1 => format!("ignored 1 attempt with a different failure:\n{difference}"),
+            count => {
+                format!("ignored {count} attempts with different failures, such as:\n{difference}")
+            }
+        })
     }
 
     /// Makes the run in `dir` the result.
@@ -222,7 +246,9 @@ impl<'a> Shrinker<'a> {
 
     fn not_reproduced(&self) -> LabError {
         let tries = self.args.tries;
-        let cause = if self.has_conclusive_attempt {
+        let cause = if let Some(difference) = self.describe_different_failures() {
+            format!("the failure did not recur in {tries} attempts; {difference}")
+        } else if self.has_conclusive_attempt {
             format!("the failure did not recur in {tries} attempts")
         } else {
             format!(
@@ -267,7 +293,11 @@ impl<'a> Shrinker<'a> {
         context.out.json(&json!({
             "v": 1, "cmd": "shrink", "steps": steps, "nodes": nodes, "ops": ops,
             "refails": confirmations, "tried": tried, "file": file, "bug_report": report,
+            "different_failures": self.different_count,
         }));
+        if let Some(difference) = self.describe_different_failures() {
+            context.out.line(&difference);
+        }
         let took = Duration::from_secs(self.begun.elapsed().as_secs());
         context.out.line(&format!("{line} → {file}   ({took:?})"));
         context.out.line(&format!("bug report: {report}"));
@@ -275,30 +305,7 @@ impl<'a> Shrinker<'a> {
     }
 }
 
-/// Returns true if an attempt has the original's verdict, and fails its check or one of the
-/// expectations that it missed.
-fn has_same_harm(original: &RunRecord, attempt: &RunRecord) -> bool {
-    if attempt.verdict != original.verdict {
-        return false;
-    }
-    if let Some(rule) = &original.rule {
-        let mut checks = attempt.checks.iter();
-        return checks.any(|check| check.rule == *rule && check.has_failed());
-    }
-    if !matches!(original.verdict, Verdict::Missed | Verdict::Failed) {
-        return true;
-    }
-
-    let wanted = missed_names(original);
-    wanted.is_empty() || !wanted.is_disjoint(&missed_names(attempt))
-}
-
-fn missed_names(record: &RunRecord) -> BTreeSet<&str> {
-    let results = record.expects.iter();
-    results.filter_map(|result| result.miss_name()).collect()
-}
-
-/// Copies a run directory, without the files that `shrink` has created in it.
+/// Copies a run directory, without its command's summary and the files that `shrink` has created.
 fn copy_run(from: &Path, to: &Path) -> std::io::Result<()> {
     let entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
     fs::create_dir_all(to)?;
@@ -307,7 +314,9 @@ fn copy_run(from: &Path, to: &Path) -> std::io::Result<()> {
             entry.file_name().to_string_lossy().into_owned(),
             entry.file_type()?,
         );
-        if name.starts_with(ATTEMPT_PREFIX) || [REPORT_DIR, "shrunk.toml"].contains(&&*name) {
+        if name.starts_with(ATTEMPT_PREFIX)
+            || [REPORT_DIR, "shrunk.toml", SUMMARY_FILE].contains(&&*name)
+        {
             continue;
         }
         if kind.is_dir() {

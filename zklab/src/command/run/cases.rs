@@ -12,6 +12,7 @@ use crate::cli::run::{FirstSeed, RunArgs};
 use crate::command::queue::{CaseStream, QueuedCase};
 use crate::error::{Exit, LabError};
 use crate::net::NetKind;
+use crate::scenario::artifacts::planned::{PlannedScenario, PlannedServer};
 use crate::scenario::runner::kubernetes::ClusterTarget;
 use crate::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
 use crate::supervisor::protocol::HexSeed;
@@ -23,6 +24,8 @@ const SEEDS_VALIDATED_UP_FRONT: u64 = 100;
 #[derive(Clone)]
 pub(super) struct CaseGenerator {
     scenario: Scenario,
+    /// Position of the scenario among those of the command.
+    index: usize,
     pub(super) first_seed: HexSeed,
     seeds: u64,
     servers: Vec<ServerSelection>,
@@ -59,6 +62,7 @@ impl CaseGenerator {
         let generator = |(index, scenario): (usize, &Scenario)| {
             Ok(Self {
                 scenario: scenario.clone(),
+                index,
                 first_seed,
                 seeds: args.count.or(scenario.seeds).unwrap_or(1),
                 servers: match (on, cluster) {
@@ -84,6 +88,22 @@ impl CaseGenerator {
     /// Returns the number of cases.
     pub(super) fn count(&self) -> u64 {
         self.seeds.saturating_mul(self.servers.len() as u64)
+    }
+
+    /// Returns the summary's list of these cases, none of which has started.
+    pub(super) fn planned(&self) -> PlannedScenario {
+        let servers = self.servers.iter().map(|servers| PlannedServer {
+            server: servers.server.name().to_owned(),
+            server_word: servers.word.clone(),
+        });
+        PlannedScenario {
+            name: self.scenario.name.clone(),
+            file: self.scenario.file.clone(),
+            first_seed: self.first_seed,
+            seeds: self.seeds,
+            servers: servers.collect(),
+            started: 0,
+        }
     }
 
     /// Returns the plan of each seed.
@@ -149,6 +169,7 @@ impl CaseGenerator {
             return Ok(QueuedCase {
                 case,
                 unsupported: None,
+                scenario_index: self.index,
             });
         }
 
@@ -176,7 +197,11 @@ impl CaseGenerator {
             subject: None,
             lab_options: has_all_options.then(|| self.lab_options.clone()),
         };
-        Ok(QueuedCase { case, unsupported })
+        Ok(QueuedCase {
+            case,
+            unsupported,
+            scenario_index: self.index,
+        })
     }
 
     /// Validates the first seeds. Returns their cases if this host can run none of them.

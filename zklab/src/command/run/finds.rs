@@ -31,7 +31,6 @@ struct Find {
     causes: Vec<(String, Option<String>)>,
     /// A failure of the case that its signatures do not cover.
     other: Option<String>,
-    is_accepted: bool,
 }
 
 impl FindLog {
@@ -98,16 +97,8 @@ LabError::usage(format!("--accept {}: {why}", file.display())).hint("write a [[b
             folder: record.folder.clone(),
             causes,
             other,
-            is_accepted: note.is_some(),
         });
         note
-    }
-
-    pub(super) fn is_accepted(&self, record: &RunRecord) -> bool {
-        let finds = self.finds.borrow();
-        finds
-            .iter()
-            .any(|find| find.is_accepted && find.folder == record.folder)
     }
 
     /// Prints the finds by signature, the new ones first.

@@ -1,7 +1,8 @@
 //! The threads that take cases from the queue and run them.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
@@ -11,19 +12,39 @@ use crate::clock::now_us;
 use crate::command::queue::{CaseQueue, QueuedCase};
 use crate::command::{interrupt, target_lab};
 use crate::error::{ErrorContext as _, LabError};
+use crate::report::run::SUMMARY_FILE;
 use crate::scenario::runner::kubernetes::ClusterTarget;
 use crate::scenario::{Case, RunRecord, Verdict};
 
-/// A finished case with its record, or the error that ends the whole invocation.
-type CaseResult = Result<(QueuedCase, RunRecord), LabError>;
+/// Start of the name of the subdirectory with a spoiled attempt.
+const ATTEMPT_PREFIX: &str = "attempt-";
+/// Number of messages about a case that needs one attempt.
+const EVENTS_PER_CASE: usize = 2;
+
+/// Message of a worker thread.
+pub(super) enum WorkerEvent {
+    /// A case of the scenario with this index starts. The record stands for the case until it has
+    /// a result.
+    Started(usize, RunRecord),
+    /// The host has spoiled an attempt, and the next one starts.
+    Retrying {
+        spoiled: Box<RunRecord>,
+        pending: RunRecord,
+    },
+    /// A case has ended, or was skipped without starting.
+    Finished(Box<QueuedCase>, RunRecord),
+    /// An error ends the whole command.
+    Failed(LabError),
+}
 
 /// State that the worker threads share.
 pub(super) struct SharedQueue {
-    pub(super) queue: Mutex<CaseQueue>,
+    queue: Mutex<CaseQueue>,
     /// The cases that have started and are not cleaned up yet, by run directory.
     pub(super) running: Mutex<BTreeMap<PathBuf, Case>>,
     /// When set, no more cases are started.
     pub(super) stop: AtomicBool,
+    retries: usize,
     round: Option<ChaosRound>,
     cluster: Option<Arc<ClusterTarget>>,
 }
@@ -33,19 +54,20 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SharedQueue {
-    /// Starts the worker threads, and returns their state and the receiver of their results.
+    /// Starts the worker threads, and returns their state and the receiver of their messages.
     pub(super) fn start_workers(
         queue: CaseQueue,
         options: &RunOptions,
-    ) -> Result<(Arc<Self>, mpsc::Receiver<CaseResult>), LabError> {
+    ) -> Result<(Arc<Self>, mpsc::Receiver<WorkerEvent>), LabError> {
         let work = Arc::new(Self {
             queue: Mutex::new(queue),
             running: Mutex::default(),
             stop: AtomicBool::new(false),
+            retries: options.retries.into(),
             round: options.round.clone(),
             cluster: options.cluster.clone(),
         });
-        let (sender, results) = mpsc::sync_channel(options.jobs.into());
+        let (sender, results) = mpsc::sync_channel(usize::from(options.jobs) * EVENTS_PER_CASE);
         // A worker cannot know whether its find will be accepted.
         let fail_fast = options.fail_fast && !options.finds.has_signatures();
         for _ in 0..options.jobs {
@@ -66,52 +88,156 @@ impl SharedQueue {
     }
 
     /// Ends the running cases. On a cluster, waits until they have removed what they created.
-    pub(super) fn abort(&self, results: &mpsc::Receiver<CaseResult>, print: impl Fn(&str)) {
+    pub(super) fn abort(&self, results: &mpsc::Receiver<WorkerEvent>, print: impl Fn(&str)) {
         self.stop.store(true, Ordering::Relaxed);
         let Some(cluster) = &self.cluster else {
             return lock(&self.running).values().for_each(target_lab::abort);
         };
         print("cleaning up the cluster; interrupt again to let that continue in the background");
         cluster.interrupt();
-        for (_, record) in results.iter().flatten() {
-            print(&format!("{}: {}", record.label(), record.message));
+        for event in results {
+            if let WorkerEvent::Finished(_, record) = event {
+                print(&format!("{}: {}", record.label(), record.message));
+            }
         }
     }
 
+    fn should_stop(&self) -> bool {
+        self.stop.load(Ordering::Relaxed) || interrupt::is_requested()
+    }
+
     /// Runs cases from the queue and sends each result.
-    fn run_worker(&self, sender: &mpsc::SyncSender<CaseResult>, fail_fast: bool) {
-        while !self.stop.load(Ordering::Relaxed) && !interrupt::is_requested() {
-            let next = lock(&self.queue).pop_case_within_deadline(now_us());
-            let Some(next) = next else { break };
-            let done =
-                next.and_then(|queued| self.run_case(&queued).map(|record| (queued, record)));
-            let must_stop = done.as_ref().map_or(true, |(_, record)| {
+    fn run_worker(&self, sender: &mpsc::SyncSender<WorkerEvent>, fail_fast: bool) {
+        while !self.should_stop() {
+            let result = match self.take_case(sender) {
+                Some(Ok(queued)) => self
+                    .run_case(&queued, sender)
+                    .map(|record| (queued, record)),
+                Some(Err(error)) => Err(error),
+                None => break,
+            };
+
+            let must_stop = result.as_ref().map_or(true, |(_, record)| {
                 fail_fast && !matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive)
             });
             self.stop.fetch_or(must_stop, Ordering::Relaxed);
-            if sender.send(done).is_err() {
+
+            let event = match result {
+                Ok((queued, record)) => WorkerEvent::Finished(Box::new(queued), record),
+                Err(error) => WorkerEvent::Failed(error),
+            };
+            if sender.send(event).is_err() {
                 break;
             }
         }
     }
 
-    fn run_case(&self, queued: &QueuedCase) -> Result<RunRecord, LabError> {
+    /// Takes the next case, and reports that before any later case can be taken.
+    fn take_case(
+        &self,
+        sender: &mpsc::SyncSender<WorkerEvent>,
+    ) -> Option<Result<QueuedCase, LabError>> {
+        let mut queue = lock(&self.queue);
+        let next = queue.pop_case_within_deadline(now_us())?;
+        if let Ok(queued) = &next
+            && queued.unsupported.is_none()
+        {
+            let pending = self.pending_record(&queued.case, Vec::new());
+            let event = WorkerEvent::Started(queued.scenario_index, pending);
+            sender.send(event).ok()?;
+        }
+        Some(next)
+    }
+
+    /// Returns the record that stands for a running case.
+    fn pending_record(&self, case: &Case, earlier_attempts: Vec<String>) -> RunRecord {
+        let mut record = case.skipped_record("the case had not finished");
+        if let Some(cluster) = &self.cluster {
+            record = cluster.label_record(case, record);
+        }
+        if let Some(round) = &self.round {
+            record.repro.clone_from(&round.repeat_command);
+        }
+
+        RunRecord {
+            verdict: Verdict::Interrupted,
+            exit: Verdict::Interrupted.exit().code(),
+            unfinished: true,
+            earlier_attempts,
+            folder: case.folder.display().to_string(),
+            ..record
+        }
+    }
+
+    /// Runs a case, and repeats it while the host spoils it and `--retries` and the time allow.
+    fn run_case(
+        &self,
+        queued: &QueuedCase,
+        sender: &mpsc::SyncSender<WorkerEvent>,
+    ) -> Result<RunRecord, LabError> {
         let case = &queued.case;
         if let Some(why) = &queued.unsupported {
             return Ok(skipped_record(case, why, self.cluster.as_deref()));
         }
         lock(&self.running).insert(case.folder.clone(), case.clone());
-        let begun = now_us();
-        let (command, end_us) = self
-            .round
-            .clone()
-            .map(|round| (round.repeat_command, round.end_us))
-            .unzip();
-        let record = match &self.cluster {
-            Some(cluster) => cluster.run(case)?,
-            None => case.run_round(command, end_us.flatten(), interrupt::is_requested)?,
-        };
-        lock(&self.queue).record_duration(&case.plan, now_us() - begun);
-        Ok(record)
+
+        let mut earlier_attempts = Vec::new();
+        loop {
+            let begun_us = now_us();
+            let mut record = self.run_attempt(case)?;
+            let took_us = now_us() - begun_us;
+            lock(&self.queue).record_duration(&case.plan, took_us);
+            record.earlier_attempts.clone_from(&earlier_attempts);
+
+            // A failed cleanup or an early end can replace the verdict of a spoiled attempt.
+            let is_spoiled = record.spoiled_by_host
+                && record.verdict == Verdict::Inconclusive
+                && !record.unfinished;
+            let may_retry = earlier_attempts.len() < self.retries
+                && !self.should_stop()
+                && lock(&self.queue).has_time_for(took_us, now_us());
+            if !is_spoiled || !may_retry {
+                return Ok(record);
+            }
+
+            earlier_attempts.push(record.message.clone());
+            target_lab::delete_workload_znodes(case);
+            set_attempt_aside(&case.folder, earlier_attempts.len())?;
+
+            let pending = self.pending_record(case, earlier_attempts.clone());
+            // Without a receiver, the command is about to exit.
+            let _ = sender.send(WorkerEvent::Retrying {
+                spoiled: Box::new(record),
+                pending,
+            });
+        }
     }
+
+    fn run_attempt(&self, case: &Case) -> Result<RunRecord, LabError> {
+        if let Some(cluster) = &self.cluster {
+            return cluster.run(case);
+        }
+
+        let command = (self.round.as_ref()).map(|round| round.repeat_command.clone());
+        let end_us = self.round.as_ref().and_then(|round| round.end_us);
+        case.run_round(command, end_us, interrupt::is_requested)
+    }
+}
+
+/// Moves the files of a spoiled attempt into a subdirectory of the run directory.
+fn set_attempt_aside(run_dir: &Path, number: usize) -> Result<(), LabError> {
+    let target = run_dir.join(format!("{ATTEMPT_PREFIX}{number}"));
+    let context = || format!("cannot create {}", target.display());
+    fs::create_dir(&target).doing(context)?;
+
+    let entries = fs::read_dir(run_dir).doing(context)?;
+    for entry in entries.collect::<Result<Vec<_>, _>>().doing(context)? {
+        // A single case shares its directory with the summary and its next version.
+        let name = entry.file_name().display().to_string();
+        let is_attempt = name.starts_with(ATTEMPT_PREFIX) && entry.path().is_dir();
+        if !is_attempt && !name.contains(SUMMARY_FILE) {
+            fs::rename(entry.path(), target.join(entry.file_name())).doing(context)?;
+        }
+    }
+    Ok(())
 }

@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::describe_attempts;
 use crate::analysis::witness;
 use crate::report::account::FailureAccount;
 use crate::report::markup::Markup;
@@ -41,22 +42,18 @@ pub enum InconclusiveMapping {
     Failed,
 }
 
-impl CaseEntry {
-    /// Returns one entry for the `count` planned cases that were not started, or left no record.
-    pub(crate) fn without_result(count: u64) -> Self {
-        let message = format!("the run ended before {count} of its cases had a result");
-        let run = RunJson {
-            name: "remaining cases".to_owned(),
-            outcome: RunOutcome::Inconclusive,
-            message,
-            ..RunJson::default()
-        };
-        Self {
-            run,
-            ..Self::default()
+impl InconclusiveMapping {
+    /// Returns the mapping for a value of `--inconclusive-as`.
+    pub(crate) fn from_option(value: Option<&str>) -> Self {
+        match value {
+            Some("pass") => Self::Passed,
+            Some("fail") => Self::Failed,
+            _ => Self::Skipped,
         }
     }
+}
 
+impl CaseEntry {
     /// Returns the name of the case's suite: the scenario's file, or else its name.
     fn suite(&self) -> &str {
         if self.run.file.is_empty() {
@@ -82,12 +79,13 @@ impl CaseEntry {
         }
     }
 
-    /// Returns the verdict, or `unsupported` if the host cannot run the case.
+    /// Returns the verdict, or why the case has none.
     fn result_name(&self) -> &'static str {
-        if self.run.is_unsupported {
-            "unsupported"
-        } else {
-            self.run.outcome.as_str()
+        match self.run.outcome {
+            _ if self.run.is_unsupported => "unsupported",
+            _ if self.run.not_started > 0 => "not started",
+            RunOutcome::Interrupted => "unfinished",
+            outcome => outcome.as_str(),
         }
     }
 
@@ -134,16 +132,14 @@ impl CaseEntry {
                 "env",
                 or(&run.message, "the ensemble could not be started"),
             )),
-            RunOutcome::Interrupted => Some(("error", "interrupted", run.message.clone())),
-            RunOutcome::Inconclusive => {
+            RunOutcome::Inconclusive | RunOutcome::Interrupted => {
                 let why = or(&run.message, &host_stall_text(run));
                 let kind = self.result_name();
-                match self.doubt {
-                    InconclusiveMapping::Skipped | InconclusiveMapping::Passed => {
-                        Some(("skipped", "", format!("{kind}: {why}")))
-                    }
-                    InconclusiveMapping::Failed => Some(("failure", kind, why)),
+                let has_finished = run.outcome == RunOutcome::Inconclusive && !run.is_unfinished();
+                if has_finished && self.doubt == InconclusiveMapping::Failed {
+                    return Some(("failure", kind, why));
                 }
+                Some(("skipped", "", format!("{kind}: {why}")))
             }
             RunOutcome::Unknown => Some((
                 "error",
@@ -180,8 +176,8 @@ impl CaseEntry {
         properties
     }
 
-    /// Returns the details as lines: incident, settings, cause, evidence, missed expectations and
-    /// commands to reproduce.
+    /// Returns the details as lines: incident, settings, cause, evidence, missed expectations, the
+    /// output of failed programs and commands to reproduce.
     fn details(&self) -> Vec<String> {
         let run = &self.run;
         let mut lines = Vec::new();
@@ -205,7 +201,16 @@ impl CaseEntry {
             ));
         }
 
+        for program in &run.failed_programs {
+            lines.push(format!(
+                "last output of `{}` ({}):",
+                program.command, program.end
+            ));
+            lines.extend(program.tail.iter().map(|line| format!("  {line}")));
+        }
+
         lines.extend(Omission::describe_beyond(&run.omissions, ""));
+        lines.extend(describe_attempts(&run.earlier_attempts));
 
         if run.outcome != RunOutcome::Pass {
             for (word, text) in [("reproduce", &run.repro), ("minimize", &run.shrink)] {

@@ -2,7 +2,7 @@
 //! table.
 
 use super::html::{ComparisonRow, rows, titles};
-use super::{describe_networks, format_accepted, format_totals};
+use super::{InconclusiveMapping, Totals, describe_attempts, describe_networks};
 use crate::account::{Account, format_time};
 use crate::analysis::owners::takeovers_of;
 use crate::analysis::root_cause::RootCause;
@@ -12,7 +12,8 @@ use crate::analysis::{rule_text, time_text};
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
 use crate::report::takeover::describe_outcome;
 use crate::report::{capitalize, format_ms};
-use crate::scenario::artifacts::read::{RunData, RunOutcome};
+use crate::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::artifacts::recovery::Recovery;
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
@@ -34,56 +35,50 @@ pub(super) fn code(text: &str) -> String {
 /// Renders a table of the runs, followed by the details of each run that did not pass.
 #[must_use]
 pub fn markdown(runs: &[RunData]) -> String {
-    markdown_in_style(runs, RowStyle::default())
+    let cases = runs.iter().map(|data| (data, InconclusiveMapping::Skipped));
+    markdown_of_cases(&Vec::from_iter(cases), &[], RowStyle::default())
 }
 
-/// Like [`markdown`], with the account of a single run in this style.
-pub(crate) fn markdown_in_style(runs: &[RunData], style: RowStyle) -> String {
-    if let [lab] = runs
+/// Like [`markdown`], with the notes of the commands that ran the cases, and with the account of a
+/// single run in this style.
+pub(crate) fn markdown_of_cases(
+    cases: &[(&RunData, InconclusiveMapping)],
+    notes: &[String],
+    style: RowStyle,
+) -> String {
+    if let [(lab, _)] = cases
         && lab.run.is_live()
     {
         return running_lab(lab, style);
     }
 
-    let mut text = format!(
-        "{}\n\n| verdict | scenario | seed | server | longest write pause | elections \
-         | convergence | reason |\n|---|---|---|---|---|---|---|---|\n",
-        totals(runs)
-    );
-    for data in runs {
-        let run = &data.run;
-        let load = run.load.as_ref();
-        let pause_ms = load.and_then(|load| load.write_pause_ms());
-        let gap = pause_ms.map_or("–".to_owned(), format_ms);
-        let recovery = |describe: fn(&Recovery) -> String| {
-            run.recovery.as_ref().map_or("–".to_owned(), describe)
-        };
-        let mark = match run.outcome {
-            _ if !run.accepted.is_empty() => "⚠️",
-            RunOutcome::Pass => "✅",
-            RunOutcome::Inconclusive if run.is_unsupported => "⏭️",
-            RunOutcome::Inconclusive => "⚪",
-            _ => "❌",
-        };
-        text.push_str(&format!(
-            "| {mark} {} | {} | {} | {} | {gap} | {} | {} | {} |\n",
-            run.title(),
-            cell(&run.name),
-            cell(&run.seed),
-            cell(&run.server),
-            recovery(Recovery::describe_elections),
-            recovery(Recovery::describe_convergence),
-            cell(&run.message),
-        ));
+    let mut text = format!("{}\n\n", totals(cases));
+    for note in notes {
+        text += &format!("Note: {}.\n\n", cell(note));
     }
 
-    for data in runs {
+    text += "| verdict | scenario | seed | server | longest write pause | elections | convergence \
+             | reason |\n|---|---|---|---|---|---|---|---|\n";
+    let are_pending_together = |first: &RunJson, second: &RunJson| {
+        first.not_started > 0 && second.not_started > 0 && first.file == second.file
+    };
+    for group in cases.chunk_by(|first, second| are_pending_together(&first.0.run, &second.0.run)) {
+        let (first, mapping) = group[0];
+        let reason = match group.iter().map(|(data, _)| data.run.not_started).sum() {
+            count @ 2_u64.. => format!("the run did not reach {count} cases, from this one on"),
+            _ => first.run.message.clone(),
+        };
+        text += &table_row(&first.run, mapping, &reason);
+    }
+
+    for (data, _) in cases {
+        let run = &data.run;
         text.push_str(&applications(data));
-        if data.run.outcome != RunOutcome::Pass && !data.run.is_unsupported {
+        if run.outcome != RunOutcome::Pass && !run.is_unsupported && run.not_started == 0 {
             text.push_str(&failure_details(data));
         }
     }
-    if let [data] = runs
+    if let [(data, _)] = cases
         && let Some(account) = &data.run.account
     {
         text += &format!("\n### What happened\n\n{}", account_text(account, style));
@@ -91,22 +86,46 @@ pub(crate) fn markdown_in_style(runs: &[RunData], style: RowStyle) -> String {
     text
 }
 
+fn table_row(run: &RunJson, mapping: InconclusiveMapping, reason: &str) -> String {
+    let mark = match run.outcome {
+        _ if !run.accepted.is_empty() => "⚠️",
+        _ if run.not_started > 0 || run.is_unfinished() => "⏹️",
+        RunOutcome::Pass => "✅",
+        RunOutcome::Inconclusive if mapping == InconclusiveMapping::Failed => "❌",
+        RunOutcome::Inconclusive if run.is_unsupported => "⏭️",
+        RunOutcome::Inconclusive => "⚪",
+        _ => "❌",
+    };
+
+    let pause_ms = run.load.as_ref().and_then(|load| load.write_pause_ms());
+    let gap = pause_ms.map_or("–".to_owned(), format_ms);
+    let recovery =
+        |describe: fn(&Recovery) -> String| run.recovery.as_ref().map_or("–".to_owned(), describe);
+
+    let mut reasons = Vec::from_iter((!reason.is_empty()).then(|| reason.to_owned()));
+    reasons.extend(describe_attempts(&run.earlier_attempts));
+    format!(
+        "| {mark} {} | {} | {} | {} | {gap} | {} | {} | {} |\n",
+        run.title(),
+        cell(&run.name),
+        cell(&run.seed),
+        cell(&run.server),
+        recovery(Recovery::describe_elections),
+        recovery(Recovery::describe_convergence),
+        cell(&reasons.join("; ")),
+    )
+}
+
 /// Returns the number of runs with each kind of result, and the kind of network.
-fn totals(runs: &[RunData]) -> String {
-    let runs = || runs.iter().map(|folder| &folder.run);
-    let count = |outcome| runs().filter(|run| run.outcome == outcome).count();
-    let (passed, open) = (count(RunOutcome::Pass), count(RunOutcome::Inconclusive));
-    let skipped = runs().filter(|run| run.is_unsupported).count();
-    let accepted = runs().filter(|run| !run.accepted.is_empty()).count();
-    let text = format_totals(
-        passed,
-        runs().len() - passed - open - accepted,
-        skipped,
-        open - skipped,
-    ) + &format_accepted(accepted);
-    match describe_networks(runs().map(|run| run.net.as_str())) {
-        Some(network) => format!("**{text}**, {}", cell(&network)),
-        None => format!("**{text}**"),
+fn totals(cases: &[(&RunData, InconclusiveMapping)]) -> String {
+    let mut totals = Totals::default();
+    for (data, mapping) in cases {
+        totals.add(&data.run, *mapping);
+    }
+
+    match describe_networks(cases.iter().map(|(data, _)| data.run.net.as_str())) {
+        Some(network) => format!("**{totals}**, {}", cell(&network)),
+        None => format!("**{totals}**"),
     }
 }
 
@@ -229,12 +248,27 @@ fn failure_details(run_dir: &RunData) -> String {
         ));
     }
 
+    text.extend(run.failed_programs.iter().map(last_output));
+
     for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {
         if !command.is_empty() {
             text.push_str(&format!("\n{word}: {}\n", code(command)));
         }
     }
     text
+}
+
+/// Renders the last output of a failed program as a code block that none of its lines can end.
+fn last_output(program: &ProgramResult) -> String {
+    if program.tail.is_empty() {
+        return String::new();
+    }
+
+    let output = program.tail.join("\n");
+    let backticks = output.split(|character| character != '`').map(str::len);
+    let fence = "`".repeat(backticks.max().unwrap_or(0).max(2) + 1);
+    let command = code(&program.command.replace(['\n', '\r'], " "));
+    format!("\nLast output of {command}:\n\n{fence}text\n{output}\n{fence}\n")
 }
 
 /// Returns the titles of the runs and the rows of their comparison.

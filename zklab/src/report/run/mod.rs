@@ -8,10 +8,12 @@
 mod bug_report;
 mod html;
 mod junit;
+mod listing;
 mod markdown;
 mod table;
 #[cfg(test)]
 mod tests;
+mod totals;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,9 +22,11 @@ pub(crate) use self::bug_report::bug_report;
 pub(crate) use self::html::page_at_epoch;
 pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
 pub use self::junit::{CaseEntry, InconclusiveMapping, junit};
-pub(crate) use self::markdown::markdown_in_style;
+pub(crate) use self::listing::{CaseListing, LAST_LINK, ListedCase, SUMMARY_FILE};
+pub(crate) use self::markdown::markdown_of_cases;
 pub use self::markdown::{comparison, comparison_markdown, markdown};
 pub use self::table::table;
+pub(crate) use self::totals::{Totals, describe_attempts};
 pub use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::root_cause::RootCause;
 pub use crate::analysis::timeline::{
@@ -86,32 +90,12 @@ pub(crate) fn describe_networks<'a>(kinds: impl Iterator<Item = &'a str>) -> Opt
     (!kinds.is_empty()).then(|| format!("network {}", Vec::from_iter(kinds).join(" and ")))
 }
 
-/// Formats the number of cases with each kind of result.
-pub(crate) fn format_totals(
-    passed: usize,
-    failed: usize,
-    skipped: usize,
-    inconclusive: usize,
-) -> String {
-    let text = format!("{passed} passed, {failed} failed, {skipped} skipped");
-    match inconclusive {
-        0 => text,
-        count => format!("{text}, {count} inconclusive"),
-    }
-}
-
-/// Formats the number of accepted finds, to follow [`format_totals`].
-pub(crate) fn format_accepted(count: usize) -> String {
-    match count {
-        0 => String::new(),
-        count => format!(", {count} accepted"),
-    }
-}
-
-/// Writes `text` to a file.
+/// Writes `text` to a file, and creates its directory if necessary.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
 pub fn write(name: &Path, text: &str) -> Result<(), LabError> {
-    std::fs::write(name, text).doing(|| format!("cannot write {}", name.display()))
+    let context = || format!("cannot write {}", name.display());
+    std::fs::create_dir_all(name.parent().unwrap_or(Path::new(""))).doing(context)?;
+    std::fs::write(name, text).doing(context)
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::analysis::root_cause::RootCause;
 use crate::net::NetKind;
 use crate::report::account::FailureAccount;
-use crate::report::run::{self, LoadSeries, RunData, RunJson, WitnessEntry};
+use crate::report::run::{self, LoadSeries, RunData, RunJson, Totals, WitnessEntry};
 use crate::report::{Printer, format_ms, takeover};
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
@@ -52,6 +52,7 @@ pub(crate) fn analyzed_case(
         "exit": record.exit,
         "rule": record.rule,
         "message": record.message,
+        "attempts": record.earlier_attempts.len() + 1,
         "omissions": record.omissions,
         "cause": analysis.cause_text(),
         "signatures": analysis.signatures(),
@@ -75,11 +76,41 @@ pub(crate) fn analyzed_case(
     print_verdict(out, record, (analysis, accepted), &proof);
 }
 
+/// Prints an attempt that the host has spoiled, before the case is repeated.
+pub(crate) fn retry(out: &Printer, record: &RunRecord) {
+    let attempt = record.earlier_attempts.len() + 1;
+    out.json(&json!({
+        "v": 1, "kind": "retry", "name": record.name, "file": record.file, "seed": record.seed,
+        "server": record.server, "attempt": attempt, "message": record.message,
+    }));
+
+    let word = out.paint.yellow("RETRY");
+    let label = record.label();
+    out.sentence(
+        &format!("  {word} {label}  attempt {attempt}: {}", record.message),
+        9,
+    );
+}
+
+/// Warns if a kept run directory has files that must not be published.
+pub(crate) fn private_files(out: &Printer, run_dir: &Path) {
+    let private = run_dir.join("lab-files/private");
+    if private.is_dir() {
+        out.line(&format!(
+            "       private: {} has imported data or secrets; do not publish it",
+            private.display()
+        ));
+    }
+}
+
 fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[String]) {
     let paint = out.paint;
     let mut label = record.label();
     if record.server_word != "zkd" || !record.version_of.is_empty() {
         label = format!("{label} on {}", record.server);
+    }
+    if !record.earlier_attempts.is_empty() {
+        label = format!("{label} (attempt {})", record.earlier_attempts.len() + 1);
     }
 
     let pause = record.load.write_pause_ms();
@@ -263,6 +294,9 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
         "inconclusive": inconclusive_count(summary),
         "unfinished": summary.unfinished,
         "left_out": summary.left_out,
+        "not_started": summary.not_started,
+        "retries": summary.retries,
+        "notes": summary.notes,
         "host_stall_max_ms": stall,
         "ms": summary.ms,
     }));
@@ -284,25 +318,31 @@ pub fn summary(out: &Printer, summary: &Summary, jobs: u8) {
     out.line(&line);
     out.detail(&format!("longest host stall: {}", format_ms(stall)));
 
-    let left_out = match summary.left_out {
-        0 => String::new(),
-        count => format!(", {count} not started (time budget)"),
+    let totals = Totals {
+        unfinished: summary.unfinished,
+        not_started: summary.not_started,
+        ..finished_totals(summary)
     };
-    out.line(&format!("{}{left_out}", totals(summary)));
+    let reason = match summary.left_out {
+        0 => "",
+        _ => " (time budget)",
+    };
+    out.line(&format!("{totals}{reason}"));
 }
 
-/// Formats the number of cases with each kind of result.
-pub(crate) fn totals(summary: &Summary) -> String {
-    let (unsupported, inconclusive) = summary.unsupported_and_inconclusive();
-    let mut text = run::format_totals(summary.passed, summary.failed, unsupported, inconclusive);
-    let counted = inconclusive_count(summary).saturating_sub(inconclusive);
-    if counted > 0 {
-        text += &format!(" ({counted} of these inconclusive)");
+/// Counts the finished cases by their result.
+pub(crate) fn finished_totals(summary: &Summary) -> Totals {
+    let (skipped, inconclusive) = summary.unsupported_and_inconclusive();
+    Totals {
+        passed: summary.passed,
+        failed: summary.failed,
+        skipped,
+        inconclusive,
+        counted_inconclusive: inconclusive_count(summary).saturating_sub(inconclusive),
+        accepted: accepted_count(summary),
+        retries: summary.retries,
+        ..Totals::default()
     }
-    if summary.unfinished > 0 {
-        text += &format!(", {} unfinished", summary.unfinished);
-    }
-    text + &run::format_accepted(accepted_count(summary))
 }
 
 /// Returns the number of inconclusive cases, however `--inconclusive-as` counts them.

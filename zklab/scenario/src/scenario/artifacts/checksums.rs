@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::error::{ErrorContext, LabError};
 use crate::id::NodeId;
 
+/// The JSON files that are written again after the verdict.
+const RESULT_FILES: [&str; 2] = ["run.json", "summary.json"];
+
 /// Length and CRC-32 of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileChecksum {
@@ -62,7 +65,7 @@ pub(crate) fn of_evidence(dir: &Path) -> Result<BTreeMap<String, FileChecksum>, 
         let extension = name.rsplit_once('.').map(|(_, extension)| extension);
         if name.parse::<NodeId>().is_ok() {
             name.push_str("/log");
-        } else if name == "run.json" || !matches!(extension, Some("json" | "ndjson")) {
+        } else if RESULT_FILES.contains(&&*name) || !matches!(extension, Some("json" | "ndjson")) {
             continue;
         }
 

@@ -14,6 +14,7 @@ pub(crate) mod facts;
 pub mod load_series;
 pub mod omission;
 pub mod output;
+pub mod planned;
 pub mod read;
 pub mod record;
 pub mod recovery;

@@ -9,7 +9,7 @@ pub struct Omission {
     pub(crate) check: String,
     pub(crate) reason: String,
     /// What the user can change to make the check run.
-    advice: String,
+    pub(crate) advice: String,
     /// Whether the rest of the check ran, and held.
     is_partial: bool,
     /// Whether the case cannot pass without the check.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::io::{self, PipeReader, PipeWriter, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
@@ -26,6 +26,10 @@ const LINE_BYTES_MAX: usize = 2000;
 /// Number of bytes that are read after the command has exited. It is the largest size of a pipe,
 /// so only the output of leftover processes is cut off.
 const READ_AFTER_EXIT_BYTES_MAX: usize = 1 << 20;
+/// Number of bytes read from the end of a program's output for its result.
+const TAIL_BYTES: u64 = 4096;
+/// Maximum number of output lines kept in a program's result.
+const TAIL_LINES: usize = 10;
 
 /// One line of the command's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,6 +147,24 @@ pub fn read(dir: &Path) -> Option<Vec<OutputLine>> {
     let text = std::fs::read_to_string(dir.join(TIMED_LINES_FILE)).ok()?;
     let lines = text.lines().map(serde_json::from_str);
     Some(lines.filter_map(Result::ok).collect())
+}
+
+/// Returns the last lines of a program's output.
+pub fn tail(log: &Path) -> Vec<String> {
+    let text = read_end(log, TAIL_BYTES).unwrap_or_default();
+    let lines = Vec::from_iter(text.trim_end().lines().map(str::to_owned));
+    lines[lines.len().saturating_sub(TAIL_LINES)..].to_vec()
+}
+
+/// Returns the text in the last `bytes` of a file.
+pub(crate) fn read_end(log: &Path, bytes: u64) -> io::Result<String> {
+    let mut file = File::open(log)?;
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(bytes)))?;
+
+    let mut end = Vec::new();
+    file.take(bytes).read_to_end(&mut end)?;
+    Ok(String::from_utf8_lossy(&end).into_owned())
 }
 
 #[cfg(test)]

@@ -19,11 +19,11 @@ use super::availability::Availability;
 use super::facts::RunFacts;
 use super::load_series::{LoadSeries, WriteGap};
 use super::omission::Omission;
-use super::record::{CheckResult, LoadRecord, root_cause_distance};
+use super::record::{CheckResult, LoadRecord, ProgramResult, root_cause_distance};
 use super::recovery::Recovery;
 use super::upgrade::{self, RunFormat};
 use super::write_pauses::{IDLE_TIME_NOTE, WritePauses};
-use super::{account, evidence};
+use super::{account, evidence, output};
 use crate::account::{Account, AccountBuilder, length_us};
 use crate::error::{Exit, LabError};
 use crate::event::{HexZxid, LabEvent};
@@ -180,6 +180,14 @@ pub struct RunJson {
     pub signatures: Vec<String>,
     /// The note with which `--accept` accepted the find, or empty.
     pub accepted: String,
+    /// The user's programs that failed.
+    pub failed_programs: Vec<ProgramResult>,
+    /// Why each earlier attempt was inconclusive, if `--retries` has repeated the case.
+    pub earlier_attempts: Vec<String>,
+    /// Whether the case was cut short before it showed a failure.
+    pub is_cut_short: bool,
+    /// Number of cases that never started and that this entry stands for. It is 0 for a real run.
+    pub not_started: u64,
 }
 
 /// Formats a JSON value for display: strings without quotes, and null as empty.
@@ -245,9 +253,16 @@ impl RunJson {
         match self.outcome {
             _ if self.is_unsupported => "Skipped",
             _ if self.is_live() => "Running",
+            _ if self.not_started > 0 => "Not started",
+            _ if self.is_unfinished() => "Unfinished",
             _ if !self.accepted.is_empty() => "Accepted find",
             outcome => outcome.title(),
         }
+    }
+
+    /// Returns true if the case has started, but has not reached a verdict.
+    pub fn is_unfinished(&self) -> bool {
+        self.is_cut_short || self.outcome == RunOutcome::Interrupted && self.not_started == 0
     }
 
     /// Returns true for the report of a running lab.
@@ -265,7 +280,8 @@ impl RunJson {
 
         let programs = list(value, "programs").iter();
         let failed = programs.filter(|program| program["ok"] == false);
-        let ends_us = failed.filter_map(|program| program["ended_us"].as_u64());
+        let failed = Vec::from_iter(failed.flat_map(ProgramResult::deserialize));
+        let first_end_us = failed.iter().filter_map(|program| program.ended_us).min();
 
         Self {
             name: text(value, "name"),
@@ -303,13 +319,16 @@ impl RunJson {
             lab_start_unix_ms: count(value, "lab_start_unix_ms"),
             recovery: serde_json::from_value(value["recovery"].clone()).ok(),
             account: Account::deserialize(&value["account"]).ok(),
-            program_failed_us: ends_us
-                .min()
+            program_failed_us: first_end_us
                 .map(|us| us.saturating_sub(count(value, "lab_start_us"))),
             applications: serde_json::from_value(value["applications"].clone()).unwrap_or_default(),
             is_unsupported,
             signatures: list(value, "signatures").iter().map(display_text).collect(),
             accepted: text(value, "accepted"),
+            failed_programs: failed,
+            earlier_attempts: Vec::deserialize(&value["earlier_attempts"]).unwrap_or_default(),
+            is_cut_short: value["unfinished"] == true,
+            not_started: 0,
         }
     }
 
@@ -706,7 +725,15 @@ pub fn read_run(dir: &Path) -> Result<RunJson, LabError> {
             format!("{}:{}: {error}", name.display(), error.line()),
         )
     })?;
-    Ok(RunJson::from_json(&value))
+
+    // The output of the test command has gone to the terminal, and is not in its record.
+    let mut run = RunJson::from_json(&value);
+    for program in &mut run.failed_programs {
+        if program.step.is_empty() && program.tail.is_empty() {
+            program.tail = output::tail(&dir.join(output::COMMAND_LOG_FILE));
+        }
+    }
+    Ok(run)
 }
 
 /// Returns true if a run started in `dir` but wrote no result. The scenario and the history are

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::applications::ApplicationRecord;
 use super::checksums::FileChecksum;
 use super::omission::Omission;
+use super::planned::PlannedScenario;
 use super::recovery::Recovery;
 use crate::account::Account;
 use crate::error::Exit;
@@ -295,6 +296,13 @@ pub struct RunRecord {
     /// Whether the case was cut short before it showed a failure.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
+    /// Whether the case is inconclusive only because the host was slow, so that another attempt
+    /// can decide it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spoiled_by_host: bool,
+    /// Why each earlier attempt was inconclusive, if `--retries` has repeated the case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_attempts: Vec<String>,
     /// The exit code for the verdict.
     pub exit: u8,
     /// Name of the violated rule, if any.
@@ -423,13 +431,29 @@ pub struct Sample {
     pub sessions: Option<u64>,
 }
 
-/// Summary of several cases, as saved in `summary.json`.
+/// The cases of one command and their results so far, as saved in `summary.json`. Each case is in
+/// `cases`, is in `unfinished_cases`, or has not started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// Version of this format, 1.
     pub v: u32,
-    /// The record of each case, without its checks, its account and its checksums.
+    /// The cases that `zklab run` has resolved at its start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub planned: Vec<PlannedScenario>,
+    /// What the arguments left out, and what the options overrode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// The value of `--inconclusive-as`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inconclusive_as: Option<String>,
+    /// The record of each finished case, without its checks, its account and its checksums.
     pub cases: Vec<RunRecord>,
+    /// The records of the cases that are running, or were cut short without a failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfinished_cases: Vec<RunRecord>,
+    /// The note of each find that `--accept` has accepted, by the `folder` of its record.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted: BTreeMap<String, String>,
     /// Number of cases that passed.
     pub passed: usize,
     /// Number of cases that failed.
@@ -439,12 +463,18 @@ pub struct Summary {
     /// Number of cases that were not run because the time budget was used up.
     #[serde(default)]
     pub left_out: usize,
-    /// Number of cases that were cut short without a failure. They are not in `cases`.
+    /// Number of the `unfinished_cases`. Release 0.8 has only this number.
     #[serde(default)]
     pub unfinished: usize,
+    /// Number of planned cases that have not started, including those in `left_out`.
+    #[serde(default)]
+    pub not_started: u64,
+    /// Number of attempts that `--retries` has added.
+    #[serde(default)]
+    pub retries: usize,
     /// Total duration, in milliseconds.
     pub ms: f64,
-    /// Whether the invocation was interrupted. `cases` then lists only the completed ones.
+    /// Whether the command has not reached its end: it was interrupted or killed, or still runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
 }

@@ -320,6 +320,8 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
             .map(|(node, word, _)| (*node, word.clone()))
             .collect(),
         unfinished: false,
+        spoiled_by_host: false,
+        earlier_attempts: Vec::new(),
         net: case.net.to_string(),
         nodes: plan.nodes,
         observers: plan.observers,

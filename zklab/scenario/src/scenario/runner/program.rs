@@ -6,7 +6,7 @@
 //! watchdog process kills them.
 
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -21,6 +21,7 @@ use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, LabError};
 use crate::node::descendants;
 use crate::node::process::ExitReason;
+pub use crate::scenario::artifacts::output::tail;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::supervisor::protocol::LabInfo;
 
@@ -30,10 +31,6 @@ pub const WATCHDOG: &str = "__watchdog";
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL for a program that has timed out.
 const SIGTERM_GRACE: Duration = Duration::from_secs(2);
-/// Number of bytes read from the end of a program's output.
-const TAIL_BYTES: u64 = 4096;
-/// Maximum number of output lines kept in the result.
-const TAIL_LINES: usize = 10;
 
 /// Returns the environment variables that point a program to the ensemble, as in `zklab env`.
 #[must_use]
@@ -199,26 +196,6 @@ pub(crate) fn signal_group(child: &Child, signal: Signal) {
         // Ignore the error: the group may have just exited.
         let _ = killpg(Pid::from_raw(group), signal);
     }
-}
-
-/// Returns the last lines of a program's output.
-pub fn tail(log: &Path) -> Vec<String> {
-    let read = || -> std::io::Result<Vec<u8>> {
-        let mut file = File::open(log)?;
-        let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
-        let mut end = Vec::new();
-        file.take(TAIL_BYTES).read_to_end(&mut end)?;
-        Ok(end)
-    };
-    let end = read().unwrap_or_default();
-    let text = String::from_utf8_lossy(&end);
-    let lines: Vec<&str> = text.trim_end().lines().collect();
-    let from = lines.len().saturating_sub(TAIL_LINES);
-    lines[from..]
-        .iter()
-        .map(|line| (*line).to_owned())
-        .collect()
 }
 
 /// Clears the child's signal mask. It would otherwise inherit the signals that this process blocks,

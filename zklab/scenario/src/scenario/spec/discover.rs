@@ -2,14 +2,24 @@
 //!
 //! A local file takes precedence over a built-in scenario of the same name, so adding a built-in
 //! scenario never changes what an existing command runs.
+//!
+//! Invariant: a scenario, variant or value that an argument names is either used or in the notes.
 
+mod directory;
+#[cfg(test)]
+mod tests;
+mod written_lab;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::ast::ValueKind;
+use self::directory::DirectoryContents;
+use self::written_lab::WrittenLab;
 use super::builtin::{self, BuiltinScenario, SHIPPED};
 use super::reader::SourceFile;
-use super::{LabOverrides, Scenario};
+use super::{LabModel, LabOverrides, Scenario, matrix};
 use crate::error::{ErrorContext, LabError, closest_match};
 
 #[doc(hidden)]
@@ -19,6 +29,8 @@ pub use crate::compat::in_scenario_spec_discover::*;
 const ALL: &str = "all";
 /// Argument that selects standard input.
 const STDIN: &str = "-";
+/// Number of files that one note names.
+const NAMED_MAX: usize = 5;
 
 /// Where a scenario is read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +46,14 @@ impl ScenarioOrigin {
             Self::File(path) => path.display().to_string(),
             Self::BuiltIn(shipped) => shipped.name.to_owned(),
             Self::Stdin => "stdin".to_owned(),
+        }
+    }
+
+    /// Returns the argument that selects only this scenario.
+    fn argument(&self) -> String {
+        match self {
+            Self::Stdin => STDIN.to_owned(),
+            _ => self.name(),
         }
     }
 
@@ -76,40 +96,237 @@ pub fn scenarios_with(
     filter: Option<&str>,
     overrides: LabOverrides<'_>,
 ) -> Result<Vec<Scenario>, LabError> {
-    let (paths, selections): (Vec<_>, Vec<_>) =
-        paths.iter().map(|path| split_selection(path)).unzip();
-    let mut origins: Vec<_> = (resolve(&paths)?.into_iter())
-        .map(|(argument, origin)| (origin, selections[argument]))
-        .collect();
+    Ok(ScenarioSelection::load(paths, filter, overrides)?.scenarios)
+}
 
-    let names: Vec<String> = origins.iter().map(|(origin, _)| origin.name()).collect();
-    if let Some(text) = filter {
-        origins.retain(|(origin, _)| origin.name().contains(text));
-        if origins.is_empty() {
-            let cause = format!("no scenario has {text:?} in its file name");
-            return Err(
-                LabError::usage(cause).hint(format!("available scenarios: {}", names.join(", ")))
-            );
+/// The scenarios that a command's arguments select, and what they leave out.
+#[derive(Debug, Default)]
+pub struct ScenarioSelection {
+    /// The scenarios, in the order of the arguments. The caller may adapt their labs.
+    pub scenarios: Vec<Scenario>,
+    /// For each scenario, the lab that its file describes, and whether `all` has selected it.
+    written: Vec<(WrittenLab, bool)>,
+    left_out: Vec<String>,
+}
+
+/// A scenario that an argument selects.
+struct SelectedOrigin<'a> {
+    origin: ScenarioOrigin,
+    /// The text after the argument's `@`.
+    variants: Option<&'a str>,
+    /// Whether the argument is `all`.
+    is_one_of_all: bool,
+}
+
+impl ScenarioSelection {
+    /// Selects the scenarios to run. `all` leaves out those that need particular servers.
+    ///
+    /// # Errors
+    /// Fails if no scenario matches or one is invalid.
+    pub fn for_run(
+        paths: &[PathBuf],
+        filter: Option<&str>,
+        overrides: LabOverrides<'_>,
+    ) -> Result<Self, LabError> {
+        let loaded = Self::load(paths, filter, overrides)?;
+        let mut selection = Self {
+            left_out: loaded.left_out,
+            ..Self::default()
+        };
+
+        let mut special = Vec::new();
+        for (scenario, (lab, is_one_of_all)) in loaded.scenarios.into_iter().zip(loaded.written) {
+            let setup = &lab.model.own;
+            if is_one_of_all && (setup.server.is_some() || !setup.version_of.is_empty()) {
+                special.push(scenario.file);
+            } else {
+                selection.scenarios.push(scenario);
+                selection.written.push((lab, is_one_of_all));
+            }
         }
+
+        if !special.is_empty() {
+            selection.left_out.push(format!(
+                "left out {}: `all` omits scenarios for particular servers; run them by name",
+                join_some(&special)
+            ));
+        }
+        Ok(selection)
     }
 
-    let mut found = Vec::new();
-    for (origin, selection) in origins {
-        let name = origin.name();
-        let text = origin.read()?;
-        match selection {
-            Some(selection) => found.extend(Scenario::parse_variants(
-                &name, &text, selection, overrides,
-            )?),
-            None => found.push(Scenario::parse_with(&name, &text, overrides)?),
+    fn load(
+        paths: &[PathBuf],
+        filter: Option<&str>,
+        overrides: LabOverrides<'_>,
+    ) -> Result<Self, LabError> {
+        let mut selection = Self::default();
+        let mut origins = selection.resolve(paths)?;
+
+        if let Some(text) = filter {
+            let names = Vec::from_iter(origins.iter().map(|selected| selected.origin.name()));
+            origins.retain(|selected| selected.origin.name().contains(text));
+            if origins.is_empty() {
+                let cause = format!("no scenario has {text:?} in its file name");
+                let hint = format!("available scenarios: {}", names.join(", "));
+                return Err(LabError::usage(cause).hint(hint));
+            }
+            if let count @ 1.. = names.len() - origins.len() {
+                let note = format!("left out {count} of {} scenarios: --filter", names.len());
+                selection.left_out.push(note);
+            }
         }
+
+        for selected in &origins {
+            selection.add_variants(selected, overrides)?;
+        }
+        Ok(selection)
     }
-    Ok(found)
+
+    /// Parses the selected variants of one scenario.
+    fn add_variants(
+        &mut self,
+        selected: &SelectedOrigin<'_>,
+        overrides: LabOverrides<'_>,
+    ) -> Result<(), LabError> {
+        let name = selected.origin.name();
+        let text = selected.origin.read()?;
+        let source = SourceFile::decode(&name, &text)?;
+        let count = matrix::count_variants(&source)?;
+
+        let models = RefCell::new(Vec::new());
+        let save_and_override = |lab: &mut LabModel| {
+            models.borrow_mut().push(lab.clone());
+            overrides(lab);
+        };
+
+        // A scenario without a matrix is its own only variant.
+        let variants = selected.variants;
+        let variants = variants.filter(|names| count.is_some() || *names != matrix::ALL);
+        let tables = if let Some(names) = variants {
+            let scenarios = Scenario::parse_variants(&name, &text, names, &save_and_override)?;
+            self.scenarios.extend(scenarios);
+            let labelled = matrix::select_variants(&source, names)?;
+            labelled.into_iter().map(|(_, table)| table).collect()
+        } else {
+            let scenario = Scenario::parse_with(&name, &text, &save_and_override)?;
+            self.scenarios.push(scenario);
+            vec![matrix::first_variant(&source)?]
+        };
+        for (table, model) in tables.iter().zip(models.into_inner()) {
+            let lab = WrittenLab::new(&source, table, model);
+            self.written.push((lab, selected.is_one_of_all));
+        }
+
+        if let (None, Some(count @ 2..)) = (variants, count) {
+            self.left_out.push(format!(
+                "left out {} of the {count} variants of {name}; {}@all selects them",
+                count - 1,
+                selected.origin.argument()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Resolves the arguments to the origins of their scenarios.
+    fn resolve<'a>(&mut self, paths: &'a [PathBuf]) -> Result<Vec<SelectedOrigin<'a>>, LabError> {
+        let mut found: Vec<SelectedOrigin<'a>> = Vec::new();
+        for argument in paths {
+            let (path, variants) = split_selection(argument);
+            let word = path.to_str().unwrap_or_default();
+            let is_all = word == ALL && !path.exists();
+
+            let origins = if path.is_dir() {
+                let files = self.scenario_files(&path, variants == Some(matrix::ALL))?;
+                files.into_iter().map(ScenarioOrigin::File).collect()
+            } else if path.exists() {
+                vec![ScenarioOrigin::File(path.clone())]
+            } else if word == STDIN {
+                if (found.iter()).any(|earlier| earlier.origin == ScenarioOrigin::Stdin) {
+                    return Err(LabError::usage(
+                        "- is given twice, but standard input can be read only once",
+                    ));
+                }
+                vec![ScenarioOrigin::Stdin]
+            } else if is_all {
+                Vec::from_iter(SHIPPED.iter().copied().map(ScenarioOrigin::BuiltIn))
+            } else {
+                let shipped = builtin::by_name(word).ok_or_else(|| not_found(&path))?;
+                vec![ScenarioOrigin::BuiltIn(shipped)]
+            };
+
+            found.extend(origins.into_iter().map(|origin| SelectedOrigin {
+                origin,
+                variants,
+                is_one_of_all: is_all,
+            }));
+        }
+        Ok(found)
+    }
+
+    /// Returns the scenario files of a directory, and notes its other files and subdirectories.
+    fn scenario_files(&mut self, dir: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, LabError> {
+        let contents = if is_recursive {
+            DirectoryContents::read_recursively(dir)?
+        } else {
+            DirectoryContents::read(dir)?
+        };
+        let nested = contents.subdirectories_with_scenarios();
+        if contents.scenarios.is_empty() {
+            return Err(no_scenario_in(dir, !nested.is_empty()));
+        }
+
+        let join = |paths: &[PathBuf]| {
+            let names = paths.iter().map(|path| path.display().to_string());
+            join_some(&Vec::from_iter(names))
+        };
+        if !contents.other_files.is_empty() {
+            let files = join(&contents.other_files);
+            self.left_out
+                .push(format!("left out {files}: not a scenario"));
+        }
+        if !nested.is_empty() {
+            self.left_out.push(format!(
+                "left out the scenarios in {}; {}@all selects them",
+                join(&nested),
+                dir.display()
+            ));
+        }
+        Ok(contents.scenarios)
+    }
+
+    /// Describes what the arguments leave out, and the values of the files that the scenarios' labs
+    /// no longer have.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let mut files_by_value: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (scenario, (written, _)) in self.scenarios.iter().zip(&self.written) {
+            for value in written.replaced_in(&scenario.lab) {
+                let files = files_by_value.entry(value).or_default();
+                files.push(scenario.file.clone());
+            }
+        }
+
+        let mut notes = self.left_out.clone();
+        for (value, files) in files_by_value {
+            let files = join_some(&files);
+            notes.push(format!("the options override {value} in {files}"));
+        }
+        notes
+    }
+}
+
+/// Joins the first names, and counts the others.
+fn join_some(names: &[String]) -> String {
+    let (named, others) = names.split_at(names.len().min(NAMED_MAX));
+    match others.len() {
+        0 => named.join(", "),
+        count => format!("{} and {count} more", named.join(", ")),
+    }
 }
 
 /// Splits `SCENARIO@VARIANTS` into its two parts, unless a file has that whole name.
 fn split_selection(path: &Path) -> (PathBuf, Option<&str>) {
-    let parts = path.to_str().and_then(super::matrix::split_selection);
+    let parts = path.to_str().and_then(matrix::split_selection);
     match parts {
         Some((file, selection)) if !path.exists() => (file.into(), Some(selection)),
         _ => (path.to_owned(), None),
@@ -129,7 +346,13 @@ pub fn scenario(path: &Path) -> Result<Scenario, LabError> {
 /// # Errors
 /// Fails if the argument names no scenario or several.
 pub fn read_scenario_text(path: &Path) -> Result<String, LabError> {
-    let (_, origin) = only_one(path, resolve(&[path.to_owned()])?)?;
+    let paths = [path.to_owned()];
+    let selected = only_one(path, ScenarioSelection::default().resolve(&paths)?)?;
+    if selected.variants.is_some() {
+        return Err(not_found(path));
+    }
+
+    let origin = selected.origin;
     Ok(SourceFile::decode(&origin.name(), &origin.read()?)?.text)
 }
 
@@ -142,35 +365,6 @@ fn only_one<T>(path: &Path, found: Vec<T>) -> Result<T, LabError> {
             places.len()
         ))),
     }
-}
-
-/// Resolves the arguments to the origins of their scenarios, each with the index of its argument.
-fn resolve(paths: &[PathBuf]) -> Result<Vec<(usize, ScenarioOrigin)>, LabError> {
-    let mut found = Vec::new();
-    let mut arguments = Vec::new();
-    for (index, path) in paths.iter().enumerate() {
-        let word = path.to_str().unwrap_or_default();
-        if path.is_dir() {
-            found.extend(scenario_files(path)?.into_iter().map(ScenarioOrigin::File));
-        } else if path.exists() {
-            found.push(ScenarioOrigin::File(path.clone()));
-        } else if word == STDIN {
-            if found.contains(&ScenarioOrigin::Stdin) {
-                return Err(LabError::usage(
-                    "- is given twice, but standard input can be read only once",
-                ));
-            }
-            found.push(ScenarioOrigin::Stdin);
-        } else if word == ALL {
-            found.extend(SHIPPED.iter().copied().map(ScenarioOrigin::BuiltIn));
-        } else if let Some(shipped) = builtin::by_name(word) {
-            found.push(ScenarioOrigin::BuiltIn(shipped));
-        } else {
-            return Err(not_found(path));
-        }
-        arguments.resize(found.len(), index);
-    }
-    Ok(arguments.into_iter().zip(found).collect())
 }
 
 /// Returns the error for a name that is neither a file nor a built-in scenario.
@@ -188,53 +382,18 @@ fn not_found(path: &Path) -> LabError {
     })
 }
 
-/// Returns the scenario files in a directory, sorted by name.
-fn scenario_files(dir: &Path) -> Result<Vec<PathBuf>, LabError> {
-    let entries = std::fs::read_dir(dir).doing(|| format!("cannot read {}", dir.display()))?;
-    let paths = entries.flatten().map(|entry| entry.path());
-    let mut found: Vec<PathBuf> = paths
-        .filter(
-            |path| match path.extension().and_then(|extension| extension.to_str()) {
-                Some("toml") => true,
-                Some("json") => looks_like_scenario(path),
-                _ => false,
-            },
-        )
-        .collect();
-    found.sort();
-    if !found.is_empty() {
-        return Ok(found);
-    }
-
-    let failure = LabError::usage(format!("no scenario in {}", dir.display()));
+/// Returns the error for a directory without a scenario file of its own.
+fn no_scenario_in(dir: &Path, has_nested_scenarios: bool) -> LabError {
     let name = dir.to_string_lossy();
-    Err(failure.hint(match builtin::by_name(&name) {
-        Some(_) => format!(
+    let hint = if has_nested_scenarios {
+        format!("{name}@all selects the scenarios in its subdirectories")
+    } else if builtin::by_name(&name).is_some() {
+        format!(
             "this directory hides the built-in scenario of the same name; run it with `zklab \
              scenario show {name} | zklab run -`"
-        ),
-        None => {
-            "scenario files end in .toml or .json; `zklab scenario new FILE` creates one".to_owned()
-        }
-    }))
-}
-
-/// Returns true if a JSON file is probably a scenario, and not results or settings: it has mostly
-/// scenario keys, among them a `name`, `step` or `fault`. A file that cannot be parsed also counts,
-/// so that its error is reported.
-fn looks_like_scenario(path: &Path) -> bool {
-    let Ok(bytes) = std::fs::read(path) else {
-        return true;
+        )
+    } else {
+        "scenario files end in .toml or .json; `zklab scenario new FILE` creates one".to_owned()
     };
-    let name = path.display().to_string();
-    let Ok(table) = SourceFile::decode(&name, &bytes).and_then(|source| source.parse()) else {
-        return true;
-    };
-    let known = table
-        .keys()
-        .filter(|key| super::KEYS.contains(&key.as_str()));
-    let is_named =
-        matches!(table.get("name"), Some((_, node)) if matches!(node.kind, ValueKind::Text(_)));
-    let has_actions = table.contains_key("step") || table.contains_key("fault");
-    (is_named || has_actions) && known.count() * 2 > table.len()
+    LabError::usage(format!("no scenario in {name}")).hint(hint)
 }

@@ -9,7 +9,7 @@ use super::reader::SourceFile;
 use crate::error::LabError;
 
 /// Selection of all variants.
-const ALL: &str = "all";
+pub(super) const ALL: &str = "all";
 /// Maximum number of variants in one selection.
 const VARIANTS_MAX: usize = 10_000;
 
@@ -30,6 +30,16 @@ pub fn split_selection(text: &str) -> Option<(&str, &str)> {
 fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     !text.is_empty() && text.bytes().all(is_allowed)
+}
+
+/// Returns the number of a scenario's variants, or `None` if it has no matrix.
+pub(super) fn count_variants(source: &SourceFile) -> Result<Option<usize>, LabError> {
+    let base = source.parse()?;
+    let dimensions = parse_dimensions(source, &base)?;
+    Ok(dimensions
+        .iter()
+        .map(Vec::len)
+        .reduce(usize::saturating_mul))
 }
 
 /// Returns the scenario with the first value of every dimension, if it has a matrix.

@@ -21,7 +21,7 @@ use crate::scenario::spec::checks::AVAILABILITY;
 use crate::scenario::spec::expect::ExpectationResult;
 
 /// Advice for a check that the host's lost time has kept from deciding.
-const USE_QUIETER_HOST: &str = "use a quieter host";
+pub(super) const USE_QUIETER_HOST: &str = "use a quieter host";
 
 /// What the parts of the check examine.
 pub(super) struct Observations<'a> {

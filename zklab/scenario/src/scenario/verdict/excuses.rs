@@ -1,6 +1,8 @@
 //! Decides whether something other than the servers explains all missed expectations.
 
-use super::availability::has_unsound_links;
+use std::fmt;
+
+use super::availability::{USE_QUIETER_HOST, has_unsound_links};
 use super::figures::RunFigures;
 use super::outages::OutageRules;
 use super::slow_host::{HostDelays, timeout_elections_us};
@@ -17,6 +19,36 @@ const CPU_PRESSURE_MAX: u64 = 75;
 /// The expectations that a slow start of pods can violate.
 const OUTAGE_EXPECTATIONS: [&str; 3] = ["no_writes_max", "sessions_lost", "p99_max"];
 
+/// Reason why the missed expectations cannot be blamed on the servers.
+#[derive(Debug)]
+pub(super) enum Excuse {
+    /// The scenario or the cluster explains them, and would do so in another attempt.
+    Setup(String),
+    /// The time that the host took from this run explains them.
+    SlowHost(String),
+}
+
+impl fmt::Display for Excuse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Setup(reason) | Self::SlowHost(reason)) = self;
+        f.write_str(reason)
+    }
+}
+
+/// Returns true if a slow host is why an inconclusive case has no verdict. A step without an effect
+/// is a defect of the scenario, even on such a host.
+pub(super) fn is_spoiled_by_host(findings: &Findings) -> bool {
+    if !findings.steps_without_effect.is_empty() {
+        return false;
+    }
+    if findings.missed().next().is_some() {
+        return matches!(findings.excuse, Some(Excuse::SlowHost(_)));
+    }
+
+    let mut omissions = findings.omissions.iter();
+    omissions.any(|omission| omission.is_required && omission.advice == USE_QUIETER_HOST)
+}
+
 /// Returns why the missed expectations cannot be blamed on the servers, if they cannot.
 pub(super) fn find(
     run: &RunEvidence,
@@ -24,11 +56,12 @@ pub(super) fn find(
     figures: &RunFigures,
     rules: &OutageRules,
     findings: &Findings,
-) -> Option<String> {
+) -> Option<Excuse> {
     let refusing = exits::nodes_refusing_corrupt_data(&run.events);
     if refusing.len() * 2 >= usize::from(record.nodes) {
         let names = join_names(&refusing);
-        return Some(format!("no quorum is left: {names} refused corrupted data"));
+        let reason = format!("no quorum is left: {names} refused corrupted data");
+        return Some(Excuse::Setup(reason));
     }
 
     // No heal removes a profile, so its links are all that the first state has.
@@ -36,16 +69,18 @@ pub(super) fn find(
         && run.facts.setup.place == LabPlace::Own
         && findings.missed().all(|result| result.is_about_recovery())
     {
-        return Some("the links of lab.profile can cause timeouts".to_owned());
+        let reason = "the links of lab.profile can cause timeouts";
+        return Some(Excuse::Setup(reason.to_owned()));
     }
     if run.facts.setup.place == (LabPlace::Kubernetes { awaited_pods: true })
         && findings
             .missed()
             .all(|result| OUTAGE_EXPECTATIONS.contains(&result.what.as_str()))
     {
-        return Some("the quorum had to wait for Kubernetes to start pods".to_owned());
+        let reason = "the quorum had to wait for Kubernetes to start pods";
+        return Some(Excuse::Setup(reason.to_owned()));
     }
-    blame_host(run, record, figures, rules, findings)
+    blame_host(run, record, figures, rules, findings).map(Excuse::SlowHost)
 }
 
 fn blame_host(
@@ -75,7 +110,6 @@ fn blame_host(
     let delays = HostDelays {
         election_times_us: timeout_elections_us(&run.events, &measured),
         measurements: rules.lost.clone(),
-        is_overloaded: overload_percent.is_some(),
         workload: 0..facts.end_us,
         convergence: figures
             .account
@@ -99,4 +133,37 @@ fn blame_host(
         ));
     }
     overload_percent.map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::artifacts::omission::Omission;
+    use crate::scenario::verdict::findings::missed;
+
+    #[test]
+    fn only_the_host_spoils_a_case_and_only_if_every_step_had_an_effect() {
+        let miss = |excuse| Findings {
+            expects: vec![missed("writes", String::new(), String::new())],
+            excuse: Some(excuse),
+            ..Findings::default()
+        };
+        // The host can be slow in a run that has missed nothing.
+        let omit = |advice| Findings {
+            omissions: vec![Omission::required("why", advice)],
+            excuse: Some(Excuse::SlowHost(String::new())),
+            ..Findings::default()
+        };
+
+        for (mut findings, is_spoiled) in [
+            (miss(Excuse::SlowHost(String::new())), true),
+            (miss(Excuse::Setup(String::new())), false),
+            (omit(USE_QUIETER_HOST), true),
+            (omit("add writes to load.mix"), false),
+        ] {
+            assert_eq!(is_spoiled_by_host(&findings), is_spoiled, "{findings:?}");
+            findings.steps_without_effect.push("s1".to_owned());
+            assert!(!is_spoiled_by_host(&findings), "{findings:?}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! What the rules have found, and the verdict that follows from it.
 
+use super::excuses::{Excuse, is_spoiled_by_host};
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::read::harm_rank;
 use crate::scenario::artifacts::record::{CheckResult, RunRecord, Verdict};
@@ -28,7 +29,7 @@ pub(super) struct Findings {
     /// Description of the first server exit that no fault explains.
     pub(super) unexpected_exit: Option<String>,
     /// Why the missed expectations cannot be blamed on the servers, such as a host stall.
-    pub(super) excuse: Option<String>,
+    pub(super) excuse: Option<Excuse>,
     /// Whether the ensemble failed to serve again at the end of the run.
     pub(super) is_unrecovered: bool,
     /// Number of successful operations.
@@ -86,6 +87,8 @@ impl Findings {
     /// Stores the results and the verdict.
     pub(super) fn store_in(self, record: &mut RunRecord) {
         (record.verdict, record.message) = self.verdict();
+        record.spoiled_by_host =
+            record.verdict == Verdict::Inconclusive && is_spoiled_by_host(&self);
         record.rule = first_failed(&self.checks).map(|check| check.rule.clone());
         record.checks = self.checks;
         record.expects = self.expects;

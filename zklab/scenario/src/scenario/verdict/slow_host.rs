@@ -1,6 +1,6 @@
 //! Decides whether the time that the host took from a run explains its missed expectations.
 //!
-//! Invariant: a stall excuses no more time than it took. CPU pressure excuses no duration, because
+//! Invariant: a stall excuses no more time than it took. CPU pressure excuses nothing, because
 //! it shows only that some task on the host waited, which need not belong to the lab.
 
 use std::ops::Range;
@@ -14,8 +14,6 @@ use crate::scenario::spec::expect::{Period, Timing};
 pub(crate) struct HostDelays {
     /// The lost time according to each way of measuring it. The highest figure applies.
     pub(crate) measurements: Vec<LostTime>,
-    /// Whether the CPU pressure was high.
-    pub(crate) is_overloaded: bool,
     pub(crate) workload: Range<u64>,
     pub(crate) convergence: Range<u64>,
     /// The write pauses that exceed their limit. Empty if their times are unknown.
@@ -50,8 +48,7 @@ impl HostDelays {
                 let length_us = self.workload.end.saturating_sub(self.workload.start);
                 let lost_us = self.lost_us(&self.workload, length_us);
                 let attainable = least.saturating_mul(length_us - lost_us) / length_us.max(1);
-                // Throughput depends on the CPU share of every thread.
-                (got >= attainable || self.is_overloaded).then_some(lost_us)
+                (got >= attainable).then_some(lost_us)
             }
         }
     }
@@ -132,7 +129,6 @@ mod tests {
     fn delays(stalls: &[(u64, u64)]) -> HostDelays {
         HostDelays {
             measurements: vec![LostTime::new(stalls.to_vec()); 2],
-            is_overloaded: true,
             workload: 0..10_000,
             convergence: 8_000..10_000,
             long_write_pauses: Vec::new(),
@@ -188,11 +184,16 @@ mod tests {
             assert_eq!(explain(least_us, timing), Some(least_us));
             assert_eq!(explain(least_us - 1, timing), None);
         }
-        let mut delays = delays(&[(5_000, 1_000)]);
-        let of_100 = |got| Timing::Operations { least: 100, got };
-        assert!(delays.explain(of_100(89)).is_some());
-        delays.is_overloaded = false;
-        assert!(delays.explain(of_100(90)).is_some() && delays.explain(of_100(89)).is_none());
+    }
+
+    #[test]
+    fn host_excuses_only_its_share_of_the_operations() {
+        for percent in 1..100 {
+            let delays = delays(&[(10_000, percent * 100)]);
+            let explain = |got| delays.explain(Timing::Operations { least: 100, got });
+            assert_eq!(explain(100 - percent), Some(percent * 100));
+            assert_eq!(explain(99 - percent), None);
+        }
     }
 
     #[test]

@@ -3,8 +3,8 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::super::describe_networks;
 use super::super::junit::CaseEntry;
+use super::super::{Totals, describe_attempts, describe_networks};
 use super::format_duration;
 use crate::analysis::{rule_text, time_text};
 use crate::error::LabError;
@@ -29,6 +29,8 @@ pub struct RunIndex {
     pub planned: usize,
     /// Whether the command was interrupted.
     pub interrupted: bool,
+    /// What the command left out, and what its options overrode.
+    pub(crate) notes: Vec<String>,
 }
 
 /// Writes `index.html` into `dir` and returns its path. Its links are relative, so it can be moved
@@ -52,12 +54,13 @@ pub fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
 }
 
 /// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for accepted, 3 for skipped,
-/// 4 for passed.
+/// 4 for not started, 5 for passed.
 fn section_index(run: &RunJson) -> usize {
     match run.outcome {
         _ if !run.accepted.is_empty() => 2,
         RunOutcome::Bug | RunOutcome::Died | RunOutcome::Missed => 0,
-        RunOutcome::Pass => 4,
+        RunOutcome::Pass => 5,
+        _ if run.not_started > 0 => 4,
         _ if run.is_unsupported => 3,
         _ => 1,
     }
@@ -88,7 +91,7 @@ impl RunIndex {
 
     /// Renders the index, with links relative to `dir`.
     fn page(&self, dir: &Path) -> String {
-        let mut groups: [Vec<&CaseEntry>; 5] = Default::default();
+        let mut groups: [Vec<&CaseEntry>; 6] = Default::default();
         for case in &self.cases {
             groups[section_index(&case.run)].push(case);
         }
@@ -108,6 +111,7 @@ impl RunIndex {
             "No verdict",
             "Accepted",
             "Skipped on this host",
+            "Not started",
             "Passed",
         ];
         for (head, cases) in heads.into_iter().zip(&groups) {
@@ -120,14 +124,20 @@ impl RunIndex {
     }
 
     /// Returns the title, such as `2 of 20 runs failed`.
-    fn title(&self, [failed, open, accepted, skipped, _]: &[Vec<&CaseEntry>; 5]) -> String {
-        let all = self.cases.len();
+    fn title(
+        &self,
+        [failed, open, accepted, skipped, not_started, _]: &[Vec<&CaseEntry>; 6],
+    ) -> String {
+        let all = self.cases.len() - not_started.len();
         let runs = if all == 1 { "run" } else { "runs" };
         match (failed.len(), open.len()) {
             (0, 0) if !accepted.is_empty() => {
                 format!("{} of {all} {runs} with an accepted find", accepted.len())
             }
             (0, 0) if !skipped.is_empty() => format!("{} of {all} {runs} skipped", skipped.len()),
+            (0, 0) if !not_started.is_empty() => {
+                format!("{all} {runs} passed, and the others did not start")
+            }
             (0, 0) if all == 1 => "The run passed".to_owned(),
             (0, 0) => format!("All {all} runs passed"),
             (0, open) => format!("{open} of {all} {runs} without a verdict"),
@@ -135,7 +145,7 @@ impl RunIndex {
         }
     }
 
-    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 5]) {
+    fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 6]) {
         let worst = groups.iter().flatten().next();
         let label = worst.map_or(RunOutcome::Unknown.title(), |case| case.run.title());
         let worst = worst.map_or(RunOutcome::Unknown, |case| case.run.outcome);
@@ -144,6 +154,15 @@ impl RunIndex {
         page.open("p", &[("class", &class)]);
         page.element("strong", &[], label).close("p");
         page.element("h1", &[], title);
+
+        let mut totals = Totals::default();
+        for case in &self.cases {
+            totals.add(&case.run, case.doubt);
+        }
+        page.element("p", &[("class", &"facts")], totals);
+        for note in &self.notes {
+            page.element("p", &[("class", &"facts")], format!("Note: {note}."));
+        }
 
         let distinct = |of: fn(&RunJson) -> &String| {
             let mut values: Vec<&str> = self
@@ -169,11 +188,14 @@ impl RunIndex {
         page.element("p", &[("class", &"facts")], facts.join(" · "));
         page.close("header");
 
-        let done = self.cases.len();
-        let why = match (self.interrupted, done < self.planned) {
-            (true, true) => format!("Interrupted after {done} of {} runs.", self.planned),
+        let started = self.cases.iter().filter(|case| case.run.not_started == 0);
+        let started = started.count() as u64;
+        let done = started - totals.unfinished as u64;
+        let planned = (self.planned as u64).max(started.saturating_add(totals.not_started));
+        let why = match (self.interrupted, done < planned) {
+            (true, true) => format!("Interrupted after {done} of {planned} runs."),
             (true, false) => "Interrupted.".to_owned(),
-            (false, true) => format!("Stopped early, after {done} of {} runs.", self.planned),
+            (false, true) => format!("Stopped early, after {done} of {planned} runs."),
             (false, false) => return,
         };
         page.open("section", &[("class", &"card interrupted")]);
@@ -219,7 +241,7 @@ impl RunIndex {
             let run = &case.run;
             let class = match section_index(run) {
                 0 => "mark fail",
-                1 | 2 => "mark skip",
+                1 | 2 | 4 => "mark skip",
                 _ => "mark ok",
             };
             table.row("").cell(class, run.title());
@@ -305,10 +327,18 @@ fn write_case_name(page: &mut Markup, case: &CaseEntry, dir: &Path) {
     if !run.seed.is_empty() {
         page.text(" ").element("code", &[], &run.seed);
     }
+    if let Some(attempts) = describe_attempts(&run.earlier_attempts) {
+        page.element("div", &[("class", &"promise")], attempts);
+    }
 }
 
 /// Writes what failed, and the root cause if it is known.
 fn write_failure_reason(page: &mut Markup, case: &CaseEntry) {
+    if case.run.not_started > 0 {
+        page.text(capitalize(&case.run.message));
+        return;
+    }
+
     let (head, text) = (
         rule_text::headline(&case.run),
         rule_text::readable_verdict_message(&case.run),

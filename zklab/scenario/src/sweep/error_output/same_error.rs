@@ -1,0 +1,178 @@
+//! Decides whether two failures of a user's program are the same one, for `replay` and `shrink`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::{UsualOutput, any_of, chains, final_errors, is_failed_assertion, without_numbers};
+use crate::scenario::artifacts::output::read_end;
+use crate::scenario::artifacts::record::ProgramResult;
+use crate::scenario::spec::expect::APPLICATION_PREFIX;
+
+/// Number of bytes that are compared at the end of a program's output.
+const OUTPUT_BYTES_MAX: u64 = 256 << 10;
+/// Number of final messages among which the error is expected. A cleanup or a summary can follow it.
+const FINAL_MESSAGES: usize = 3;
+
+/// A directory whose name differs between runs: `ZKLAB_CASE_DIR`, or a temporary one.
+static VARYING_DIRECTORY: LazyLock<Regex> =
+    LazyLock::new(|| any_of(&[r"\S*/scratch", r"/tmp/[^/\s]+"]));
+
+impl ProgramResult {
+    /// Returns the error with which the program has exited, if its output in `run_dir` shows one.
+    #[must_use]
+    pub fn final_error(&self, run_dir: &Path) -> Option<String> {
+        let output = self.error_output(run_dir);
+        let lines = Vec::from_iter(output.lines());
+        let errors = final_errors(&lines, &UsualOutput::default());
+        Some(errors.last()?.last_line().trim().to_owned())
+    }
+
+    /// Returns true if this program, whose run is in `run_dir`, has failed like the `original`: it
+    /// has ended in the same way, and with the same error apart from numbers.
+    #[must_use]
+    pub fn has_failed_like(&self, run_dir: &Path, original: &Self, original_dir: &Path) -> bool {
+        // The replica that fails can vary between runs.
+        let is_same_program =
+            self.command == original.command || self.is_application() && original.is_application();
+        let output = self.error_output(run_dir);
+        is_same_program
+            && self.end == original.end
+            && has_same_error(&output, &original.error_output(original_dir))
+    }
+
+    /// Returns true if the program is an application of the lab, and not a step.
+    #[must_use]
+    pub fn is_application(&self) -> bool {
+        self.step.starts_with(APPLICATION_PREFIX)
+    }
+
+    /// Returns the end of the program's output. It is empty after a signal or a timeout, which can
+    /// follow any line.
+    fn error_output(&self, run_dir: &Path) -> String {
+        if !self.end.starts_with("exit code") {
+            return String::new();
+        }
+
+        let log = match self.step.strip_prefix(APPLICATION_PREFIX) {
+            Some(name) => format!("apps/{name}.log"),
+            None => format!("{}.log", self.step.replace('/', "_")),
+        };
+        // A step that ran again has replaced its file.
+        let tail = self.tail.join("\n");
+        match read_end(&run_dir.join(log), OUTPUT_BYTES_MAX) {
+            Ok(text)
+                if text
+                    .lines()
+                    .rev()
+                    .any(|line| tail.ends_with(line) && !line.is_empty()) =>
+            {
+                text
+            }
+            _ => tail,
+        }
+    }
+}
+
+/// Returns true if both outputs end with the same errors. Unless one of these is a failed
+/// assertion, it may be a general remark, so the messages before it must not be new either.
+fn has_same_error(output: &str, original: &str) -> bool {
+    let lines = Vec::from_iter(output.lines());
+    let original_lines = Vec::from_iter(original.lines());
+
+    let errors = error_lines(&lines);
+    if generalize_all(&errors) != generalize_all(&error_lines(&original_lines)) {
+        return false;
+    }
+    if errors.iter().any(|line| is_failed_assertion(line)) {
+        return true;
+    }
+
+    let known = generalize_all(&original_lines);
+    let mut messages = chains(&lines).into_iter().rev().take(FINAL_MESSAGES);
+    messages.all(|message| known.contains(&generalize(message.last_line())))
+}
+
+/// Returns the lines of the final errors and of their causes.
+fn error_lines<'l>(lines: &[&'l str]) -> Vec<&'l str> {
+    let errors = final_errors(lines, &UsualOutput::default());
+    errors.into_iter().flat_map(|error| error.lines).collect()
+}
+
+fn generalize_all(lines: &[&str]) -> BTreeSet<String> {
+    lines.iter().map(|line| generalize(line)).collect()
+}
+
+/// Removes the parts of a line that differ between runs.
+fn generalize(line: &str) -> String {
+    without_numbers(&VARYING_DIRECTORY.replace_all(line.trim(), "*"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Ways in which programs report an error, with `{}` for the error and `#` for a number.
+    const STYLES: [&str; 6] = [
+        "{} after # ms",
+        "step #\n{}\ncheck failed\ncleaning up /tmp/tmp.a#/x",
+        "Traceback (most recent call last):\n  File \"a.py\", line #\n    main()\nKeyError: {}",
+        "Exception in thread \"main\" Error: failed\n\tat A.a(A.java:#)\nCaused by: {}\n\t... # more",
+        "___ test_a ___\nE   AssertionError: {}\n=== 1 failed in 0.#s ===",
+        "/work/runs/T#/scratch/state: {}",
+    ];
+
+    #[test]
+    fn error_decides_in_every_style_and_numbers_do_not() {
+        for style in STYLES {
+            let output = |error, number| style.replace("{}", error).replace('#', number);
+            let original = format!("reconnected\n{}", output("stale cache", "17"));
+            assert!(
+                has_same_error(&output("stale cache", "4"), &original),
+                "{style}"
+            );
+            assert!(
+                !has_same_error(&output("no configuration", "17"), &original),
+                "{style}"
+            );
+            assert!(!has_same_error("", &original), "{style}");
+        }
+    }
+
+    #[test]
+    fn end_decides_and_output_before_a_timeout_does_not() {
+        let program = |end: &str, line: &str| ProgramResult {
+            step: "check".to_owned(),
+            command: "./check".to_owned(),
+            end: end.to_owned(),
+            ok: false,
+            ms: 0.0,
+            ended_us: None,
+            tail: vec![line.to_owned()],
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let is_same = |attempt: ProgramResult, original: ProgramResult| {
+            attempt.has_failed_like(dir.path(), &original, dir.path())
+        };
+
+        let timeout = "timed out after 1s";
+        assert!(is_same(
+            program(timeout, "reading"),
+            program(timeout, "writing")
+        ));
+        assert!(is_same(
+            program("exit code 1", "a"),
+            program("exit code 1", "a")
+        ));
+        assert!(!is_same(
+            program("exit code 1", "a"),
+            program("exit code 1", "b")
+        ));
+        assert!(!is_same(
+            program("exit code 2", "a"),
+            program("exit code 1", "a")
+        ));
+    }
+}
