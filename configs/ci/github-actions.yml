@@ -16,7 +16,8 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    # Keep this above the limits of the steps, so that the reports are still published.
+    timeout-minutes: 50
     steps:
       - uses: actions/checkout@v5
 
@@ -29,10 +30,11 @@ jobs:
           tar -xzf "$release.tar.gz"
           echo "$PWD/$release/bin" >> "$GITHUB_PATH"
 
-      # Customize: replace `all`, the built-in scenarios, by a directory with your own. Without --inconclusive-as, a case
-      # that is skipped or inconclusive fails the job too.
+      # Customize: `scenarios` is the directory with your scenarios; `zklab scenario new FILE` creates one. A case that is
+      # skipped, or still inconclusive after the retries, fails the job. With `exec`, a cancellation reaches zklab.
       - name: Run the scenarios
-        run: zklab run all --inconclusive-as pass --junit junit.xml
+        timeout-minutes: 20
+        run: exec zklab run scenarios@all --retries 3 --inconclusive-as fail --junit junit.xml
 
       # Customize: install the dependencies of your tests. To run only scenarios, delete this step and the next two.
       - name: Install what the tests need
@@ -41,22 +43,23 @@ jobs:
       # Customize: the command after -- runs your tests, which find the ensemble in ZK_HOSTS. Exit code 7 means that they
       # failed, 1 a consistency violation, and 5 that the ensemble did not start (`zklab test --help` lists all codes).
       - name: Test with faults
-        run: zklab test --timeout 10m -- pytest -q
+        run: exec zklab test --timeout 10m -- pytest -q
 
       - name: Tests while the leader is cut off
-        run: zklab test --timeout 10m --scenario isolated-leader -- pytest -q
+        run: exec zklab test --timeout 10m --scenario isolated-leader -- pytest -q
 
       - name: Publish the job summary
-        if: ${{ !cancelled() }}
+        if: ${{ always() }}
         run: zklab report runs --md >> "$GITHUB_STEP_SUMMARY"
 
-      # To see why a run failed, open its report.html in a browser.
+      # To see why a run failed, open its report.html in a browser. lab-files/private has imported data and keys.
       - name: Keep the reports
-        if: ${{ !cancelled() }}
+        if: ${{ always() }}
         uses: actions/upload-artifact@v6
         with:
           name: zklab
           path: |
             junit.xml
             runs
+            !runs/**/lab-files/private/**
           if-no-files-found: ignore
