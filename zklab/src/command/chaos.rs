@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
@@ -24,7 +24,7 @@ use crate::report::terminal::cases as report;
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
 use crate::scenario::{
-    Case, ExistingLab, LabDescription, Plan, RunDir, Scenario, ServerSelection, shell_join,
+    Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
 };
 use crate::supervisor::protocol::HexSeed;
 
@@ -42,8 +42,9 @@ struct ChaosSearch<'a> {
     first_seed: HexSeed,
     source: RoundSource,
     log: ResultLog,
-    /// Directory of the summary. It is dropped before `last_kept`, which then takes `runs/last`.
-    home: ResultsDir,
+    /// Directory of the summary, from the first valid round on. It is dropped before `last_kept`,
+    /// which then takes `runs/last`.
+    home: Option<ResultsDir>,
     /// The round that `runs/last` names in the end, and whether it failed. That is the newest kept
     /// one that failed, or else the newest kept one that finished. Otherwise it names the summary.
     last_kept: Option<(ResultsDir, bool)>,
@@ -71,8 +72,6 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
     // An unwritable path must not be noticed only at the end.
     let mut log = ResultLog::new(&options);
     log.keep_junit(args.junit.as_deref())?;
-    let home = ResultsDir::create(&args.runs, None)?;
-    log.keep_summary(home.path())?;
 
     let mut search = ChaosSearch {
         context,
@@ -80,7 +79,7 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
         first_seed,
         source,
         log,
-        home,
+        home: None,
         last_kept: None,
     };
     let result = search.run_rounds(only_round, &mut options);
@@ -88,8 +87,6 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
     // An error must not lose the rounds before it.
     if result.is_ok() || !search.log.summary.cases.is_empty() {
         search.report(&options.finds)?;
-    } else {
-        RunDir::create(search.home.path())?.remove();
     }
     result.map(|()| exit_status(&search.log.summary, &options))
 }
@@ -226,6 +223,7 @@ impl ChaosSearch<'_> {
     fn run_round(&mut self, number: u32, options: &RunOptions) -> Result<bool, LabError> {
         let seed = HexSeed(self.first_seed.0.wrapping_add(u64::from(number - 1)));
         let mut cases = [self.source.next_case(seed, self.args)?];
+        self.open_home()?;
         let dir = assign_run_dir(&mut cases[0], &self.args.runs)?;
 
         let finished_before = self.log.summary.cases.len();
@@ -257,6 +255,17 @@ impl ChaosSearch<'_> {
         Ok(is_finished)
     }
 
+    /// Returns the directory of the summary, and first creates it if necessary.
+    fn open_home(&mut self) -> Result<PathBuf, LabError> {
+        if let Some(home) = &self.home {
+            return Ok(home.path().to_owned());
+        }
+
+        let home = self.home.insert(ResultsDir::create(&self.args.runs, None)?);
+        self.log.keep_summary(home.path())?;
+        Ok(home.path().to_owned())
+    }
+
     /// Returns the command that runs only this round, with every option that determines it.
     fn repeat_command(&self, number: u32) -> String {
         let args = self.args;
@@ -285,6 +294,7 @@ impl ChaosSearch<'_> {
 
     /// Writes the last summary and the HTML index, and prints the coverage, finds and totals.
     fn report(&mut self, finds: &FindLog) -> Result<(), LabError> {
+        let home = self.open_home()?;
         self.log.finish()?;
         let out = &self.context.out;
         let all = &self.log.summary;
@@ -294,7 +304,7 @@ impl ChaosSearch<'_> {
             interrupted: all.interrupted,
             ..RunIndex::default()
         };
-        let name = page::write_index(self.home.path(), &index)?;
+        let name = page::write_index(&home, &index)?;
         for line in index.coverage().describe() {
             out.line(&out.wrap(&line, 2));
         }

@@ -242,6 +242,18 @@ fn text_map(value: &Value, key: &str) -> BTreeMap<String, String> {
         .collect()
 }
 
+fn parse_failed_program(value: &Value) -> ProgramResult {
+    ProgramResult {
+        step: text(value, "step"),
+        command: text(value, "command"),
+        end: text(value, "end"),
+        ok: false,
+        ms: number(value, "ms"),
+        ended_us: value["ended_us"].as_u64(),
+        tail: list(value, "tail").iter().map(display_text).collect(),
+    }
+}
+
 impl RunJson {
     /// Returns the verdict as a title. A failed user command is distinguished from other
     /// unmet expectations.
@@ -280,7 +292,7 @@ impl RunJson {
 
         let programs = list(value, "programs").iter();
         let failed = programs.filter(|program| program["ok"] == false);
-        let failed = Vec::from_iter(failed.flat_map(ProgramResult::deserialize));
+        let failed = Vec::from_iter(failed.map(parse_failed_program));
         let first_end_us = failed.iter().filter_map(|program| program.ended_us).min();
 
         Self {

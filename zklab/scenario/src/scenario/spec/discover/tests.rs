@@ -1,3 +1,5 @@
+//! Tests which scenarios the arguments select, and the notes on the rest.
+
 use std::fs;
 
 use tempfile::TempDir;
