@@ -174,6 +174,25 @@ impl FaultSpan {
         }
     }
 
+    /// Applies an event to the spans so far. A fault that changes begins a new span. Unlike the
+    /// account's periods, the spans also show a fault whose event is incomplete.
+    pub(crate) fn follow(spans: &mut Vec<Self>, event: &RecordedEvent, end_us: u64) {
+        let started = (event.kind == "fault.on").then(|| Self::of(event, end_us));
+        let is_changed = |id: &str| !id.is_empty() && started.iter().any(|new| new.id == id);
+
+        let mut active = spans.iter_mut().rev().filter(|span| span.stands);
+        if let Some(span) = active.find(|span| span.is_ended_by(event) || is_changed(&span.id)) {
+            span.to_us = event.t_us;
+            span.stands = false;
+        }
+        spans.extend(started);
+    }
+
+    /// Returns true if the fault suspends `node`.
+    pub(crate) fn pauses(&self, node: &str) -> bool {
+        self.what == "pause" && self.affects(node)
+    }
+
     /// Returns the fault's id, if it has one, and its description.
     #[must_use]
     pub fn name(&self) -> String {
@@ -285,7 +304,11 @@ impl RunTimeline {
     #[must_use]
     pub fn of(run_dir: &RunData) -> Self {
         let end_us = timeline_end_us(run_dir);
-        let faults = faults(&run_dir.events, end_us);
+        let mut faults = Vec::new();
+        for event in &run_dir.events {
+            FaultSpan::follow(&mut faults, event, end_us);
+        }
+
         let nodes = nodes_of(run_dir);
         let lanes = nodes
             .iter()
@@ -445,7 +468,7 @@ fn lane(run_dir: &RunData, faults: &[FaultSpan], node: &str, end_us: u64) -> Tim
 
 /// Returns the intervals during which a fault or a signal from outside had paused `node`.
 fn pauses(events: &[RecordedEvent], faults: &[FaultSpan], node: &str) -> Vec<(u64, u64)> {
-    let of_faults = (faults.iter()).filter(|fault| fault.what == "pause" && fault.affects(node));
+    let of_faults = (faults.iter()).filter(|fault| fault.pauses(node));
     let mut pauses = Vec::from_iter(of_faults.map(|fault| (fault.from_us, fault.to_us)));
 
     let mut suspended_us = None;
@@ -465,23 +488,6 @@ fn pauses(events: &[RecordedEvent], faults: &[FaultSpan], node: &str) -> Vec<(u6
 
     pauses.sort_unstable();
     pauses
-}
-
-/// Pairs the events that inject and end each fault.
-fn faults(events: &[RecordedEvent], end_us: u64) -> Vec<FaultSpan> {
-    let mut faults: Vec<FaultSpan> = Vec::new();
-    for event in events {
-        let mut active = faults.iter_mut().rev().filter(|fault| fault.stands);
-        // A fault's event is repeated whenever the fault changes.
-        let started = (event.kind == "fault.on").then(|| FaultSpan::of(event, end_us));
-        let is_changed = |id: &str| !id.is_empty() && started.iter().any(|new| new.id == id);
-        if let Some(fault) = active.find(|fault| fault.is_ended_by(event) || is_changed(&fault.id))
-        {
-            (fault.to_us, fault.stands) = (event.t_us, false);
-        }
-        faults.extend(started);
-    }
-    faults
 }
 
 fn epochs(account: &Account, begin_us: u64) -> Vec<EpochStart> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::fault_periods::{FaultChange, FaultPeriod, FaultPeriods};
-use super::join_names;
+use super::{join_names, server_links};
 use crate::event::{FaultDetails, FaultKind, LabEventKind};
 use crate::id::NodeId;
 
@@ -20,13 +20,8 @@ pub(super) struct FaultHistory {
 
 /// Returns the servers to which a partition blocks a link from or to `node`.
 pub(super) fn cut_peers(fault: &FaultDetails, node: NodeId) -> Vec<NodeId> {
-    let links = fault
-        .links
-        .iter()
-        .filter(|_| fault.what == FaultKind::Partition);
-    let peers = links.filter_map(|link| {
-        let (from, to) = link.split_once('>')?;
-        let (from, to): (NodeId, NodeId) = (from.parse().ok()?, to.parse().ok()?);
+    let links = server_links(fault).filter(|_| fault.what == FaultKind::Partition);
+    let peers = links.filter_map(|(from, to)| {
         (from == node)
             .then_some(to)
             .or((to == node).then_some(from))

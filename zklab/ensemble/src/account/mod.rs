@@ -37,6 +37,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::builder::AccountBuilder;
 pub use self::joins::{JoinAttempt, JoinOutcome};
+pub use self::state::server_links;
 pub use self::text::{
     Finding, describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
 };
@@ -272,9 +273,7 @@ pub(crate) fn is_heal(event: &LabEvent) -> bool {
 
 /// Returns true if a fault can leave a server behind that keeps running.
 fn may_delay_replication(fault: &FaultDetails) -> bool {
-    let mut links = fault.links.iter();
-    let hits_servers =
-        !fault.nodes.is_empty() || links.any(|name| state::parse_link(name).is_some());
+    let hits_servers = !fault.nodes.is_empty() || server_links(fault).next().is_some();
     hits_servers && fault.what != FaultKind::Client && !fault.what.ends_processes()
 }
 

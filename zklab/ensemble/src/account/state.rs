@@ -121,6 +121,11 @@ pub(super) fn parse_link(name: &str) -> Option<(NodeId, NodeId)> {
     Some((from.parse().ok()?, to.parse().ok()?))
 }
 
+/// Returns a fault's directed links, without those of clients and applications.
+pub fn server_links(fault: &FaultDetails) -> impl Iterator<Item = (NodeId, NodeId)> {
+    fault.links.iter().filter_map(|name| parse_link(name))
+}
+
 /// Returns true if a server that serves in `epoch` and has applied `zxid` has reached `goal`.
 pub(crate) fn has_reached(goal: HexZxid, epoch: i64, zxid: Option<HexZxid>) -> bool {
     // Apache ZooKeeper's followers report a zxid of their epoch only after its first write.
@@ -185,7 +190,7 @@ impl EnsembleState {
             self.server(node).pauses.remove(&fault.id);
         }
         if matches!(fault.what, FaultKind::Drop | FaultKind::Hold) {
-            for link in fault.links.iter().filter_map(|name| parse_link(name)) {
+            for link in server_links(fault) {
                 self.blocked_connections.remove(&link);
             }
         }

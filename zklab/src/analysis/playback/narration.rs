@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
-use super::state::{Cause, EnsembleState, Stage, Topic, server_links};
+use super::state::{Cause, EnsembleState, Stage, Topic};
 use super::{Scene, Step};
+use crate::account::server_links;
 use crate::analysis::elections::ElectionOutcome;
 use crate::event::election::{CatchUp, Criterion, ElectionRecord};
 use crate::event::{DeliveryStatus, FaultDetails, FaultKind};

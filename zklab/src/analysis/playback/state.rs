@@ -7,6 +7,7 @@ use zkd_proto::ids::Zxid;
 
 use super::ParsedEvent;
 use crate::account::fault_periods::{FaultChange, FaultPeriods};
+use crate::account::server_links;
 use crate::event::election::{CatchUp, Criterion, ElectionRecord};
 use crate::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
@@ -538,14 +539,6 @@ impl<'e> EnsembleState<'e> {
         (learner.zxid, learner.catch_up) = (end, Some(sync));
         Some(Action::new(Topic::Sync, sync.id))
     }
-}
-
-/// Returns a fault's directed links, without those of clients and applications.
-pub(super) fn server_links(fault: &FaultDetails) -> impl Iterator<Item = (NodeId, NodeId)> {
-    fault.links.iter().filter_map(|link| {
-        let (from, to) = link.split_once('>')?;
-        from.parse().ok().zip(to.parse().ok())
-    })
 }
 
 /// Returns where a learner's log ends after its synchronization with the winner of `record`.

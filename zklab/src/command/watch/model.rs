@@ -8,7 +8,7 @@ use super::feed::Update;
 use crate::account::{Account, IncidentStep};
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::election::ElectionRecord;
-use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
+use crate::event::{FaultKind, HexZxid, LabEvent, LabEventKind, Role};
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
 use crate::supervisor::protocol::LabInfo;
 
@@ -48,6 +48,17 @@ pub(super) struct NodeLane {
 }
 
 impl NodeLane {
+    fn new(node: String) -> Self {
+        Self {
+            node,
+            has_feed: false,
+            states: VecDeque::new(),
+            status: None,
+            vote: None,
+            zxid: None,
+        }
+    }
+
     fn push_state(&mut self, at_us: u64, state: NodeDisplayState) {
         let index = self.states.partition_point(|(t, _)| *t <= at_us);
         let before = index.checked_sub(1).map(|index| self.states[index].1);
@@ -57,6 +68,17 @@ impl NodeLane {
         if self.states.len() > HISTORY_MAX {
             self.states.pop_front();
         }
+    }
+
+    /// Shows the node as paused, or else in the state that it had before.
+    fn set_paused(&mut self, at_us: u64, is_paused: bool) {
+        let mut states = self.states.iter().map(|(_, state)| *state);
+        let state = if is_paused {
+            Some(NodeDisplayState::Paused)
+        } else {
+            states.rfind(|state| *state != NodeDisplayState::Paused)
+        };
+        self.push_state(at_us, state.unwrap_or(NodeDisplayState::Joining));
     }
 
     /// Returns the state to display for an interval. LOOKING takes precedence, so that short
@@ -96,7 +118,7 @@ pub(super) struct ViewModel {
     now_us: u64,
     start_us: Option<u64>,
     pub(super) lanes: Vec<NodeLane>,
-    pub(super) faults: VecDeque<FaultSpan>,
+    pub(super) faults: Vec<FaultSpan>,
     pub(super) status: Option<Status>,
     /// Recent events, oldest first.
     pub(super) events: VecDeque<LabEvent>,
@@ -119,20 +141,13 @@ pub(super) struct ViewModel {
 impl ViewModel {
     /// Creates an empty model for the nodes of a lab.
     pub(super) fn new(info: &LabInfo) -> Self {
-        let lanes = info.nodes.iter().map(|node| NodeLane {
-            node: node.id.to_string(),
-            has_feed: false,
-            states: VecDeque::new(),
-            status: None,
-            vote: None,
-            zxid: None,
-        });
+        let lanes = (info.nodes.iter()).map(|node| NodeLane::new(node.id.to_string()));
         Self {
             lab: info.lab.clone(),
             now_us: 0,
             start_us: None,
             lanes: lanes.collect(),
-            faults: VecDeque::new(),
+            faults: Vec::new(),
             status: None,
             events: VecDeque::new(),
             elections: VecDeque::new(),
@@ -257,10 +272,11 @@ impl ViewModel {
             return;
         };
         let parsed = RecordedEvent::from_json(value);
-        match parsed.kind.as_str() {
-            "fault.on" => self.on_fault_injected(&parsed),
-            "fault.off" => self.on_fault_healed(&parsed),
-            _ => {}
+        FaultSpan::follow(&mut self.faults, &parsed, u64::MAX);
+        if self.faults.len() > HISTORY_MAX
+            && let Some(oldest) = self.faults.iter().position(|fault| !fault.stands)
+        {
+            self.faults.remove(oldest);
         }
 
         if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == parsed.node) {
@@ -275,6 +291,14 @@ impl ViewModel {
                 LabEventKind::NodeServing { .. } | LabEventKind::NodeExited { .. } => {
                     lane.vote = None
                 }
+                LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault)
+                    if fault.what == FaultKind::Pause =>
+                {
+                    let mut active = self.faults.iter().filter(|fault| fault.stands);
+                    lane.set_paused(event.t_us, active.any(|fault| fault.pauses(&lane.node)));
+                }
+                LabEventKind::NodeSuspended => lane.set_paused(event.t_us, true),
+                LabEventKind::NodeContinued => lane.set_paused(event.t_us, false),
                 _ => {}
             }
             if let Some(state) = NodeDisplayState::of_event(&parsed)
@@ -300,61 +324,6 @@ impl ViewModel {
         }
     }
 
-    fn on_fault_injected(&mut self, event: &RecordedEvent) {
-        let fault = FaultSpan::of(event, u64::MAX);
-        // An active fault is reported again when its description or its links change.
-        let mut active = self.faults.iter_mut().filter(|known| known.stands);
-        if let Some(known) = active.find(|known| !fault.id.is_empty() && known.id == fault.id) {
-            (known.text, known.links) = (fault.text, fault.links);
-            return;
-        }
-        if fault.what == "pause" {
-            self.update_affected(&fault, |lane| {
-                lane.push_state(event.t_us, NodeDisplayState::Paused)
-            });
-        }
-        push_bounded(&mut self.faults, fault);
-    }
-
-    fn on_fault_healed(&mut self, event: &RecordedEvent) {
-        let Some(fault) = self
-            .faults
-            .iter_mut()
-            .rev()
-            .find(|fault| fault.stands && fault.is_ended_by(event))
-        else {
-            return;
-        };
-        fault.to_us = event.t_us;
-        fault.stands = false;
-
-        let fault = fault.clone();
-        let mut others = self.faults.iter().filter(|other| other.stands);
-        let is_still_paused =
-            others.any(|other| other.what == "pause" && other.nodes == fault.nodes);
-        if fault.what == "pause" && !is_still_paused {
-            self.update_affected(&fault, |lane| {
-                let before = lane
-                    .states
-                    .iter()
-                    .rev()
-                    .map(|(_, state)| *state)
-                    .find(|state| *state != NodeDisplayState::Paused);
-                lane.push_state(event.t_us, before.unwrap_or(NodeDisplayState::Joining));
-            });
-        }
-    }
-
-    fn update_affected(&mut self, fault: &FaultSpan, mut change: impl FnMut(&mut NodeLane)) {
-        for lane in self
-            .lanes
-            .iter_mut()
-            .filter(|lane| fault.affects(&lane.node))
-        {
-            change(lane);
-        }
-    }
-
     fn apply_status(&mut self, now_us: u64, status: Status) {
         // The response arrives after the lab read its clock, so the earliest estimate is the best.
         let start_us = now_us.saturating_sub(status.up_ms * 1000);
@@ -367,14 +336,7 @@ impl ViewModel {
             let lane = match self.lanes.iter().position(|lane| lane.node == name) {
                 Some(index) => &mut self.lanes[index],
                 None => {
-                    self.lanes.push(NodeLane {
-                        node: name,
-                        has_feed: false,
-                        states: VecDeque::new(),
-                        status: None,
-                        vote: None,
-                        zxid: None,
-                    });
+                    self.lanes.push(NodeLane::new(name));
                     self.lanes.last_mut().expect("a lane was just pushed")
                 }
             };

@@ -378,9 +378,31 @@ fn fault_that_is_reported_twice_ends_with_one_heal() {
     let hold = |kind: &str| json!({"kind": kind, "id": "h1", "what": "hold", "fault": "hold ACK"});
     event(&mut screen, 100, "", "fault", hold("fault.on"));
     event(&mut screen, 200, "", "fault", hold("fault.on"));
-    assert_eq!(screen.faults.len(), 1);
+    assert_eq!(screen.faults.iter().filter(|fault| fault.stands).count(), 1);
     event(&mut screen, 300, "", "fault", hold("fault.off"));
-    assert!(!screen.faults[0].stands);
+    assert!(screen.faults.iter().all(|fault| !fault.stands));
+}
+
+#[test]
+fn lane_is_paused_until_the_last_pause_or_signal_ends() {
+    let mut screen = ViewModel::new(&info());
+    let pause =
+        |kind, id| json!({"kind": kind, "id": id, "what": "pause", "fault": "", "nodes": ["n1"]});
+    let serving = json!({"kind": "node.serving", "role": "leader", "epoch": 1, "zxid": "0x0"});
+    let steps = [
+        (serving, "leader"),
+        (pause("fault.on", "p1"), "paused"),
+        (pause("fault.on", "p2"), "paused"),
+        (pause("fault.off", "p1"), "paused"),
+        (pause("fault.off", "p2"), "leader"),
+        (json!({"kind": "node.suspended"}), "paused"),
+        (json!({"kind": "node.continued"}), "leader"),
+    ];
+
+    for (ms, (change, state)) in (1..).zip(steps) {
+        event(&mut screen, ms, "n1", "zkd", change);
+        assert_eq!(screen.lanes[0].current_state().unwrap().as_str(), state);
+    }
 }
 
 #[test]
