@@ -105,10 +105,18 @@ pub(crate) struct LabOptions {
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
     #[arg(hide_short_help = true)]
     env: Vec<(String, String)>,
-    /// JVM options for Apache ZooKeeper, appended to SERVER_JVMFLAGS: --jvm -Xmx1g (repeatable)
+    /// Options to append to SERVER_JVMFLAGS, which both servers read: --jvm -Xmx1g (repeatable)
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
     #[arg(hide_short_help = true)]
     jvm: Vec<String>,
+    /// Give the lab's own clients this identity too, such as your own super user:
+    /// digest:USER:PASSWORD (repeatable)
+    #[arg(long, value_name = "SCHEME:CREDENTIALS", hide_short_help = true)]
+    auth: Vec<String>,
+    /// Log the lab's own clients in with SASL, as the user in the Client section of this JAAS file
+    /// (default: a user of the servers' JAAS file, if they require SASL)
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
+    jaas: Option<PathBuf>,
     /// Intercept fsync calls from the start. Otherwise a command's first disk fault or power loss
     /// restarts the servers
     #[arg(long, hide_short_help = true)]
@@ -144,6 +152,8 @@ impl LabOptions {
             set,
             env,
             jvm,
+            auth,
+            jaas,
             disk_faults,
             disk_writes,
         } = self;
@@ -169,12 +179,16 @@ impl LabOptions {
         override_entries(&mut setup.settings.config, set, |(key, _)| key);
         override_entries(&mut setup.settings.env, env, |(name, _)| name);
         override_entries(&mut setup.settings.jvm, jvm, |options| options);
+        override_entries(&mut setup.settings.auth, auth, |identity| identity);
         override_entries(&mut setup.apps, app, |app| &app.name);
 
         setup.restart_apps_us = restart_apps.map(whole_ms_in_us).or(setup.restart_apps_us);
         setup.forces_relay = (setup.forces_relay || *relay) && !no_relay;
         setup.publish = publish.or(setup.publish);
         setup.no_wire |= no_wire;
+        if let Some(file) = jaas {
+            setup.settings.jaas = Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()));
+        }
         if *tls {
             setup.settings.enable_tls();
         }

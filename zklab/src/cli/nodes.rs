@@ -256,6 +256,12 @@ pub struct RestartArgs {
     /// Switch to this server, for example to test an upgrade
     #[arg(long, value_name = "PATH")]
     pub server: Option<String>,
+    /// Change a setting in each node's zoo.cfg, in that node's turn (repeatable)
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+    /// Return a setting to its default (repeatable)
+    #[arg(long, value_name = "KEY")]
+    pub(crate) unset: Vec<String>,
 }
 
 /// Arguments of `zklab pause`.

@@ -18,6 +18,7 @@ use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::event::HexZxid;
 use crate::id::NodeId;
 use crate::observe::waterfall::join_names;
+use crate::probe::login::Login;
 use crate::report::format_ms;
 use crate::supervisor::protocol::Request;
 
@@ -65,7 +66,7 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, LabError
         let found = if !joining.is_empty() {
             None
         } else if args.diff || !all_have_digest {
-            read_and_compare(&status)?
+            read_and_compare(&status, &super::lab_login(&context.lab)?)?
         } else {
             compare_reported_digests(&status, args.at)?
         };
@@ -190,7 +191,7 @@ fn compare_reported_digests(
 
 /// Reads and compares the trees through the client protocol. Returns `None` unless all are at the
 /// same zxid.
-fn read_and_compare(status: &Status) -> Result<Option<TreeComparison>, LabError> {
+fn read_and_compare(status: &Status, login: &Login) -> Result<Option<TreeComparison>, LabError> {
     let nodes: Vec<(NodeId, SocketAddr)> = status
         .nodes
         .iter()
@@ -204,7 +205,7 @@ fn read_and_compare(status: &Status) -> Result<Option<TreeComparison>, LabError>
         .build()
         .doing(|| "cannot start clients".to_owned())?;
     let done = runtime.block_on(async {
-        let mut readers = TreeReaders::open_as(&addresses, RESPONSE_TIMEOUT, true).await?;
+        let mut readers = TreeReaders::open_as(&addresses, RESPONSE_TIMEOUT, login).await?;
         let trees = readers.read().await;
         readers.close().await;
         trees

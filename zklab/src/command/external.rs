@@ -15,6 +15,7 @@ use crate::cli::external::ExternalArgs;
 use crate::error::{ErrorContext as _, LabError};
 use crate::load::{self, ConnectionSettings};
 use crate::net::UnconnectedSocket;
+use crate::node::credentials::parse_identity;
 use crate::probe::four_letter;
 
 /// Timeout for a server to report its version.
@@ -166,7 +167,7 @@ fn load_credentials_and_tls(args: &ExternalArgs) -> Result<ConnectionSettings, S
         tls: tls.transpose()?,
         login: load_client_login(&settings, &env_var).map_err(describe_error)?,
         identities: identities
-            .map(|text| parse_identity(text))
+            .map(|text| identity_packet(text))
             .collect::<Result<_, _>>()?,
         ..ConnectionSettings::default()
     })
@@ -187,15 +188,11 @@ fn describe_error(error: ClientConfigError) -> String {
     }
 }
 
-/// Parses `SCHEME:CREDENTIALS`. The error omits the text, which may be a password.
-fn parse_identity(text: &str) -> Result<AuthPacket, String> {
-    let (scheme, credentials) = text
-        .split_once(':')
-        .filter(|(scheme, _)| !scheme.is_empty())
-        .ok_or("invalid --auth: expected SCHEME:CREDENTIALS, such as digest:USER:PASSWORD")?;
+fn identity_packet(text: &str) -> Result<AuthPacket, String> {
+    let (scheme, credentials) = parse_identity(text)?;
     Ok(AuthPacket {
         kind: 0,
-        scheme: Some(scheme.to_owned()),
-        auth: Some(Bytes::copy_from_slice(credentials.as_bytes())),
+        scheme: Some(scheme),
+        auth: Some(Bytes::from(credentials)),
     })
 }

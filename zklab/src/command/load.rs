@@ -188,7 +188,7 @@ fn find_target(
         .ok();
     let access = ConnectionSettings {
         is_zkd: facts.map(|facts| !facts.runs_apache()),
-        ..ConnectionSettings::default()
+        ..ConnectionSettings::of_lab(&super::lab_login(&info.lab)?)
     };
     Ok(LoadTarget {
         addresses: info.addresses()?,

@@ -57,6 +57,7 @@ use crate::ensemble::status::Status;
 use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::fault::owner::{self, OWNER, OwnerReport};
 use crate::id::NodeId;
+use crate::probe::login::Login;
 use crate::report::Printer;
 use crate::scenario::runner::kubernetes;
 use crate::scenario::runner::program::{WATCHDOG, run_watchdog};
@@ -138,6 +139,11 @@ impl Context {
         let nodes = info.nodes.iter();
         Ok(nodes.filter(|node| chosen.contains(&node.id)).collect())
     }
+}
+
+/// Returns the identity of a lab's own clients.
+fn lab_login(lab: &str) -> Result<Login, LabError> {
+    Ok(RuntimeDir::open()?.lab_dir(lab)?.login())
 }
 
 /// Sends a request to the supervisor of `lab` and returns its response.

@@ -9,7 +9,9 @@ use crate::cli::{ClockArgs, DiskArgs, KillArgs, PauseArgs, RestartArgs, StopArgs
 use crate::error::{Exit, LabError};
 use crate::event::FaultDetails;
 use crate::fault::syntax::fatal_signal;
+use crate::fault::syntax::word_to_path;
 use crate::node::ServerKind;
+use crate::node::SettingChanges;
 use crate::report::terminal::ensemble;
 use crate::report::terminal::progress::Progress;
 use crate::supervisor::client::{Connection, InterimMessage};
@@ -116,11 +118,15 @@ pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, LabE
         None => None,
         Some(wanted) => Some(ServerKind::find(Some(&wanted))?),
     };
+    let set = Vec::from_iter(args.set.iter().map(|entry| word_to_path(entry)));
+    let changes = SettingChanges::parse(&set, &args.unset).map_err(LabError::usage)?;
+
     let request = Request::Fault(Fault::Restart {
         nodes: context.targets(args.nodes)?,
         rolling: args.rolling,
         hard: args.hard,
         server,
+        changes,
     });
     execute(context, &request)
 }

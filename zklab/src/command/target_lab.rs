@@ -9,7 +9,7 @@ use zkd_proto::prng::Prng;
 
 use super::{Context, call_supervisor, hangup};
 use crate::error::LabError;
-use crate::load::SubtreeClient;
+use crate::load::{ConnectionSettings, SubtreeClient};
 use crate::scenario::{Case, ExistingLab, Plan};
 use crate::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
 
@@ -71,10 +71,13 @@ pub(super) fn delete_workload_znodes(case: &Case) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
+    let login = super::lab_login(&guest.name).unwrap_or_default();
+    let access = Arc::new(ConnectionSettings::of_lab(&login));
+
     // If the lab has no quorum, the znodes remain.
     if let (Ok(addresses), Ok(runtime)) = (addresses, runtime) {
         runtime.block_on(async {
-            let mut client = SubtreeClient::new(&addresses, &Arc::default(), Prng::new(0));
+            let mut client = SubtreeClient::new(&addresses, &access, Prng::new(0));
             if !client.delete(&root).await {
                 let lab = &guest.name;
                 let _ = writeln!(

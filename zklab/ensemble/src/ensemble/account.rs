@@ -194,9 +194,7 @@ impl Ensemble {
         match self.net.links() {
             None => Some("the loopback network does not show the packets"),
             Some(links) if !links.has_dissector() => Some("the lab was started with --no-wire"),
-            Some(_) if self.spec.settings.has_quorum_tls() => {
-                Some("sslQuorum encrypts the packets")
-            }
+            Some(_) if self.has_quorum_tls() => Some("sslQuorum encrypts the packets"),
             Some(_) => None,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::Ensemble;
 use crate::id::NodeId;
-use crate::node::{NodeSpec, ServerKind};
+use crate::node::{NodeSpec, ServerKind, Settings};
 
 /// The nodes of a lab.
 #[derive(Debug)]
@@ -56,8 +56,13 @@ impl Ensemble {
     /// not support.
     #[must_use]
     pub fn uses_reconfig(&self) -> bool {
-        let settings = &self.spec.settings;
-        settings.allows_lab_super_user()
+        !self.any_node_has(|settings| !self.allows_reconfig(settings))
+    }
+
+    /// Returns true if the lab may send `reconfig` to a server with these settings. An identity that
+    /// the user has given stands for a super user of the user's own.
+    pub(super) fn allows_reconfig(&self, settings: &Settings) -> bool {
+        (settings.allows_lab_super_user() || !settings.auth.is_empty())
             && settings
                 .reconfig_enabled()
                 .unwrap_or_else(|| self.members.with(|state| state.can_reconfigure))

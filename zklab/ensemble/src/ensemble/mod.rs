@@ -13,6 +13,7 @@ pub mod epochs;
 pub mod event_log;
 pub mod faults;
 mod members;
+mod node_settings;
 pub mod poll;
 mod quorum;
 mod relay;
@@ -42,6 +43,7 @@ use self::epochs::EpochTracker;
 use self::event_log::EventLog;
 use self::faults::FaultRegistry;
 use self::members::LabNodes;
+use self::node_settings::NodeSettings;
 use self::target::Target;
 use crate::clock::now_us;
 use crate::clock_skew::{self, Skew, TimedWaitHandler};
@@ -54,6 +56,7 @@ use crate::net::Network;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::{EffectiveConfig, NodeSpec, ServerKind, Settings, VotingRole, config};
 use crate::probe::feed::FeedReader;
+use crate::probe::login::Login;
 use crate::relay::Relay;
 
 #[doc(hidden)]
@@ -95,9 +98,12 @@ pub struct LabSpec {
     /// Why the lab fell back to a network without emulated links, if it did.
     #[serde(default)]
     pub no_links: Option<String>,
-    /// Additional server settings from the user.
+    /// The settings that the user gave for all servers. A restart can change those of a node.
     #[serde(default)]
     pub settings: Settings,
+    /// The identity of the lab's own clients.
+    #[serde(default)]
+    pub login: Login,
     /// Applications to run in the lab, each with the path of its log file.
     #[serde(default)]
     pub apps: Vec<(AppRequest, PathBuf)>,
@@ -168,6 +174,7 @@ pub struct Ensemble {
     /// The user's applications that run in the lab.
     pub apps: Vec<App>,
     members: LabNodes,
+    node_settings: Mutex<BTreeMap<NodeId, NodeSettings>>,
     relay: OnceLock<Arc<Relay>>,
     observed: Mutex<ObservedState>,
     account: Mutex<LiveAccount>,
@@ -223,6 +230,7 @@ impl Ensemble {
                 .collect(),
             account: Mutex::new(LiveAccount::new(&nodes)),
             members: LabNodes::new(nodes),
+            node_settings: Mutex::default(),
             relay: OnceLock::new(),
             has_added_interception: AtomicBool::new(false),
             journal: EventLog::new(&spec.name, start_us),
@@ -303,25 +311,6 @@ impl Ensemble {
         self.write_zoo_cfgs()
     }
 
-    /// Writes the current member list to every `zoo.cfg`. A dynamic configuration that a server has
-    /// saved takes precedence over it.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be written.
-    pub fn write_zoo_cfgs(&self) -> Result<(), LabError> {
-        let common = config::CommonConfig {
-            nodes: &self.nodes(),
-            tick_ms: self.spec.tick_ms,
-            net: &*self.net,
-            settings: &self.spec.settings,
-            is_dynamic: self.uses_reconfig(),
-        };
-        common
-            .nodes
-            .iter()
-            .try_for_each(|node| config::write(node, common))
-    }
-
     /// Starts a node's server unless it is already running. Must be called on the supervisor's main
     /// thread.
     ///
@@ -339,16 +328,16 @@ impl Ensemble {
         }
 
         let mut node = self.node(id);
-        if let Some(server) = self.observed().server_overrides.get(&id) {
-            node.server = server.clone();
-        }
+        node.server = self.server_program(id);
+        let settings = &self.edited_settings(&node);
+        self.store_credentials()?;
+
         let disk = self.disk(id)?;
         if let Some(disk) = &disk {
             self.record_disk_errors(id, disk);
         }
         self.older_copies.record(&node.data_dir());
         let waits = self.timed_waits(id);
-        let settings = &self.spec.settings;
         let spawned = process::spawn(&node, &*self.net, disk.as_ref(), waits.as_ref(), settings)?;
 
         let handle = spawned.handle;
@@ -433,7 +422,7 @@ impl Ensemble {
             node: node.id,
             membership: node.membership,
             is_apache: !node.server.has_feed(),
-            config: EffectiveConfig::of_node(node, &self.spec.settings),
+            config: EffectiveConfig::of_node(node, &self.settings_of(node.id)),
         };
 
         let starts = &mut self.observed().server_starts;
@@ -558,6 +547,12 @@ impl Ensemble {
         self.clock_skews
             .lock()
             .expect("the clock skews mutex is not poisoned")
+    }
+
+    /// Returns the server program with which the node starts next.
+    pub(crate) fn server_program(&self, id: NodeId) -> ServerKind {
+        let switched = self.observed().server_overrides.get(&id).cloned();
+        switched.unwrap_or_else(|| self.node(id).server)
     }
 
     /// Sets the server program that the node runs from its next start on.
@@ -789,6 +784,7 @@ impl Ensemble {
         observed.server_overrides.remove(&id);
         let quorum = self.quorum_change_event(&mut observed);
         drop(observed);
+        self.node_settings().remove(&id);
         self.disks
             .lock()
             .expect("the disks mutex is not poisoned")

@@ -15,7 +15,7 @@ impl Ensemble {
     pub(super) fn interpret_probe(&self, id: NodeId, mut response: ProbeResult) -> ProbeResult {
         let view = self.reported_state(id);
         match response.role {
-            Role::Looking if !self.spec.settings.has_serving_leader() => {
+            Role::Looking if !self.has_serving_leader() => {
                 if let Some(epoch) = self.led_epoch(id, &view) {
                     response.role = Role::Leader;
                     response.epoch = Some(epoch);
@@ -65,8 +65,8 @@ impl Ensemble {
         let nodes = self.nodes();
         let has_feeds = nodes.iter().all(|node| node.server.has_feed());
         let has_decoder = self.net.links().is_some_and(|links| links.has_dissector());
-        let has_packets = has_decoder && !self.spec.settings.has_quorum_tls();
-        if self.spec.settings.has_serving_leader() || has_feeds || has_packets || nodes.len() == 1 {
+        let has_packets = has_decoder && !self.has_quorum_tls();
+        if self.has_serving_leader() || has_feeds || has_packets || nodes.len() == 1 {
             return Ok(());
         }
 

@@ -64,6 +64,9 @@ pub struct ActionReport {
     /// `restart --rolling`: the longest time without an acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_paused_ms: Option<f64>,
+    /// `restart`: warnings about the new settings, and about what was not measured.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Exit status of the command.
     pub exit: Exit,
 }
@@ -108,6 +111,7 @@ pub fn build_action_report(lab: &Ensemble, cmd: &str, nodes: Vec<NodeAction>) ->
         have,
         need: lab.quorum_size(),
         writes_paused_ms: None,
+        warnings: Vec::new(),
         exit: Exit::Ok,
     }
 }

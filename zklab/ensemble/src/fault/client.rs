@@ -187,8 +187,9 @@ fn no_relay_error(command: &str, lab: &str) -> LabError {
 }
 
 fn tls_note(lab: &Arc<Ensemble>) -> Option<String> {
-    let mut keys = lab.spec.settings.config.iter().map(|(key, _)| key);
-    let has_tls = keys.any(|key| key == "secureClientPort") || lab.relay().tls_connections() > 0;
+    let is_tls_port = |(key, _): &(String, String)| key == "secureClientPort";
+    let has_tls = lab.any_node_has(|settings| settings.config.iter().any(is_tls_port))
+        || lab.relay().tls_connections() > 0;
     has_tls.then(|| TLS_NOTE.to_owned())
 }
 

@@ -17,10 +17,10 @@ use super::message::DropOrHoldRequest;
 use super::network::NetworkRequest;
 use super::partition::PartitionRequest;
 use super::process::FailureMode;
-use super::syntax::PARTITION_VERBS;
+use super::syntax::{PARTITION_VERBS, path_to_word};
 use super::{ClientScope, LinkChange, PartitionStyle, Request};
 use crate::clock_skew::format_signed;
-use crate::node::{ServerKind, VotingRole};
+use crate::node::{ServerKind, SettingChanges, VotingRole};
 
 /// Builder of an action's text.
 struct ActionText(String);
@@ -54,6 +54,13 @@ impl ActionText {
         self.option(name, (!values.is_empty()).then(|| values.join(",")))
     }
 
+    fn setting_changes(mut self, changes: &SettingChanges) -> Self {
+        for (key, value) in &changes.set {
+            self = self.option("set", Some(path_to_word(&format!("{key}={value}"))));
+        }
+        (changes.unset.iter()).fold(self, |text, key| text.option("unset", Some(key)))
+    }
+
     fn millis(self, name: &str, ms: Option<u64>) -> Self {
         self.option(
             name,
@@ -83,9 +90,11 @@ pub fn action_of(request: &Request) -> Option<String> {
             rolling,
             hard,
             server,
+            changes,
         } => ActionText::new("restart", nodes)
             .flag("rolling", *rolling)
             .flag("hard", *hard)
+            .setting_changes(changes)
             .option("server", server.as_ref().map(server_argument)),
         Request::Kill {
             nodes,

@@ -50,6 +50,7 @@ use crate::error::LabError;
 use crate::event::FaultKind;
 use crate::id::NodeId;
 use crate::node::ServerKind;
+use crate::node::SettingChanges;
 
 #[doc(hidden)]
 pub use crate::compat::in_fault::*;
@@ -133,6 +134,9 @@ pub enum Request {
         hard: bool,
         /// Switch the nodes to this server program.
         server: Option<ServerKind>,
+        /// Change these settings of the nodes.
+        #[serde(default, skip_serializing_if = "SettingChanges::is_empty")]
+        changes: SettingChanges,
     },
     /// Terminate nodes with a signal.
     Kill {

@@ -20,6 +20,7 @@ use super::step_parser::{
     us_to_ms_ceil, validate_nodes_or_apps,
 };
 use super::syntax::take_server;
+use super::syntax::take_setting_changes;
 use super::syntax::{fatal_signal, take_last_value};
 use super::{FaultContext, HealTimer, Request};
 use crate::clock::{ms, now_us};
@@ -30,6 +31,7 @@ use crate::ensemble::{Ensemble, select};
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
+use crate::node::SettingChanges;
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_process::*;
@@ -375,6 +377,10 @@ fn parse_step(
         "kill" if !options.has_app("signal") => (None, take_last_value(&mut rest, "signal")),
         _ => (None, None),
     };
+    let changes = match is_restart && !options.has_app("set") && !options.has_app("unset") {
+        true => take_setting_changes(&mut rest)?,
+        false => SettingChanges::default(),
+    };
     let rolling = is_restart && take_flag(&mut rest, "rolling");
     let hard = is_restart && take_flag(&mut rest, "hard");
     let power_cut = if verb == "kill" {
@@ -414,6 +420,7 @@ fn parse_step(
             rolling,
             hard,
             server,
+            changes,
         },
     };
 

@@ -15,7 +15,7 @@ use super::step_parser::{ParsedStep, StepParseError, missing_value, us_to_ms_cei
 use super::{Request, partition};
 use crate::ensemble::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
 use crate::error::{LabError, closest_match};
-use crate::node::ServerKind;
+use crate::node::{ServerKind, SettingChanges};
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as
 /// `zklab leader` must not cut a link.
@@ -34,7 +34,7 @@ const OPTIONS: [(&str, &str); 18] = [
     ),
     ("stop pause", "owner= for= wait"),
     ("start resume", "owner="),
-    ("restart", "owner= rolling hard server="),
+    ("restart", "owner= rolling hard set= unset= server="),
     ("partition", "owner= period= clients= style= for= wait"),
     ("throttle", "owner= for= wait"),
     ("link", "owner= profile= trace= LINK_SETTINGS for= wait"),
@@ -337,6 +337,20 @@ pub(super) fn take_server(words: &mut Vec<&str>) -> Result<Option<ServerKind>, S
     server.transpose().map_err(StepParseError::from_lab_error)
 }
 
+/// Removes each `set KEY=VALUE` and `unset KEY` from the end of a step.
+pub(super) fn take_setting_changes(
+    words: &mut Vec<&str>,
+) -> Result<SettingChanges, StepParseError> {
+    let [unset, set] = ["unset", "set"].map(|keyword| {
+        let mut values = Vec::new();
+        while let Some(value) = take_last_value(words, keyword) {
+            values.insert(0, word_to_path(value));
+        }
+        values
+    });
+    SettingChanges::parse(&set, &unset).map_err(StepParseError::new)
+}
+
 /// Removes a keyword and its value from the end of a step, and returns the value.
 pub(super) fn take_last_value<'a>(words: &mut Vec<&'a str>, keyword: &str) -> Option<&'a str> {
     let [.., key, value] = words[..] else {
@@ -478,6 +492,8 @@ pub fn check_portable(request: &Request) -> Result<(), String> {
         Request::Restart {
             server: Some(_), ..
         } => "server",
+        Request::Restart { changes, .. } if !changes.set.is_empty() => "set",
+        Request::Restart { changes, .. } if !changes.unset.is_empty() => "unset",
         Request::Network(NetworkRequest::LinkSet { trace: Some(_), .. }) => "trace",
         Request::Client(_) => return Ok(()),
         _ if has_wait(request) => "wait",

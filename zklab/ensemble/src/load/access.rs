@@ -8,7 +8,9 @@ use zkd_proto::client::SaslCredentials;
 use zkd_proto::record::proto::AuthPacket;
 use zkd_runtime::runtime::TlsClient;
 
-/// Settings for reaching an ensemble. The default suits a lab: plaintext, without authentication.
+use crate::probe::login::Login;
+
+/// Settings for reaching an ensemble. The default is plaintext, without authentication.
 #[derive(Default)]
 pub struct ConnectionSettings {
     /// Znode below which the workload creates its root. Empty if there is no chroot.
@@ -21,14 +23,27 @@ pub struct ConnectionSettings {
     pub login: Option<SaslCredentials>,
     /// Credentials that every connection sends in `auth` requests.
     pub identities: Vec<AuthPacket>,
+    /// The identity of a lab's own clients, if the servers are a lab's.
+    pub lab_login: Login,
     /// Whether all servers are zkd, if that is known. The history's header records it.
     pub is_zkd: Option<bool>,
 }
 
 impl ConnectionSettings {
-    /// Returns true if connections use TLS or authentication, which only the built-in client does.
+    /// Returns the settings for the servers of a lab.
+    #[must_use]
+    pub fn of_lab(login: &Login) -> Self {
+        Self {
+            lab_login: login.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if connections use TLS, SASL or the user's identities, which only the built-in
+    /// client does.
     pub fn uses_tls_or_auth(&self) -> bool {
-        self.tls.is_some() || self.login.is_some() || !self.identities.is_empty()
+        let has_sasl = self.login.is_some() || self.lab_login.credentials().sasl.is_some();
+        self.tls.is_some() || has_sasl || !self.identities.is_empty()
     }
 
     /// Returns the name that the certificate of the server at `address` must contain.

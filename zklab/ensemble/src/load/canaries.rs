@@ -29,6 +29,7 @@ use crate::clock::now_us;
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::history::OpKind;
 use crate::id::NodeId;
+use crate::probe::login::Login;
 use crate::probe::session::SessionError;
 
 /// Interval between two writes of one canary, and the longest time between checks of its timers.
@@ -115,15 +116,16 @@ impl Canaries {
     pub async fn start(
         config: &CanaryConfig,
         servers: Vec<(NodeId, SocketAddr)>,
+        login: &Login,
         workload: &LoadHandle,
         recorder: &SessionRecorder,
     ) -> Result<Self, LabError> {
-        let mut client = subtree_client(&servers);
+        let context = MonitorContext::new(servers, login, workload, recorder);
+        let mut client = subtree_client(&context);
         let root = client.create_root().await;
         client.close().await;
         let root = root?;
 
-        let context = MonitorContext::new(servers, workload, recorder);
         let parent = format!("{root}/canaries");
         let mut connecting = JoinSet::new();
         for canary in create_canaries(config, &context, &parent)? {
@@ -172,7 +174,7 @@ impl Canaries {
         let since_stop = context.workload.deadline().elapsed();
         let end_us = now_us().saturating_sub(since_stop.as_micros() as u64);
         let logs = self.tasks.join_all().await;
-        let mut client = subtree_client(&context.servers);
+        let mut client = subtree_client(&context);
         let mut lost_writes = None;
         if client.sync(&self.parent).await.is_some()
             && let Some((_, found)) = client.list_children(&self.parent).await
@@ -197,9 +199,9 @@ fn count_missing(logs: &[CanaryLog], found: &[String]) -> usize {
     created.filter(|path| !found.contains(path)).count()
 }
 
-fn subtree_client(servers: &[(NodeId, SocketAddr)]) -> SubtreeClient {
-    let addresses: Vec<SocketAddr> = servers.iter().map(|(_, address)| *address).collect();
-    SubtreeClient::new(&addresses, &Arc::default(), Prng::new(now_us()))
+fn subtree_client(context: &MonitorContext) -> SubtreeClient {
+    let addresses = Vec::from_iter(context.servers.iter().map(|(_, address)| *address));
+    SubtreeClient::new(&addresses, &context.access, Prng::new(now_us()))
 }
 
 fn create_canaries(

@@ -4,18 +4,17 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::sync::mpsc;
-use zkd_proto::client::{SaslCredentials, SessionState, request};
+use zkd_proto::client::{SessionState, request};
 use zkd_proto::ids::{ConnId, Xid};
 use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{ConnectResponse, ReplyHeader, SaslToken, xid};
-use zkd_proto::sasl::{CLIENT_REALM, digest_md5};
+use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::access::ConnectionSettings;
 use super::transport::{TimedFrame, Transport};
 use crate::clock::now_us;
+use crate::probe::login::{RequestChannel, add_identity, log_in_with_sasl};
 use crate::probe::session::SessionError;
 
 /// Client connection with an established and authenticated session.
@@ -56,9 +55,15 @@ impl Connection {
                 negotiated_timeout: session_timeout,
                 has_event: false,
             };
-            connection.create_or_resume_session(session).await?;
-            connection.authenticate(access).await?;
-            Ok(connection)
+
+            // Until the connection is usable, the caller must not know of a new session.
+            let mut established = session.clone();
+            let handshake = connection.create_or_resume_session(&mut established).await;
+            if handshake.is_ok() {
+                connection.authenticate(access).await?;
+            }
+            *session = established;
+            handshake.map(|()| connection)
         };
         let opened = tokio::time::timeout(connect_timeout, open).await;
         opened.unwrap_or(Err(SessionError::Silent))
@@ -139,41 +144,32 @@ impl Connection {
 
     async fn authenticate(&mut self, access: &ConnectionSettings) -> Result<(), SessionError> {
         if let Some(login) = &access.login {
-            let result = self.authenticate_with_sasl(login).await;
-            result.map_err(|error| auth_error(&format!("SASL as {:?}", login.user), &error))?;
+            let cnonce = login.nonces.nonce(ConnId(now_us()));
+            let failed = |error| auth_error(&format!("SASL as {:?}", login.user), &error);
+            let logged_in = log_in_with_sasl(self, &login.user, &login.password.0, &cnonce);
+            if !logged_in.await.map_err(failed)? {
+                let cause = io::Error::other("SASL is not configured on the server");
+                return Err(failed(cause.into()).into());
+            }
         }
+
         for packet in &access.identities {
             let scheme = packet.scheme.as_deref().unwrap_or_default();
-            let result = self.call(xid::AUTH, OpCode::Auth, |out| packet.encode(out));
-            result
-                .await
-                .map_err(|error| auth_error(&format!("the scheme {scheme:?}"), &error))?;
+            let result = add_identity(self, packet).await;
+            result.map_err(|error| auth_error(&format!("the scheme {scheme:?}"), &error))?;
         }
-        Ok(())
+        access.lab_login.authenticate(self).await
     }
+}
 
-    /// Runs the DIGEST-MD5 exchange, in which the server must also prove that it has the password.
-    async fn authenticate_with_sasl(
+impl RequestChannel for Connection {
+    async fn request(
         &mut self,
-        login: &SaslCredentials,
-    ) -> Result<(), SessionError> {
-        let challenge = self.exchange_token(Bytes::new()).await?;
-        let cnonce = login.nonces.nonce(ConnId(now_us()));
-        let (user, password) = (&login.user, &login.password);
-        let (response, proof) =
-            digest_md5::compute_client_response(&challenge, CLIENT_REALM, user, password, &cnonce)
-                .map_err(|error| io::Error::other(error.to_string()))?;
-        if self.exchange_token(response.into()).await? != proof {
-            return Err(io::Error::other("the server's proof of the password is invalid").into());
-        }
-        Ok(())
-    }
-
-    async fn exchange_token(&mut self, token: Bytes) -> Result<Bytes, SessionError> {
-        let token = SaslToken { token: Some(token) };
-        let body = self.call(Xid(1), OpCode::Sasl, |out| token.encode(out));
-        let token = SaslToken::decode(&mut Reader::new(&body.await?))?.token;
-        Ok(token.ok_or_else(|| io::Error::other("SASL is not configured on the server"))?)
+        xid: Xid,
+        op: OpCode,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, SessionError> {
+        self.call(xid, op, |out| out.raw(&body)).await
     }
 }
 

@@ -147,8 +147,11 @@ pub async fn run_with(
     let creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
     let (root, has_persistent_watches) = creator.prepare_workload().await?;
 
-    let third_party = plan.via.third_party_count(plan.clients);
-    let mut header = header(plan, start_us, &root, keep);
+    let third_party = match access.uses_tls_or_auth() {
+        true => 0,
+        false => plan.via.third_party_count(plan.clients),
+    };
+    let mut header = header(plan, plan.clients - third_party, start_us, &root, keep);
     if let Some(is_zkd) = access.is_zkd {
         header["fresh_sync"] = is_zkd.into();
     }
@@ -189,6 +192,7 @@ pub async fn run_with(
             let client = ThirdPartyClient::new(
                 number,
                 &plan.addresses,
+                access.lab_login.clone(),
                 plan.session_timeout,
                 Arc::clone(&recorder),
                 OpGenerator::new(prng.fork(), root.clone()),
@@ -235,7 +239,13 @@ async fn count_write_pauses(recorder: &Recorder, handle: &LoadHandle) {
 }
 
 /// Returns the first line of the history.
-fn header(plan: &LoadConfig, start_us: u64, root: &str, keep: bool) -> serde_json::Value {
+fn header(
+    plan: &LoadConfig,
+    builtin_count: u32,
+    start_us: u64,
+    root: &str,
+    keep: bool,
+) -> serde_json::Value {
     serde_json::json!({
         "k": "history",
         "v": 1,
@@ -244,7 +254,7 @@ fn header(plan: &LoadConfig, start_us: u64, root: &str, keep: bool) -> serde_jso
         "start_us": start_us,
         "root": root,
         "clients": plan.clients,
-        "own": plan.clients - plan.via.third_party_count(plan.clients),
+        "own": builtin_count,
         "rate": plan.rate,
         "servers": plan.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "keep": keep,

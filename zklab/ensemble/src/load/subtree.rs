@@ -29,6 +29,8 @@ use super::{LoadHandle, READY_TIMEOUT};
 use crate::clock::now_us;
 use crate::error::LabError;
 use crate::history::{FinalLine, HistoryLine, OpKind};
+use crate::node::credentials::lockout_error;
+use crate::probe::login::{Login, is_lockout};
 use crate::probe::session::SessionError;
 
 /// Name prefix of the workload's root znode, which is created as a sequential znode.
@@ -137,7 +139,7 @@ impl SubtreeClient {
             );
             match response.await {
                 Some(Ok((_, root))) => return Ok(root),
-                Some(Err(code)) => return Err(create_error(&chroot, code)),
+                Some(Err(code)) => return Err(create_error(&self.access, code)),
                 None if Instant::now() >= until => return Err(self.client.unavailable_error()),
                 None => {}
             }
@@ -359,9 +361,14 @@ fn read_request(path: &str) -> PathWatchRequest {
     }
 }
 
-fn create_error(chroot: &str, code: i32) -> LabError {
-    let parent = if chroot.is_empty() { "/" } else { chroot };
+fn create_error(access: &ConnectionSettings, code: i32) -> LabError {
     let cause = SessionError::Refused(code);
+    if access.lab_login != Login::default() && is_lockout(&cause) {
+        return lockout_error(&cause);
+    }
+
+    let chroot = &access.chroot;
+    let parent = if chroot.is_empty() { "/" } else { chroot };
     let error = LabError::environment(format!(
         "failed to create the workload's root znode under {parent}: {cause}"
     ));

@@ -40,6 +40,7 @@ use super::recorder::Recorder;
 use super::request::{self, LoadRequest, ResponseBody};
 use crate::clock::now_us;
 use crate::history::{EventLine, HistoryLine, OpKind, Outcome, SessionLine, WatchEventType};
+use crate::probe::login::Login;
 
 /// Connection number recorded for all connections of a session.
 const RECORDED_CONNECTION_NUMBER: u32 = 1;
@@ -76,6 +77,7 @@ struct OpenSession {
 pub(super) struct ThirdPartyClient {
     number: u32,
     connect_string: String,
+    login: Login,
     timeout: Duration,
     recorder: Arc<Recorder>,
     generator: OpGenerator,
@@ -97,6 +99,7 @@ impl ThirdPartyClient {
     pub(super) fn new(
         number: u32,
         addresses: &[std::net::SocketAddr],
+        login: Login,
         timeout: Duration,
         recorder: Arc<Recorder>,
         mut generator: OpGenerator,
@@ -110,6 +113,7 @@ impl ThirdPartyClient {
         Self {
             number,
             connect_string: addresses.join(","),
+            login,
             timeout,
             recorder,
             generator,
@@ -165,7 +169,7 @@ impl ThirdPartyClient {
     }
 
     async fn connect(&mut self, until: Instant) {
-        let connecting = connector(self.timeout).connect(&self.connect_string);
+        let connecting = connector(&self.login, self.timeout).connect(&self.connect_string);
         match timeout_at(until, connecting).await {
             Ok(Ok(client)) => {
                 let mut states = client.state_watcher();
@@ -193,7 +197,7 @@ impl ThirdPartyClient {
             return;
         };
 
-        let reattach = connector(self.timeout).with_session(session.clone());
+        let reattach = connector(&self.login, self.timeout).with_session(session.clone());
         match timeout_at(until, reattach.connect(&self.connect_string)).await {
             Ok(Ok(_)) => {}
             Ok(Err(Error::SessionExpired)) => {
@@ -485,8 +489,12 @@ impl OpenSession {
     }
 }
 
-fn connector(timeout: Duration) -> Connector {
-    Client::connector().with_session_timeout(timeout)
+fn connector(login: &Login, timeout: Duration) -> Connector {
+    let mut connector = Client::connector().with_session_timeout(timeout);
+    for (scheme, credentials) in login.credentials().identities {
+        connector = connector.with_auth(&scheme, credentials.as_bytes());
+    }
+    connector
 }
 
 /// Executes a request. Only errors that a server returned for this request count as responses;

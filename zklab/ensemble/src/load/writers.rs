@@ -23,8 +23,11 @@ use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
 use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
+use crate::error::LabError;
 use crate::event::{EventSource, HexZxid, Role};
 use crate::id::NodeId;
+use crate::node::credentials::lockout_error;
+use crate::probe::login::is_lockout;
 use crate::probe::session::{Session, SessionError};
 
 /// Session timeout, chosen to be much longer than an election.
@@ -124,6 +127,8 @@ struct WriterState {
     first_lost_node: Option<NodeId>,
     /// Highest write latency since the last `move_clients_to_home_nodes`.
     max_write_latency_us: u64,
+    /// Set once a server has rejected the writer's identity.
+    lockout: Option<LabError>,
 }
 
 impl WriterState {
@@ -202,12 +207,20 @@ impl ContinuousWriters {
         }
     }
 
-    /// Waits until every client has had a write acknowledged.
+    /// Waits until every client has had a write acknowledged. Returns false after the deadline, or
+    /// as soon as a client is locked out.
     pub async fn wait_for_first_acks(&self, deadline: Instant) -> bool {
-        self.wait_until(deadline, |clients| {
-            clients.writer_states().all(|record| record.stats.acked > 0)
-        })
-        .await
+        let has_written =
+            |clients: &Self| clients.writer_states().all(|record| record.stats.acked > 0);
+        let is_decided = |clients: &Self| has_written(clients) || clients.lockout().is_some();
+        self.wait_until(deadline, is_decided).await;
+        has_written(self)
+    }
+
+    /// Returns the error to report if a server has rejected the identity of a client.
+    pub(crate) fn lockout(&self) -> Option<LabError> {
+        self.writer_states()
+            .find_map(|record| record.lockout.clone())
     }
 
     /// Waits until one more write is acknowledged, or until `deadline`.
@@ -304,12 +317,16 @@ impl ContinuousWriters {
     }
 
     /// Like [`Self::longest_write_gap_us`], but also adds that pause to the lab's account.
-    pub(crate) fn record_longest_pause(&self) -> u64 {
+    pub(crate) fn record_longest_pause(&self) -> Option<u64> {
+        if self.stats().acked == 0 || self.lockout().is_some() {
+            return None;
+        }
+
         let pause = self.longest_pause();
         if !pause.is_empty() {
             self.lab.record_write_pause(&pause, EventSource::Client);
         }
-        length_us(&pause)
+        Some(length_us(&pause))
     }
 
     fn longest_pause(&self) -> Range<u64> {
@@ -384,7 +401,7 @@ fn client_facing_nodes(lab: &Ensemble) -> Vec<NodeId> {
     let serving = lab.reported_states().into_iter().filter(|(_, view)| {
         view.serving
             && !view.process.is_some_and(|process| process.is_stopped())
-            && (lab.spec.settings.has_serving_leader() || view.state != Some(Role::Leader))
+            && (lab.has_serving_leader() || view.state != Some(Role::Leader))
     });
     serving.map(|(id, _)| id).collect()
 }
@@ -410,7 +427,8 @@ async fn verify(
     node: NodeId,
 ) -> Result<Vec<String>, SessionError> {
     let connect = lab.connect_without_relay(node);
-    let mut session = Session::open_with(connect, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT).await?;
+    let opened = (lab.spec.login).open_with(connect, SESSION_TIMEOUT, None, RESPONSE_TIMEOUT);
+    let mut session = opened.await?;
 
     // Only writes that were acknowledged before the `sync` request must be visible.
     let before = clients.iter().map(|(_, record)| {
@@ -512,8 +530,10 @@ impl Writer {
                 None if *self.stop.borrow() => return Some(session),
                 None => connected = false,
                 Some(SessionError::Expired) => self.on_session_expired(),
-                Some(SessionError::Refused(_) | SessionError::Garbled(_)) => {
+                Some(error @ (SessionError::Refused(_) | SessionError::Garbled(_))) => {
                     lock(&self.shared_state).stats.errors += 1;
+                    self.record_if_lockout(&error);
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Some(SessionError::Broken(_) | SessionError::Silent) => {}
             }
@@ -608,6 +628,13 @@ impl Writer {
         self.ack_count.send_modify(|count| *count += 1);
     }
 
+    fn record_if_lockout(&self, error: &SessionError) {
+        if is_lockout(error) {
+            lock(&self.shared_state).lockout = Some(lockout_error(error));
+            self.ack_count.send_modify(|_| ());
+        }
+    }
+
     fn on_session_expired(&mut self) {
         self.session_state = None;
         lock(&self.shared_state).on_session_expired();
@@ -618,17 +645,21 @@ impl Writer {
     async fn connect(&mut self) -> Option<(NodeId, Session)> {
         let mut events = self.lab.journal.subscribe();
         for node in self.candidates() {
-            let opened = Session::open_with(
-                self.lab.connect_without_relay(node),
-                SESSION_TIMEOUT,
-                self.session_state.as_ref(),
-                RESPONSE_TIMEOUT,
-            )
-            .await;
+            let opened = self
+                .lab
+                .spec
+                .login
+                .open_with(
+                    self.lab.connect_without_relay(node),
+                    SESSION_TIMEOUT,
+                    self.session_state.as_ref(),
+                    RESPONSE_TIMEOUT,
+                )
+                .await;
             match opened {
                 Ok(session) => return Some((node, session)),
                 Err(SessionError::Expired) => self.on_session_expired(),
-                Err(_) => {}
+                Err(error) => self.record_if_lockout(&error),
             }
         }
         // The caller retries whether or not an event arrives.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zkd_config::config::{Config, DigestAlgorithm, Property, jvm_flags, system_properties};
 
-use super::{NodeSpec, SERVER_JVMFLAGS, Settings};
+use super::{NodeSpec, SERVER_JVMFLAGS, Settings, credentials};
 
 /// Effective settings of one server process, with the defaults applied. Times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +56,9 @@ pub struct EffectiveConfig {
     /// Whether the `digest` scheme is enabled, with its default algorithm.
     #[serde(default)]
     pub has_sha1_digests: bool,
+    /// `sessionRequireClientSASLAuth` or `enforce.auth.enabled`.
+    #[serde(default)]
+    pub requires_authentication: bool,
 }
 
 impl EffectiveConfig {
@@ -64,16 +67,16 @@ impl EffectiveConfig {
         let text = std::fs::read_to_string(node.config_file()).ok()?;
 
         let variable = |name| settings.variable(name).unwrap_or_default();
-        let own_flags = if node.server.has_feed() {
-            variable("JVMFLAGS")
-        } else {
-            settings.jvm.join(" ")
+        let script_flags = match node.server.has_feed() {
+            true => variable("JVMFLAGS"),
+            false => String::new(),
         };
         let flags = [
             variable("JAVA_TOOL_OPTIONS"),
             variable("JDK_JAVA_OPTIONS"),
             variable(SERVER_JVMFLAGS),
-            own_flags,
+            settings.jvm.join(" "),
+            script_flags,
             variable("_JAVA_OPTIONS"),
         ];
         Self::parse(&text, &flags.join(" "))
@@ -116,6 +119,7 @@ impl EffectiveConfig {
         effective.extra_failover_us += u64::from(flush_delay_ms) * 1000;
         effective.lacks_persistent_watches =
             watch_manager.is_some_and(|class| !class.ends_with(".WatchManager"));
+        effective.requires_authentication = credentials::is_required(&properties);
         Some(effective)
     }
 
@@ -169,6 +173,7 @@ impl EffectiveConfig {
             skips_acl: config.skip_acl,
             forces_sync: config.force_sync,
             lacks_persistent_watches: false,
+            requires_authentication: false,
             has_ttl_znodes: config.extended_types_enabled,
             has_sha1_digests: config.auth.digest_scheme
                 && config.auth.digest_algorithm == DigestAlgorithm::Sha1,

@@ -127,10 +127,15 @@ impl ServerKind {
                 let flags = settings.jvm_flags();
                 let flags = flags.as_deref().unwrap_or(LAB_JVMFLAGS);
                 let extra = settings.jvm.iter().flat_map(|text| text.split_whitespace());
+                let properties = settings.jvm_properties();
+                let properties =
+                    Vec::from_iter(properties.map(|(key, value)| format!("-D{key}={value}")));
+
                 let mut arguments: Vec<OsString> = LOG_JVMFLAGS
                     .into_iter()
                     .chain(flags.split_whitespace())
                     .chain(extra)
+                    .chain(properties.iter().map(String::as_str))
                     .chain(arguments)
                     .map(OsString::from)
                     .collect();

@@ -2,6 +2,7 @@
 
 mod apache_release;
 pub mod config;
+pub mod credentials;
 pub mod descendants;
 mod effective_config;
 pub mod kind;
@@ -10,6 +11,7 @@ pub mod private_files;
 pub mod process;
 pub mod secrets;
 pub mod setting_values;
+mod setting_changes;
 pub mod settings;
 pub mod tls;
 
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::effective_config::EffectiveConfig;
 pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
+pub use self::setting_changes::SettingChanges;
 pub use self::settings::Settings;
 use crate::id::NodeId;
 pub use crate::id::VotingRole;

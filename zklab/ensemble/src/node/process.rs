@@ -18,7 +18,7 @@ use nix::unistd::{Pid, getppid};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
-use super::{NodeSpec, Settings, config, descendants};
+use super::{NodeSpec, SERVER_JVMFLAGS, Settings, config, descendants};
 use crate::clock::now_us;
 use crate::clock_skew::TimedWaitHandler;
 use crate::disk::NodeDisk;
@@ -171,6 +171,10 @@ pub fn spawn(
         .args(arguments)
         .envs(settings.env.iter().map(|(name, value)| (name, value)))
         .current_dir(&node.dir);
+    if let Some(flags) = settings.flags_for_zkd().filter(|_| node.server.has_feed()) {
+        command.env(SERVER_JVMFLAGS, flags);
+    }
+
     let lab = node.dir.parent().unwrap_or(&node.dir);
     attach_to_lab(&mut command, &node.log_file(), lab)?;
     set_pre_exec(&mut command, feed_writer, !net.ends_processes());

@@ -5,8 +5,11 @@
 //! - A port that a setting opens is bound to the node's own address, so that nodes do not conflict
 //!   and are not reachable from outside.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
-use zkd_config::config::{Config, FLAG_VARIABLES};
+use zkd_config::config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties};
 
 use super::SERVER_JVMFLAGS;
 use super::secrets::{HIDDEN, conceal};
@@ -16,7 +19,7 @@ use crate::error::LabError;
 #[doc(hidden)]
 pub use crate::compat::in_node_settings::*;
 
-/// Settings for every server of a lab, in the order in which they were given.
+/// Settings of a server, in the order in which they were given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
@@ -26,6 +29,12 @@ pub struct Settings {
     pub env: Vec<(String, String)>,
     /// JVM options, in addition to those in [`SERVER_JVMFLAGS`].
     pub jvm: Vec<String>,
+    /// Further identities of the lab's own clients, each as `SCHEME:CREDENTIALS`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub auth: Vec<String>,
+    /// JAAS file with the SASL user of the lab's own clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jaas: Option<PathBuf>,
 }
 
 const MEMBER_LIST_HINT: &str =
@@ -55,6 +64,17 @@ const MANAGED_KEYS: [(&str, &str); 8] = [
 ];
 /// Prefixes of the keys that make up the member list.
 const MEMBER_LIST_PREFIXES: [&str; 3] = ["server.", "group.", "weight."];
+
+/// Prefixes of the keys that zkd reads in `zoo.cfg`, but Apache ZooKeeper only as system properties.
+const JVM_PROPERTY_PREFIXES: [&str; 7] = [
+    "jute.maxbuffer",
+    "readonlymode.",
+    "java.",
+    "javax.",
+    "jdk.",
+    "sun.",
+    "com.sun.",
+];
 
 /// Keys that open a port, each with the key of its bind address, which defaults to all addresses.
 const PORT_AND_ADDRESS_KEYS: [(&str, &str); 4] = [
@@ -93,6 +113,15 @@ pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Returns true if the lab derives the key's value from its current members.
+pub(super) fn is_member_list_key(key: &str) -> bool {
+    let has_prefix = |prefix: &&str| key.starts_with(prefix);
+    let is_derived = |(managed, hint): &(&str, &str)| {
+        *managed == key && [MEMBER_LIST_HINT, ADDRESS_HINT].contains(hint)
+    };
+    MEMBER_LIST_PREFIXES.iter().any(has_prefix) || MANAGED_KEYS.iter().any(is_derived)
+}
+
 /// Parses an environment variable such as `TZ=UTC`.
 ///
 /// # Errors
@@ -104,6 +133,12 @@ pub fn parse_variable(text: &str) -> Result<(String, String), String> {
         })
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .ok_or_else(|| format!("{text:?} is not of the form NAME=VALUE"))
+}
+
+/// Returns entries as the lines of a `zoo.cfg`.
+fn lines_of(entries: &[(String, String)]) -> String {
+    let lines = entries.iter().map(|(key, value)| format!("{key}={value}\n"));
+    lines.collect()
 }
 
 impl Settings {
@@ -154,11 +189,9 @@ impl Settings {
         let base_lines = text.lines().count();
         let mut entries = self.config.clone();
         NodeEntries::new(&mut entries, &self.jvm.join(" ")).assume_stores();
-        for (key, value) in &entries {
-            text.push_str(&format!("{key}={value}\n"));
-        }
-        match Config::parse(&text, "zoo.cfg") {
-            Ok((_, warnings)) => Ok(warnings
+        text.push_str(&lines_of(&entries));
+        match Config::parse_with_extra(&text, "zoo.cfg", self.flag_properties()) {
+            Ok(parsed) => Ok((parsed.warnings)
                 .into_iter()
                 .filter(|warning| warning.place.line.is_some_and(|line| line > base_lines))
                 .map(|warning| warning.what)
@@ -172,6 +205,14 @@ impl Settings {
                 Err(LabError::usage(problems.collect::<Vec<_>>().join("; "))
                     .hint("zkd rejects this --set value; nothing was changed"))
             }
+        }
+    }
+
+    /// Returns the warnings for zkd or for Apache ZooKeeper. Fails if zkd would not start.
+    pub(crate) fn warnings_for(&self, is_zkd: bool, tick_ms: u64) -> Result<Vec<String>, LabError> {
+        match is_zkd {
+            true => self.validate_with_tick(tick_ms),
+            false => Ok(self.warnings_for_apache(tick_ms)),
         }
     }
 
@@ -278,6 +319,34 @@ impl Settings {
         for (key, value) in &self.config {
             put(key, value);
         }
+    }
+
+    /// Returns the entries that Apache ZooKeeper must get as system properties.
+    pub(super) fn jvm_properties(&self) -> impl Iterator<Item = &(String, String)> {
+        let is_jvm_property =
+            |key: &str| (JVM_PROPERTY_PREFIXES.iter()).any(|prefix| key.starts_with(prefix));
+        (self.config.iter()).filter(move |(key, _)| is_jvm_property(key))
+    }
+
+    /// Returns the system properties that Apache ZooKeeper has with these settings.
+    pub(super) fn system_properties(&self) -> BTreeMap<String, String> {
+        let mut properties = system_properties(&self.flag_properties(), &lines_of(&self.config));
+        properties.extend(self.jvm_properties().cloned());
+        properties
+    }
+
+    /// Returns the `-D` flags that zkd finds in its environment.
+    fn flag_properties(&self) -> Vec<Property> {
+        jvm_flags(&|name| match name {
+            SERVER_JVMFLAGS => self.flags_for_zkd(),
+            _ => self.variable(name),
+        })
+    }
+
+    /// Returns the value of [`SERVER_JVMFLAGS`] for zkd, which includes the JVM options.
+    pub(super) fn flags_for_zkd(&self) -> Option<String> {
+        let flags = Vec::from_iter(self.jvm_flags().into_iter().chain(self.jvm.clone()));
+        (!flags.is_empty()).then(|| flags.join(" "))
     }
 
     /// Returns [`SERVER_JVMFLAGS`] from these settings, or else from this process's environment.

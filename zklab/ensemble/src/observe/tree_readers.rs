@@ -6,17 +6,24 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use zkd_proto::client::SessionState;
+use tokio::time::timeout;
 use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ChildrenStatResponse, DataResponse};
 use zklab_check::check::trees::{TreeCopy, Znode};
 
-use crate::node::config::SUPER_USER;
+use crate::probe::login::Login;
 use crate::probe::session::{Session, SessionError};
 
 /// The `NoNode` error code.
 const NO_NODE: i32 = -101;
+/// Number of requests in flight. It is below a server's default `globalOutstandingLimit` per follower.
+const BATCH_LEN: usize = 200;
+/// Interval at which a reader that has finished keeps its session alive.
+const PING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One session per server, for reading the data trees.
 #[derive(Debug)]
@@ -34,22 +41,19 @@ impl TreeReaders {
         addresses: &[SocketAddr],
         timeout: Duration,
     ) -> Result<Self, (usize, SessionError)> {
-        Self::open_as(addresses, timeout, false).await
+        Self::open_as(addresses, timeout, &Login::default()).await
     }
 
-    /// Like [`Self::open`]. If the servers are a lab's own, logs in as its super user.
+    /// Like [`Self::open`], with the identity of a lab's clients.
     #[doc(hidden)]
     pub async fn open_as(
         addresses: &[SocketAddr],
         timeout: Duration,
-        is_own_lab: bool,
+        login: &Login,
     ) -> Result<Self, (usize, SessionError)> {
         let mut sessions = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
-            let opened = match is_own_lab {
-                true => open_as_super_user(*address, timeout, None).await,
-                false => Session::open(*address, timeout, None, timeout).await,
-            };
+            let opened = login.open(*address, timeout, None, timeout).await;
             sessions.push(opened.map_err(|error| (index, error))?);
         }
         Ok(Self { sessions })
@@ -70,11 +74,19 @@ impl TreeReaders {
         &mut self,
         root: &str,
     ) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
+        let reading = watch::Sender::new(());
         let mut reads = JoinSet::new();
         for (index, mut session) in self.sessions.drain(..).enumerate() {
             let root = root.to_owned();
+            let (reading, token) = (reading.clone(), reading.subscribe());
             reads.spawn(async move {
                 let tree = read_tree(&mut session, root).await;
+                drop(token);
+
+                // The expiry of this session would be a transaction that spoils the other readings.
+                while timeout(PING_INTERVAL, reading.closed()).await.is_err()
+                    && session.call(OpCode::Ping, |_| ()).await.is_ok()
+                {}
                 (index, session, tree)
             });
         }
@@ -104,28 +116,31 @@ async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, Sess
     let mut paths = vec![root];
     let mut from = None;
     let mut to = Zxid::ZERO;
-    while let Some(path) = paths.pop() {
-        let (zxid, found) = match session.get_with_zxid(&path).await {
-            Ok(found) => found,
-            // The znode was deleted during the walk. The differing zxids will reveal that.
-            Err(SessionError::Refused(NO_NODE)) => continue,
-            Err(error) => return Err(error),
-        };
-        from.get_or_insert(zxid);
-        to = to.max(zxid);
-
-        if found.stat.num_children > 0 {
-            let (zxid, names) = session.children(&path).await?;
+    while !paths.is_empty() {
+        let batch = paths.split_off(paths.len().saturating_sub(BATCH_LEN));
+        let mut parents = Vec::new();
+        for (path, zxid, found) in
+            read_batch::<DataResponse>(session, OpCode::GetData, batch).await?
+        {
+            from.get_or_insert(zxid);
             to = to.max(zxid);
-            let parent = if path == "/" { "" } else { &path };
-            paths.extend(names.iter().map(|name| format!("{parent}/{name}")));
+            let Some(DataResponse { data, stat }) = found else {
+                continue;
+            };
+
+            if stat.num_children > 0 {
+                parents.push(path.clone());
+            }
+            znodes.insert(path, Znode { data, stat });
         }
 
-        let znode = Znode {
-            data: found.data,
-            stat: found.stat,
-        };
-        znodes.insert(path, znode);
+        let lists = read_batch::<ChildrenStatResponse>(session, OpCode::GetChildren2, parents);
+        for (path, zxid, found) in lists.await? {
+            to = to.max(zxid);
+            let parent = path.trim_end_matches('/');
+            let names = found.into_iter().flat_map(|found| found.children);
+            paths.extend(names.map(|name| format!("{parent}/{name}")));
+        }
     }
 
     Ok(TreeCopy {
@@ -135,21 +150,23 @@ async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, Sess
     })
 }
 
-/// Opens or resumes a session, which no ACL restricts unless the user has replaced the super user.
-pub async fn open_as_super_user(
-    address: SocketAddr,
-    timeout: Duration,
-    resume: Option<&SessionState>,
-) -> Result<Session, SessionError> {
-    let mut session = Session::open(address, timeout, resume, timeout).await?;
-    let login = session.call(OpCode::Auth, |out| {
-        out.int(0);
-        out.string("digest");
-        out.string(SUPER_USER);
-    });
-    match login.await {
-        Ok(_) => Ok(session),
-        // A server without the digest scheme closes the connection.
-        Err(_) => Session::open(address, timeout, resume, timeout).await,
+/// Returns each path with the zxid at which it was read, and with the response unless the znode has
+/// been deleted meanwhile. The differing zxids reveal such a change.
+async fn read_batch<R: Record>(
+    session: &mut Session,
+    op: OpCode,
+    paths: Vec<String>,
+) -> Result<Vec<(String, Zxid, Option<R>)>, SessionError> {
+    let responses = session.read_all(op, &paths).await?;
+
+    let mut results = Vec::new();
+    for (path, (header, body)) in paths.into_iter().zip(responses) {
+        let response = match header.err {
+            0 => Some(R::decode(&mut Reader::new(&body))?),
+            NO_NODE => None,
+            code => return Err(SessionError::Refused(code)),
+        };
+        results.push((path, header.zxid, response));
     }
+    Ok(results)
 }

@@ -37,7 +37,9 @@ fn why_votes_are_hidden(lab: &Ensemble) -> Option<&'static str> {
     match lab.net.links() {
         None => Some("the loopback network does not show the votes"),
         Some(links) if !links.has_dissector() => Some("the lab was started with --no-wire"),
-        Some(_) => (lab.spec.settings.has_quorum_tls()).then_some("sslQuorum encrypts the votes"),
+        Some(_) => lab
+            .has_quorum_tls()
+            .then_some("sslQuorum encrypts the votes"),
     }
 }
 

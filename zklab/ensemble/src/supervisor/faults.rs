@@ -70,11 +70,13 @@ async fn execute(
             rolling,
             hard,
             server,
+            changes,
         } => {
             let options = lifecycle::RestartOptions {
                 rolling,
                 hard,
                 server,
+                changes,
             };
             lifecycle::restart(lab, &nodes, &options, progress).await
         }

@@ -52,6 +52,9 @@ pub async fn run(
     let clients = ContinuousWriters::start(ensemble);
     let deadline = Instant::now() + FIRST_WRITE_TIMEOUT;
     if !clients.wait_for_first_acks(deadline).await {
+        if let Some(lockout) = clients.lockout() {
+            return Err(lockout);
+        }
         return Err(LabError::new(
             Exit::Missed,
             "the ensemble is not accepting writes, so failover cannot be measured; nothing was \

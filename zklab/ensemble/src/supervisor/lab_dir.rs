@@ -25,6 +25,7 @@ use crate::disk::free_space::writable_bytes;
 use crate::error::{ErrorContext, LabError, closest_match};
 use crate::id::NodeId;
 use crate::node::descendants;
+use crate::probe::login::Login;
 use crate::process_stat;
 
 #[doc(hidden)]
@@ -455,6 +456,12 @@ impl LabDir {
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.dir.join("socket")
+    }
+
+    /// Returns the identity of the lab's own clients.
+    #[must_use]
+    pub fn login(&self) -> Login {
+        Login::new(self.socket().with_file_name("credentials.json"))
     }
 
     /// Returns the path of the supervisor's log.

@@ -1,11 +1,13 @@
 //! Starts and restarts the nodes of a running lab.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
+use super::members::stop_writers_get_pause_ms;
 use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::clock::{ms, now_us};
@@ -13,7 +15,7 @@ use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::status::Status;
 use crate::ensemble::target::{self, Target};
 use crate::ensemble::{Ensemble, ServerStart};
-use crate::error::{ErrorContext, Exit, LabError};
+use crate::error::{ErrorContext, Exit, LabError, closest_match};
 use crate::fault::FaultContext;
 use crate::fault::action::{
     build_action_report, node_action, running_voters, select_nodes, was_leader,
@@ -25,7 +27,7 @@ use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
 use crate::net::NamespacePaths;
 use crate::net::programs::ProgramTable;
-use crate::node::{ServerKind, descendants};
+use crate::node::{ServerKind, SettingChanges, descendants};
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lifecycle::*;
@@ -39,6 +41,57 @@ pub struct RestartOptions {
     pub hard: bool,
     /// Switch the nodes to this server program.
     pub server: Option<ServerKind>,
+    /// Change these settings of the nodes.
+    pub changes: SettingChanges,
+}
+
+impl RestartOptions {
+    /// Validates the settings that the nodes would have, and returns the warnings about the changes.
+    fn validate(&self, lab: &Ensemble, nodes: &[NodeId]) -> Result<BTreeSet<String>, LabError> {
+        let current = Vec::from_iter(nodes.iter().map(|id| lab.edited_settings(&lab.node(*id))));
+        let mut keys = current.iter().flat_map(|settings| &settings.config);
+        let keys = BTreeSet::from_iter(keys.by_ref().map(|(key, _)| key.as_str()));
+        if let Some(key) = (self.changes.unset.iter()).find(|key| !keys.contains(key.as_str())) {
+            let guess = closest_match(key, keys).map(|near| format!("; did you mean {near}?"));
+            let guess = guess.unwrap_or_default();
+            let cause = format!("cannot unset {key}: it was not set for these nodes{guess}");
+            return Err(LabError::usage(cause).hint("nothing was changed"));
+        }
+
+        let mut warnings = BTreeSet::new();
+        if self.changes.is_empty() && self.server.is_none() {
+            return Ok(warnings);
+        }
+        for (id, before) in nodes.iter().zip(current) {
+            let mut after = before.clone();
+            self.changes.apply(&mut after);
+
+            let old_server = lab.server_program(*id);
+            let new_server = self.server.as_ref().unwrap_or(&old_server);
+            let known = before.warnings_for(old_server.has_feed(), lab.spec.tick_ms);
+            let known = known.unwrap_or_default();
+            let found = after.warnings_for(new_server.has_feed(), lab.spec.tick_ms)?;
+            warnings.extend(found.into_iter().filter(|warning| !known.contains(warning)));
+
+            let offered = lab.spec.settings.opened_ports();
+            let mut added = after.opened_ports();
+            added.retain(|port| !offered.contains(port) && lab.net.port_forwarder().is_some());
+            warnings.extend(added.into_iter().map(|(name, port)| {
+                format!(
+                    "the new {name} port {port} is reachable only inside the lab; see `zklab exec`"
+                )
+            }));
+        }
+        Ok(warnings)
+    }
+
+    /// Sets the program and the settings with which a node starts next.
+    fn apply(&self, lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
+        if let Some(server) = &self.server {
+            lab.set_server_program(id, server.clone());
+        }
+        lab.change_settings(id, &self.changes)
+    }
 }
 
 /// Returns how to run a program as a part of the single node or application that the selector
@@ -210,11 +263,11 @@ pub async fn restart(
 ) -> Result<ActionReport, LabError> {
     let lab = &owner.ensemble;
     let (mut nodes, status) = select_nodes(lab, selectors).await?;
+    let warnings = Vec::from_iter(options.validate(lab, &nodes)?);
+
     if !options.rolling {
-        if let Some(server) = &options.server {
-            for id in &nodes {
-                lab.set_server_program(*id, server.clone());
-            }
+        for id in &nodes {
+            options.apply(lab, *id)?;
         }
 
         let begin = now_us();
@@ -224,12 +277,15 @@ pub async fn restart(
         let result = |id: &NodeId| start_result_and_is_serving(lab, *id, begin).0;
         let mut report = build_action_report(lab, "restart", nodes.iter().map(result).collect());
         report.exit = startup_status(lab, &nodes);
+        report.warnings = warnings;
         return Ok(report);
     }
 
     // Restart the leader last.
     nodes.sort_by_key(|id| was_leader(&status, *id));
-    rolling_restart(owner, &nodes, &status, options, progress).await
+    let mut report = rolling_restart(owner, &nodes, &status, options, progress).await?;
+    report.warnings.extend(warnings);
+    Ok(report)
 }
 
 async fn rolling_restart(
@@ -256,18 +312,16 @@ async fn rolling_restart(
     let mut actions = Vec::new();
     for id in nodes {
         // Switch each node only in its turn, so that a failure leaves the remaining ones unchanged.
-        if let Some(server) = &options.server {
-            lab.set_server_program(*id, server.clone());
-        }
+        options.apply(lab, *id)?;
         actions.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
     }
 
-    let paused = clients.record_longest_pause();
-    let (_, findings) = clients.finish().await;
+    let cause = clients.lockout().map(|lockout| lockout.cause);
     let mut report = build_action_report(lab, "restart", actions);
-    report.writes_paused_ms = Some(ms(paused));
-    if !findings.is_empty() {
-        return Err(LabError::new(Exit::Bug, findings.join("; ")));
+    report.writes_paused_ms = stop_writers_get_pause_ms(clients).await?;
+    if report.writes_paused_ms.is_none() {
+        let cause = cause.as_deref().unwrap_or("no write was acknowledged");
+        (report.warnings).push(format!("the write pause was not measured: {cause}"));
     }
     Ok(report)
 }

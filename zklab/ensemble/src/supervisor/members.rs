@@ -128,7 +128,7 @@ pub(super) async fn add(
         {
             destroy_node(lab, &spec, Signal::SIGKILL, use_reconfig).await?;
         }
-        restarted.1 = Some(changed?);
+        restarted.1 = changed?;
     } else if needs_restarts {
         let clients = ContinuousWriters::start(ensemble);
         clients
@@ -188,7 +188,7 @@ fn next_node_spec(lab: &Lab, request: &AddRequest) -> Result<NodeSpec, LabError>
         ))
     })?;
 
-    let first = nodes.first().map(|node| node.server.clone());
+    let first = nodes.first().map(|node| ensemble.server_program(node.id));
     let server = request.server.clone().or(first);
     let server = server.ok_or_else(|| LabError::usage("the lab has no nodes"))?;
     let dir = ensemble.spec.data_dir.join(id.to_string());
@@ -314,17 +314,19 @@ async fn rolling_restart_others(
 
     let actions = lifecycle::restart_each(lab, &others, leader, false, progress).await;
     let paused = stop_writers_get_pause_ms(clients).await;
-    Ok((actions?, Some(paused?)))
+    Ok((actions?, paused?))
 }
 
 /// Stops the clients and returns their longest write pause, in milliseconds.
-async fn stop_writers_get_pause_ms(clients: ContinuousWriters) -> Result<f64, LabError> {
+pub(super) async fn stop_writers_get_pause_ms(
+    clients: ContinuousWriters,
+) -> Result<Option<f64>, LabError> {
     let paused = clients.record_longest_pause();
     let (_, findings) = clients.finish().await;
     if !findings.is_empty() {
         return Err(LabError::new(Exit::Bug, findings.join("; ")));
     }
-    Ok(ms(paused))
+    Ok(paused.map(ms))
 }
 
 /// Returns how a node was synchronized after `begin_us`, if the packet decoder observed it.
@@ -424,7 +426,7 @@ pub(super) async fn rm(
     // An observer can be removed without a quorum, because its stale `server.N` line is harmless.
     let paused = if use_reconfig && status.quorum {
         let paused = reconfig::reconfigure(lab, &spec, false).await;
-        Some(paused.inspect_err(|_| record(true))?)
+        paused.inspect_err(|_| record(true))?
     } else {
         None
     };

@@ -380,6 +380,7 @@ impl Lab {
         };
         let (dir, lock) = root.create_and_lock_lab_dir(&spec.name, &cleanup)?;
         log_to(&dir)?;
+        spec.login = dir.login();
         for (app, log) in &mut spec.apps {
             *log = dir.app_log(&app.name);
         }
@@ -387,6 +388,7 @@ impl Lab {
         let ensemble = Ensemble::new(spec, nodes, net, request.asked_us);
         lab_facts::record_start(&ensemble, request.profile.as_deref());
         ensemble.set_fault_seed(request.seed);
+        let _ = ensemble.relay().login.set(dir.login());
         if request.relay {
             if let Some(port) = request.publish {
                 let _ = ensemble.relay().published_port.set(port);

@@ -447,6 +447,9 @@ pub struct UpReport {
     /// Warnings about the server settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubts: Vec<String>,
+    /// Set if the servers reject the identity of the lab's own clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lockout: Option<LabError>,
     /// The longest host stall during startup, in milliseconds.
     pub host_stall_max_ms: f64,
 }

@@ -3,7 +3,7 @@
 //! The ensemble is ready when every server has reported that it is serving, and a write from a real
 //! session has been acknowledged. The write creates the ephemeral znode `/zklab-ready` on the
 //! leader as soon as it serves. The session is then closed, so nothing remains in the data tree. An
-//! ensemble whose settings or ACLs reject that write is ready too.
+//! ensemble whose settings or ACLs reject that write is ready too, and a warning says what helps.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,8 +28,10 @@ use crate::error::{ErrorContext, Exit, LabError};
 use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::{self, Network};
+use crate::node::credentials::lockout_error;
 use crate::node::{NodeSpec, ServerKind, VotingRole, tail, tls};
 use crate::probe::four_letter;
+use crate::probe::login::{Login, is_lockout};
 use crate::probe::session::{Session, SessionError};
 use crate::syscall::seccomp;
 
@@ -105,7 +107,8 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
         // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         follows_clocks: request.clocks && seccomp::check_support().is_ok(),
         settings: request.settings.clone(),
-        // The log paths are filled in once the lab directory exists.
+        // The login and the log paths are filled in once the lab directory exists.
+        login: Login::default(),
         apps: request
             .apps
             .iter()
@@ -188,7 +191,11 @@ async fn start_servers(
         lab.reported_states().iter().all(|(_, view)| view.serving)
     })
     .await?;
-    let (zxid, acked_us) = first_write
+    let FirstWrite {
+        zxid,
+        acked_us,
+        lockout,
+    } = first_write
         .await
         .doing(|| "the first write was not attempted".to_owned())?
         .map_err(|error| {
@@ -208,6 +215,14 @@ async fn start_servers(
         ..from
     });
     report.doubts = request.setting_warnings()?;
+    report.doubts.extend(lockout.as_ref().map(|error| {
+        format!(
+            "{}; {}",
+            error.cause,
+            error.hint.as_deref().unwrap_or_default()
+        )
+    }));
+    report.lockout = lockout;
     Ok(report)
 }
 
@@ -341,10 +356,27 @@ async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), Session
     Ok((node, open(node).await?))
 }
 
-/// Writes once from a new session. Returns the zxid and the time of the acknowledgement.
-async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionError> {
+/// The outcome of a lab's first write.
+struct FirstWrite {
+    zxid: Zxid,
+    /// When the response arrived.
+    acked_us: u64,
+    /// Set if the servers reject the lab's identity.
+    lockout: Option<LabError>,
+}
+
+/// Writes once from a new session.
+async fn first_write(ensemble: Arc<Ensemble>) -> Result<FirstWrite, SessionError> {
+    // The creation of the session is a write too, so a rejected login leaves the lab ready.
     let (node, mut session) = first_session(&ensemble).await?;
-    let created = session.create_ephemeral(FIRST_WRITE_ZNODE, b"").await;
+    let created = async {
+        ensemble.spec.login.authenticate(&mut session).await?;
+        session.create_ephemeral(FIRST_WRITE_ZNODE, b"").await
+    };
+    let created = created.await;
+
+    let lockout = created.as_ref().err().filter(|error| is_lockout(error));
+    let lockout = lockout.map(lockout_error);
     let is_rejected = matches!(created, Err(SessionError::Refused(_)));
     let zxid = if is_rejected {
         // The root's ACL may deny the create, and a local session cannot own ephemerals. A
@@ -355,6 +387,7 @@ async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionErro
     } else {
         created?
     };
+
     let acked_us = now_us();
     let kind = LabEventKind::WriteAcked {
         zxid: HexZxid(zxid.0),
@@ -364,7 +397,11 @@ async fn first_write(ensemble: Arc<Ensemble>) -> Result<(Zxid, u64), SessionErro
     if !is_rejected {
         closed?;
     }
-    Ok((zxid, acked_us))
+    Ok(FirstWrite {
+        zxid,
+        acked_us,
+        lockout,
+    })
 }
 
 /// Starts one server and waits until the running servers have reached a stable state.
@@ -490,6 +527,7 @@ fn report(
         apps: ensemble.app_statuses(),
         from: None,
         doubts: Vec::new(),
+        lockout: None,
         host_stall_max_ms: ms(lab.stall.longest_stall_us(request.asked_us, now_us())),
     })
 }

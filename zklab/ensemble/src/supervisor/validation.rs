@@ -11,6 +11,7 @@ use crate::error::LabError;
 use crate::id::NodeId;
 use crate::net::NetKind;
 use crate::node::ServerKind;
+use crate::node::credentials;
 
 impl UpRequest {
     /// Validates the options, and returns the warnings about the settings.
@@ -19,12 +20,7 @@ impl UpRequest {
     /// Fails if an option is invalid, or cannot apply to this lab.
     pub fn validate(&self) -> Result<Vec<String>, LabError> {
         self.check_nodes()?;
-        if !self.settings.jvm.is_empty() && self.servers().all(ServerKind::has_feed) {
-            return Err(LabError::usage(
-                "--jvm was given, but no server in this lab runs on a JVM",
-            )
-            .hint("use --server apache or --version-of n3=apache"));
-        }
+        credentials::for_nodes(std::slice::from_ref(&self.settings))?;
         self.check_network()?;
 
         apps::check(&self.apps)?;
@@ -46,11 +42,8 @@ impl UpRequest {
 
     /// Returns the warnings about the settings. Fails if a zkd server of the lab would reject one.
     pub(super) fn setting_warnings(&self) -> Result<Vec<String>, LabError> {
-        if self.servers().any(ServerKind::has_feed) {
-            self.settings.validate_with_tick(self.tick_ms)
-        } else {
-            Ok(self.settings.warnings_for_apache(self.tick_ms))
-        }
+        let has_zkd = self.servers().any(ServerKind::has_feed);
+        self.settings.warnings_for(has_zkd, self.tick_ms)
     }
 
     fn check_nodes(&self) -> Result<(), LabError> {

@@ -4,6 +4,7 @@
 
 pub mod feed;
 pub mod four_letter;
+pub mod login;
 pub mod open_sockets;
 pub mod readiness;
 pub mod session;

@@ -3,6 +3,9 @@
 //!
 //! A server's own report can be stale: a partitioned leader and its followers keep their roles
 //! until `syncLimit` ticks have passed without contact.
+//!
+//! These sessions do not authenticate: a server creates a session for any client, and the result
+//! must hold even if the lab is locked out.
 
 use std::net::SocketAddr;
 use std::time::Duration;

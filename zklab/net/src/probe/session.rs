@@ -1,4 +1,4 @@
-//! Minimal ZooKeeper client for the lab's measurements, with one request in flight at a time.
+//! Minimal ZooKeeper client for the lab's measurements, with one request or batch in flight at a time.
 //!
 //! To keep measurements exact, it never reconnects, retries or pings on its own. It uses zkd's
 //! record types. Other access to the ensemble goes through an independent client (`command::cli`).
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zkd_proto::client::{SessionState, request};
@@ -22,6 +22,8 @@ use zkd_proto::record::proto::{
     ChildrenStatResponse, ConnectResponse, CreateRequest, DataResponse, OptPathRequest,
     PathWatchRequest, ReconfigRequest, ReplyHeader, SetDataRequest,
 };
+
+use super::login::RequestChannel;
 
 #[doc(hidden)]
 pub use crate::compat::in_probe_session::*;
@@ -302,10 +304,49 @@ impl Session {
             _ => Xid(self.next_xid),
         };
         self.next_xid += 1;
-        let request = request(xid, op, body);
+        self.exchange(xid, &request(xid, op, body)).await
+    }
 
+    /// Sends one read request for each path, without waiting in between. Returns the header and the
+    /// body of each response. The request timeout applies to each response.
+    ///
+    /// # Errors
+    /// Fails on a timeout or a lost connection.
+    pub async fn read_all(
+        &mut self,
+        op: OpCode,
+        paths: &[String],
+    ) -> Result<Vec<(ReplyHeader, Vec<u8>)>, SessionError> {
+        let mut requests = Vec::new();
+        for path in paths {
+            let body = PathWatchRequest {
+                path: path.clone(),
+                watch: false,
+            };
+            requests.extend_from_slice(&request(Xid(self.next_xid), op, |out| body.encode(out)));
+            self.next_xid += 1;
+        }
+
+        // A server stops reading while its responses are not read, so both must run together.
+        let (reader, mut writer) = self.stream.split();
+        let send = async { Ok(writer.write_all(&requests).await?) };
+        let receive = async {
+            let mut reader = BufReader::new(reader);
+            let mut responses = Vec::with_capacity(paths.len());
+            while responses.len() < paths.len() {
+                let frame = timeout(self.request_timeout, read_frame(&mut reader)).await;
+                let frame = frame.unwrap_or(Err(SessionError::Silent))?;
+                let mut from = Reader::new(&frame);
+                responses.push((ReplyHeader::decode(&mut from)?, from.rest().to_vec()));
+            }
+            Ok(responses)
+        };
+        tokio::try_join!(send, receive).map(|((), responses)| responses)
+    }
+
+    async fn exchange(&mut self, xid: Xid, frame: &[u8]) -> Result<(Zxid, Vec<u8>), SessionError> {
         let exchange = async {
-            self.stream.write_all(&request).await?;
+            self.stream.write_all(frame).await?;
             loop {
                 let frame = read_frame(&mut self.stream).await?;
                 let mut reader = Reader::new(&frame);
@@ -328,6 +369,18 @@ impl Session {
         timeout(self.request_timeout, exchange)
             .await
             .unwrap_or(Err(SessionError::Silent))
+    }
+}
+
+impl RequestChannel for Session {
+    async fn request(
+        &mut self,
+        xid: Xid,
+        op: OpCode,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, SessionError> {
+        let frame = request(xid, op, |out| out.raw(&body));
+        Ok(self.exchange(xid, &frame).await?.1)
     }
 }
 

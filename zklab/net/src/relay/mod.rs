@@ -46,6 +46,7 @@ use crate::net::UnconnectedSocket;
 use crate::net::gate::{GatedListener, host_socket};
 use crate::net::port_forward::PortStatus;
 use crate::net::programs::ProgramTable;
+use crate::probe::login::Login;
 
 /// Name of the trace file in a lab directory and in a run directory.
 pub const TRACE_FILE: &str = "traffic.ndjson";
@@ -144,6 +145,8 @@ pub struct Relay {
     tls_connections: AtomicU64,
     /// Port of the first node on 127.0.0.1, if the user's programs need a fixed address.
     pub published_port: OnceLock<u16>,
+    /// The identity with which the relay takes over a session in order to end it.
+    pub login: OnceLock<Login>,
     /// Port at each node's own address, because some programs take several hosts and one port.
     pub shared_port: OnceLock<u16>,
     /// Whether clients reach the relay at the servers' addresses, which the network forwards to it.
@@ -165,6 +168,7 @@ impl Relay {
             active_pauses: Mutex::default(),
             tls_connections: AtomicU64::new(0),
             published_port: OnceLock::new(),
+            login: OnceLock::new(),
             shared_port: OnceLock::new(),
             is_transparent: AtomicBool::new(false),
         })

@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use zkd_proto::client::{SessionState, request};
-use zkd_proto::ids::{SessionId, Xid};
-use zkd_proto::jute::{Reader, Record};
+use zkd_proto::client::SessionState;
+use zkd_proto::ids::SessionId;
 use zkd_proto::password::session_password;
-use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
 
 use super::owners::{first_owned, parse_clients, parse_dump};
 use super::record::HexSessionId;
@@ -22,14 +18,15 @@ use crate::error::{Exit, LabError};
 use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
 use crate::probe::four_letter;
-use crate::probe::session::{SessionError, read_frame};
+use crate::probe::login::{Login, is_lockout};
+use crate::probe::session::SessionError;
 
 /// Timeout of one four-letter word.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time in which one server must end a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Session timeout that is requested when a session is taken over in order to close it.
-const TAKEOVER_SESSION_TIMEOUT_MS: i32 = 10_000;
+const TAKEOVER_SESSION_TIMEOUT: Duration = Duration::from_millis(10_000);
 
 /// One client session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,12 +134,18 @@ impl Relay {
         let own = self.session(id).map(|session| session.node);
         let own = own.or_else(|| NodeId::of_sid(i64::from(id.0.to_be_bytes()[0])));
         nodes.sort_by_key(|node| Some(*node) != own);
+        let login = self.login.get().cloned().unwrap_or_default();
         let mut failure = String::new();
         for node in nodes {
-            let close = async { close_session(self.host.dial(node, true)?, id).await };
+            let close = async { close_session(&login, self.host.dial(node, true)?, id).await };
             let closed = timeout(CLOSE_TIMEOUT, close).await;
             match closed.unwrap_or(Err(SessionError::Silent)) {
                 Ok(was_alive) => return Ok(was_alive),
+                Err(error) if is_lockout(&error) => {
+                    return Err(format!(
+                        "cannot expire session {id}: {error}; start the lab with --auth or --jaas"
+                    ));
+                }
                 Err(error) => failure = format!("{node}: {error}"),
             }
         }
@@ -168,22 +171,27 @@ async fn send_four_letter_words(
 }
 
 /// Resumes a session and closes it. Its password is a function of its id.
-async fn close_session(dial: UnconnectedSocket, id: HexSessionId) -> Result<bool, SessionError> {
-    let mut state = SessionState {
+async fn close_session(
+    login: &Login,
+    dial: UnconnectedSocket,
+    id: HexSessionId,
+) -> Result<bool, SessionError> {
+    let state = SessionState {
         id: SessionId(id.0),
         passwd: Bytes::copy_from_slice(&session_password(SessionId(id.0))),
         ..SessionState::default()
     };
-    let mut stream = dial.socket.connect(dial.to).await?;
-    (stream.write_all(&state.connect_frame(TAKEOVER_SESSION_TIMEOUT_MS))).await?;
-    let frame = read_frame(&mut stream).await?;
-    if !state.apply_connect_response(&ConnectResponse::decode(&mut Reader::new(&frame))?) {
-        return Ok(false);
-    }
-    (stream.write_all(&request(Xid(1), OpCode::CloseSession, |_| ()))).await?;
-    let frame = read_frame(&mut stream).await?;
-    match ReplyHeader::decode(&mut Reader::new(&frame))?.err {
-        0 => Ok(true),
-        code => Err(SessionError::Refused(code)),
+
+    let connect = dial.socket.connect(dial.to);
+    let opened = login.open_with(
+        connect,
+        TAKEOVER_SESSION_TIMEOUT,
+        Some(&state),
+        CLOSE_TIMEOUT,
+    );
+    match opened.await {
+        Ok(session) => session.close().await.map(|()| true),
+        Err(SessionError::Expired) => Ok(false),
+        Err(error) => Err(error),
     }
 }

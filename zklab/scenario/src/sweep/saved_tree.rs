@@ -20,7 +20,7 @@ use zkd_proto::record::proto::{
     AclResponse, CreateRequest, PathRequest, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
 
-use crate::observe::tree_readers::open_as_super_user;
+use crate::probe::login::Login;
 use crate::probe::session::{Session, SessionError};
 
 /// Timeout of the lab's sessions and of each request.
@@ -59,6 +59,7 @@ pub(super) enum Fidelity {
 #[derive(Debug)]
 pub(super) struct TreeEditor {
     address: SocketAddr,
+    login: Login,
     session: Session,
 }
 
@@ -110,11 +111,18 @@ impl SavedTree {
 
 impl TreeEditor {
     /// Opens a session on the first of these servers that accepts one.
-    pub(super) async fn open(addresses: &[SocketAddr]) -> Result<Self, SessionError> {
+    pub(super) async fn open(
+        addresses: &[SocketAddr],
+        login: &Login,
+    ) -> Result<Self, SessionError> {
         let mut result = Err(SessionError::Silent);
         for &address in addresses {
-            let session = open_as_super_user(address, TIMEOUT, None).await;
-            result = session.map(|session| Self { address, session });
+            let session = login.open(address, TIMEOUT, None, TIMEOUT).await;
+            result = session.map(|session| Self {
+                address,
+                login: login.clone(),
+                session,
+            });
             if result.is_ok() {
                 break;
             }
@@ -237,7 +245,11 @@ impl TreeEditor {
                 passwd: Bytes::copy_from_slice(&session_password(znode.owner)),
                 ..SessionState::default()
             };
-            match open_as_super_user(self.address, TIMEOUT, Some(&owner)).await {
+            match self
+                .login
+                .open(self.address, TIMEOUT, Some(&owner), TIMEOUT)
+                .await
+            {
                 Err(SessionError::Expired) => return Ok(()),
                 session => create(&mut session?, path, znode, EPHEMERAL_FLAG).await?,
             }

@@ -59,7 +59,7 @@ impl SharedLab {
         let info: LabInfo = lab.call(Request::Info).await?;
         let addresses = info.addresses()?;
         let relay = (info.relay).ok_or_else(|| LabError::environment("the lab has no relay"))?;
-        let initial = async { read(TreeEditor::open(&addresses).await?).await }.await;
+        let initial = async { read(TreeEditor::open(&addresses, &lab.login()).await?).await }.await;
         Ok(Self {
             lab,
             addresses,
@@ -79,7 +79,8 @@ impl SharedLab {
     /// has just ended. The initial data comes first, and the data that the run has left comes last.
     pub(super) async fn start_states(&mut self, trace: &[TraceRecord]) -> Vec<StartState> {
         self.add_containers(trace);
-        let left = async { read(TreeEditor::open(&self.addresses).await?).await }.await;
+        let left =
+            async { read(TreeEditor::open(&self.addresses, &self.lab.login()).await?).await }.await;
         let (initial, left) = match (&self.initial, left.map_err(|error| error.to_string())) {
             (Ok(initial), Ok(left)) => (initial, left),
             (Err(error), _) => return self.give_up(error.clone()),
@@ -104,7 +105,7 @@ impl SharedLab {
         // A client that reconnects later could send a request of the previous run again.
         self.await_clients().await;
         let restore = async {
-            let mut editor = TreeEditor::open(&self.addresses).await?;
+            let mut editor = TreeEditor::open(&self.addresses, &self.lab.login()).await?;
             let result = editor.restore(&state.tree, &self.containers, state.fidelity);
             let result = result.await;
             editor.close().await;

@@ -18,6 +18,7 @@ use crate::ensemble::status::Status;
 use crate::error::{ErrorContext, LabError};
 use crate::event::LabEvent;
 use crate::fault::registry::{StepOptions, parse};
+use crate::probe::login::Login;
 use crate::probe::session::{Session, SessionError};
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;
@@ -84,6 +85,7 @@ pub(super) fn start(
         .iter()
         .filter_map(|node| node.addr.parse().ok())
         .collect();
+    let login = root.lab_dir(lab)?.login();
     let path = format!("/zklab-watch-{}", std::process::id());
     let sender = updates.clone();
     spawn("watch-probe", move || {
@@ -95,7 +97,7 @@ pub(super) fn start(
         runtime.block_on(async {
             tokio::select! {
                 () = wait_for_signal() => { let _ = sender.send(Update::Ended(None)); }
-                () = run_write_probe(&addresses, &path, probing, &sender) => {}
+                () = run_write_probe(&addresses, &login, &path, probing, &sender) => {}
             }
         });
     })
@@ -158,6 +160,7 @@ async fn wait_for_signal() {
 /// Repeatedly writes one small ephemeral znode through any server that responds.
 async fn run_write_probe(
     addresses: &[SocketAddr],
+    login: &Login,
     path: &str,
     probing: bool,
     updates: &Sender<Update>,
@@ -176,6 +179,7 @@ async fn run_write_probe(
             let mut writing = pin!(write_through_any_server(
                 &mut session,
                 addresses,
+                login,
                 path,
                 failover_after
             ));
@@ -213,6 +217,7 @@ async fn run_write_probe(
 async fn write_through_any_server(
     session: &mut Option<Session>,
     addresses: &[SocketAddr],
+    login: &Login,
     path: &str,
     failover_after: Duration,
 ) -> Duration {
@@ -228,12 +233,13 @@ async fn write_through_any_server(
     for (index, address) in (0..).zip(addresses) {
         let address = *address;
         let path = path.to_owned();
+        let login = login.clone();
         attempts.spawn(async move {
             // Stagger the attempts, so that a healthy ensemble gets only one.
             tokio::time::sleep(SERVER_ATTEMPT_STAGGER * index).await;
             loop {
                 let begun = Instant::now();
-                if let Ok(mut open) = open_session(address, &path).await
+                if let Ok(mut open) = open_session(address, &login, &path).await
                     && open.set(&path, b"").await.is_ok()
                 {
                     return (open, begun.elapsed());
@@ -253,10 +259,16 @@ async fn write_through_any_server(
     }
 }
 
-async fn open_session(address: SocketAddr, path: &str) -> Result<Session, SessionError> {
+async fn open_session(
+    address: SocketAddr,
+    login: &Login,
+    path: &str,
+) -> Result<Session, SessionError> {
     // NodeExists: an earlier session of the probe has not expired yet, and its znode can be reused.
     const EXISTS: i32 = -110;
-    let mut session = Session::open(address, SESSION_TIMEOUT, None, ATTEMPT_TIMEOUT).await?;
+    let mut session = login
+        .open(address, SESSION_TIMEOUT, None, ATTEMPT_TIMEOUT)
+        .await?;
     match session.create_ephemeral(path, b"").await {
         Ok(_) | Err(SessionError::Refused(EXISTS)) => Ok(session),
         Err(error) => Err(error),

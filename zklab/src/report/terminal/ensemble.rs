@@ -526,6 +526,9 @@ pub(crate) fn print_actions_and_faults(
         out.line(&name(fault));
     }
 
+    for warning in &report.warnings {
+        out.stderr_line(&format!("warning: {warning}"));
+    }
     if let Some(paused) = report.writes_paused_ms {
         out.line(&format!("longest write pause {}", format_ms(paused)));
     }

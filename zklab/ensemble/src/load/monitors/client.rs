@@ -13,7 +13,6 @@ use zkd_proto::record::proto::xid;
 use super::MonitorContext;
 use crate::clock::now_us;
 use crate::id::NodeId;
-use crate::load::access::ConnectionSettings;
 use crate::load::client::CONNECT_TIMEOUT;
 use crate::load::connection::{Connection, Response};
 use crate::load::request::LoadRequest;
@@ -82,7 +81,7 @@ impl MonitorClient {
         let asked_us = now_us();
         let opened = Connection::open(
             self.context.servers[self.server].1,
-            &ConnectionSettings::default(),
+            &self.context.access,
             &mut self.session,
             self.requested,
             limit,

@@ -22,6 +22,8 @@ use super::LoadHandle;
 use super::client::CONNECT_TIMEOUT;
 use super::session_log::{ClientRole, SessionRecorder};
 use crate::id::NodeId;
+use crate::load::ConnectionSettings;
+use crate::probe::login::Login;
 
 /// Interval between two writes of all writers together. It is the resolution of a write pause.
 pub const WRITE_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,12 +40,15 @@ pub struct MonitorConfig {
     pub writer_timeout: Option<Duration>,
     /// The session timeout of the lock holders, if there are any.
     pub holder_timeout: Option<Duration>,
+    /// The identity of all monitors.
+    pub login: Login,
 }
 
 /// State that all monitors, or all canaries, share.
 #[derive(Debug)]
 pub(super) struct MonitorContext {
     pub(super) servers: Vec<(NodeId, SocketAddr)>,
+    pub(super) access: Arc<ConnectionSettings>,
     pub(super) recorder: SessionRecorder,
     /// No writer or holder writes or opens a session after this workload has stopped.
     pub(super) workload: LoadHandle,
@@ -56,6 +61,7 @@ pub(super) struct MonitorContext {
 impl MonitorContext {
     pub(super) fn new(
         servers: Vec<(NodeId, SocketAddr)>,
+        login: &Login,
         workload: &LoadHandle,
         recorder: &SessionRecorder,
     ) -> Arc<Self> {
@@ -64,6 +70,7 @@ impl MonitorContext {
         Arc::new(Self {
             last_acks_us: servers.iter().map(|_| AtomicU64::new(0)).collect(),
             servers,
+            access: Arc::new(ConnectionSettings::of_lab(login)),
             recorder: recorder.clone(),
             workload: workload.clone(),
             write_turns: Mutex::new(turns),
@@ -97,7 +104,7 @@ impl Monitors {
         recorder: &SessionRecorder,
     ) -> Self {
         let count = config.servers.len();
-        let context = MonitorContext::new(config.servers, workload, recorder);
+        let context = MonitorContext::new(config.servers, &config.login, workload, recorder);
 
         let starting = watch::Sender::new(());
         let token = || Some(starting.subscribe());

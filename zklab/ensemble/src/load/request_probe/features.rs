@@ -2,9 +2,18 @@
 //!
 //! Invariant: no response decides this, or a server could skip a check by rejecting its request.
 
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use zkd_proto::jute::Reader;
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+
 use crate::ensemble::ServerStart;
 use crate::ensemble::status::NodeStatus;
 use crate::node::EffectiveConfig;
+use crate::probe::login::Login;
+use crate::probe::session::SessionError;
 
 /// The numbers of a release of Apache ZooKeeper.
 type Release = [u8; 3];
@@ -37,6 +46,8 @@ pub struct ServerFeatures {
     release: Release,
     /// The settings of each process so far, if they are known.
     configs: Vec<Option<EffectiveConfig>>,
+    /// The identity of the script's sessions. Only an anonymous one can check ACLs and identities.
+    pub(super) login: Option<Login>,
 }
 
 impl ServerFeatures {
@@ -58,12 +69,30 @@ impl ServerFeatures {
         Self {
             release: releases.min().unwrap_or([u8::MAX; 3]),
             configs: configs.collect(),
+            login: None,
         }
     }
 
-    /// Returns true unless a server skips the checks of ACLs.
+    /// Returns the features for a script that logs in, if the settings or the ACL of `/` keep
+    /// anonymous clients from running it.
+    pub async fn with_required_login(
+        &self,
+        address: SocketAddr,
+        timeout: Duration,
+        login: &Login,
+    ) -> Option<Self> {
+        let requires_login = |config: &EffectiveConfig| config.requires_authentication;
+        let is_required = self.configs.iter().flatten().any(requires_login)
+            || (read_root_acl(address, timeout, login).await).is_ok_and(|acl| acl != Acl::open());
+        is_required.then(|| Self {
+            login: Some(login.clone()),
+            ..self.clone()
+        })
+    }
+
+    /// Returns true unless the servers skip the checks of ACLs for the script's sessions.
     pub(super) fn checks_acls(&self) -> bool {
-        !self.configs.iter().flatten().any(|config| config.skips_acl)
+        self.login.is_none() && !self.configs.iter().flatten().any(|config| config.skips_acl)
     }
 
     pub(super) fn has(&self, requirement: Requirement) -> bool {
@@ -78,7 +107,9 @@ impl ServerFeatures {
                 self.release >= RELEASE_3_6
                     && self.have_all(|config| !config.lacks_persistent_watches)
             }
-            Requirement::DigestScheme => self.have_all(|config| config.has_sha1_digests),
+            Requirement::DigestScheme => {
+                self.login.is_none() && self.have_all(|config| config.has_sha1_digests)
+            }
             Requirement::Identities => {
                 self.release >= RELEASE_3_7 && self.has(Requirement::DigestScheme)
             }
@@ -89,6 +120,17 @@ impl ServerFeatures {
         let mut configs = self.configs.iter();
         !self.configs.is_empty() && configs.all(|config| config.as_ref().is_some_and(&has_setting))
     }
+}
+
+async fn read_root_acl(
+    address: SocketAddr,
+    timeout: Duration,
+    login: &Login,
+) -> Result<Vec<Acl>, SessionError> {
+    let mut session = login.open(address, timeout, None, timeout).await?;
+    let (_, body) = session.call(OpCode::GetAcl, |out| out.string("/")).await?;
+    session.close().await?;
+    Ok(Reader::new(&body).vector("acl")?.unwrap_or_default())
 }
 
 /// Parses a version such as `3.9.4`. A missing number is 0, so an unknown version is the oldest.

@@ -18,6 +18,7 @@ pub use self::features::ServerFeatures;
 pub use self::script_client::probe_semantics;
 use super::request::{LoadRequest, RequestPart};
 use crate::history::OpKind;
+use crate::probe::login::Login;
 use crate::probe::session::{Session, SessionError};
 
 /// A path without a parent. A write to it changes nothing and needs no permission, but the server
@@ -64,15 +65,15 @@ fn probe_path(session: SessionId) -> String {
 
 /// Opens and resumes a session, sends each kind of request, and closes it. Fails with the name and
 /// the error of the first request that does not get its correct response within `timeout`.
-pub async fn probe_requests(address: SocketAddr, timeout: Duration) -> ProbeResult {
+pub async fn probe_requests(address: SocketAddr, timeout: Duration, login: &Login) -> ProbeResult {
     use OpKind::{Children, Create, Delete, Exists, Get, Multi, Set};
     let failed = |request: &str, error| (request.to_owned(), ProbeError::Failed(error));
 
-    let session = Session::open(address, timeout, None, timeout).await;
+    let session = login.open(address, timeout, None, timeout).await;
     let state = session
         .map_err(|error| failed("connect", error))?
         .session_state();
-    let session = Session::open(address, timeout, Some(&state), timeout).await;
+    let session = login.open(address, timeout, Some(&state), timeout).await;
     let mut session = session.map_err(|error| failed("reconnect", error))?;
 
     for kind in [

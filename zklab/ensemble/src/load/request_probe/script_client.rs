@@ -16,6 +16,7 @@ use super::model::{SubtreeModel, compare, verify_failed_multi};
 use super::script::{SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
 use super::{ProbeError, ProbeResult, ServerFeatures, probe_path};
 use crate::history::WatchEventType;
+use crate::probe::login::{Login, RequestChannel};
 use crate::probe::session::{SessionError, handshake, read_frame};
 
 /// The state `SyncConnected`, which every watch event of a server has.
@@ -24,6 +25,7 @@ const SYNC_CONNECTED: i32 = 3;
 struct ScriptClient {
     address: SocketAddr,
     timeout: Duration,
+    login: Login,
     stream: TcpStream,
     session: SessionState,
     model: SubtreeModel,
@@ -47,6 +49,7 @@ pub async fn probe_semantics(
     let mut client = ScriptClient {
         address,
         timeout,
+        login: features.login.clone().unwrap_or_default(),
         stream: opened
             .map_err(|error| ("connect".to_owned(), error.into()))?
             .0,
@@ -56,6 +59,8 @@ pub async fn probe_semantics(
         reconnect_zxid: Zxid::ZERO,
         events: Vec::new(),
     };
+
+    (client.authenticate().await).map_err(|error| ("auth".to_owned(), error))?;
 
     let parts = SCRIPT.iter().filter(|(needed, _)| features.has(*needed));
     for step in Vec::from_iter(parts.flat_map(|(_, steps)| *steps)) {
@@ -71,6 +76,25 @@ pub async fn probe_semantics(
         .call(&request(client.xid, OpCode::CloseSession, |_| ()))
         .await;
     Ok(())
+}
+
+impl RequestChannel for ScriptClient {
+    async fn request(
+        &mut self,
+        xid: Xid,
+        op: OpCode,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, SessionError> {
+        // The response to an `auth` request has no zxid.
+        let last_zxid = self.session.last_zxid;
+        let response = self.call(&request(xid, op, |out| out.raw(&body))).await;
+        self.session.last_zxid = last_zxid;
+
+        response.map_err(|error| match error {
+            ProbeError::Failed(error) => error,
+            ProbeError::Wrong(text) => std::io::Error::other(text).into(),
+        })
+    }
 }
 
 impl ScriptClient {
@@ -212,7 +236,11 @@ impl ScriptClient {
     async fn connect(&mut self) -> Result<(), ProbeError> {
         (self.stream, _) =
             handshake(self.address, &mut self.session, self.timeout, self.timeout).await?;
-        Ok(())
+        self.authenticate().await
+    }
+
+    async fn authenticate(&mut self) -> Result<(), ProbeError> {
+        Ok(self.login.clone().authenticate(self).await?)
     }
 
     async fn expect_refusal(

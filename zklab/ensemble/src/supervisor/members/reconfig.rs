@@ -5,6 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use zkd_config::config::Membership;
 use zkd_proto::error::ErrorCode;
+use zkd_proto::jute::Record;
+use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::ReconfigRequest;
 
 use super::{FIRST_WRITE_TIMEOUT, Lab, SERVE_TIMEOUT, stop_writers_get_pause_ms};
@@ -13,8 +15,8 @@ use crate::error::{Exit, LabError};
 use crate::event::Role;
 use crate::load::writers::ContinuousWriters;
 use crate::node::NodeSpec;
-use crate::node::config::{SUPER_USER, server_line};
-use crate::probe::session::{Session, SessionError};
+use crate::node::config::server_line;
+use crate::probe::session::SessionError;
 
 /// Timeout of the session and of each request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,19 +30,25 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Fails if the servers accept membership changes only through `reconfig`, but the lab lacks the
 /// credentials for it.
 pub(super) fn can_use_reconfig(lab: &Ensemble, others: usize) -> Result<bool, LabError> {
-    if !lab.uses_reconfig() && lab.spec.settings.reconfig_enabled() == Some(true) {
+    if !lab.uses_reconfig()
+        && lab.any_node_has(|settings| settings.reconfig_enabled() == Some(true))
+    {
         return Err(LabError::usage(
             "zklab cannot reconfigure this lab: it has reconfigEnabled=true \
             and a custom super user whose password zklab does not know; nothing was changed",
         )
-        .hint("start the lab without one of these two settings"));
+        .hint("start the lab with --auth digest:USER:PASSWORD of that user"));
     }
     Ok(lab.uses_reconfig() && others > 1)
 }
 
 /// Adds a node to the member list or removes it, while clients write. Returns the longest write
-/// pause, in milliseconds.
-pub(super) async fn reconfigure(lab: &Lab, spec: &NodeSpec, joins: bool) -> Result<f64, LabError> {
+/// pause in milliseconds, if it was measured.
+pub(super) async fn reconfigure(
+    lab: &Lab,
+    spec: &NodeSpec,
+    joins: bool,
+) -> Result<Option<f64>, LabError> {
     let ensemble = &lab.ensemble;
     let clients = ContinuousWriters::start(ensemble);
     clients
@@ -105,13 +113,16 @@ async fn reconfig_unless_applied(
     let Some((leader, _)) = lab.serving_leader() else {
         return Ok(false);
     };
-    let mut session = Session::open_with(
-        lab.connect_without_relay(leader),
-        REQUEST_TIMEOUT,
-        None,
-        REQUEST_TIMEOUT,
-    )
-    .await?;
+    let mut session = lab
+        .spec
+        .login
+        .open_with(
+            lab.connect_without_relay(leader),
+            REQUEST_TIMEOUT,
+            None,
+            REQUEST_TIMEOUT,
+        )
+        .await?;
 
     let text = session
         .get(zkd_proto::path::CONFIG)
@@ -129,7 +140,7 @@ async fn reconfig_unless_applied(
             new_members: None,
             config_id: -1,
         };
-        session.reconfig(SUPER_USER, &change).await?;
+        (session.call(OpCode::Reconfig, |out| change.encode(out))).await?;
     }
 
     session.close().await?;

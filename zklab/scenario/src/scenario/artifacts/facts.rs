@@ -52,6 +52,9 @@ pub(crate) struct RunFacts {
     /// The last probe that was sent to the servers.
     #[serde(default)]
     pub(crate) last_probe: Option<ProbeKind>,
+    /// Whether the series of requests had to log in, so that it could not check ACLs.
+    #[serde(default)]
+    pub(crate) has_probe_logged_in: bool,
     /// Why `last_probe` is missing although probes may have been sent. Set only by `upgrade`.
     #[serde(skip)]
     pub(crate) why_probes_are_unknown: String,

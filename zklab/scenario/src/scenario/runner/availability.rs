@@ -27,9 +27,15 @@ pub(super) async fn start_canaries(
     };
     let ids = info.nodes.iter().map(|node| node.id);
     let servers = ids.zip(info.addresses()?).collect();
-    Canaries::start(config, servers, &executor.load, &executor.sessions)
-        .await
-        .map(Some)
+    Canaries::start(
+        config,
+        servers,
+        &executor.lab.login(),
+        &executor.load,
+        &executor.sessions,
+    )
+    .await
+    .map(Some)
 }
 
 /// Waits for the canaries of a stopped workload and saves their figures.

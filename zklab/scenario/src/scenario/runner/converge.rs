@@ -14,6 +14,8 @@ use crate::ensemble::select;
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
 use crate::id::NodeId;
+use crate::node::SettingChanges;
+use crate::probe::login::Login;
 use crate::probe::readiness;
 use crate::scenario::artifacts::account::RELOAD_ACTION;
 use crate::scenario::artifacts::facts::{Convergence, FinalWait, TreeComparison, WaitEnd};
@@ -24,8 +26,7 @@ use crate::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
 
 /// Default time for the ensemble to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Default time for all data trees to reach the same zxid, and the time to read them. It allows
-/// several attempts to read Apache ZooKeeper's trees on a busy host.
+/// Default time for all data trees to reach the same zxid, and to stop changing.
 const TREE_COMPARE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Shortest interval between two status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -143,6 +144,7 @@ impl Executor {
             rolling: false,
             hard: true,
             server: None,
+            changes: SettingChanges::default(),
         };
         self.run_final_action(RELOAD_ACTION, Request::Fault(restart))
             .await;
@@ -411,11 +413,19 @@ impl Executor {
 
         let begin = Instant::now();
         let begin_us = self.lab.timeline_now_us();
+        let session_timeout = Duration::from_micros(self.plan.session_timeout_us);
         let mut level_after_us = None;
         let mut failure = TreeComparison::Unknown;
         loop {
             // The time that the servers take to respond does not count against them.
             let elapsed_us = self.lab.timeline_now_us() - begin_us;
+
+            // The expiry of an abandoned session spoils a reading, which may take any time. The last
+            // reading therefore starts when all such sessions have ended.
+            let settled = timeout.max(TREE_COMPARE_TIMEOUT) + session_timeout;
+            let is_last_reading =
+                level_after_us.is_some_and(|us| self.has_timed_out(begin_us + us, settled));
+
             if let Ok(mut status) = self.lab.status().await {
                 let all = status.clone();
                 let required = self.required_nodes(&status, healed);
@@ -445,11 +455,8 @@ impl Executor {
                 }
             }
 
-            let has_timed_out = match level_after_us {
-                Some(us) => self.has_timed_out(begin_us + us, timeout.max(TREE_COMPARE_TIMEOUT)),
-                None => self.has_timed_out(begin_us, timeout),
-            };
-            if has_timed_out {
+            if is_last_reading || level_after_us.is_none() && self.has_timed_out(begin_us, timeout)
+            {
                 return (failure, level_after_us);
             }
             sleep(POLL_INTERVAL).await;
@@ -459,7 +466,7 @@ impl Executor {
     async fn compare(&self, status: &Status) -> Option<TreeComparison> {
         match &self.lab.cluster {
             Some(cluster) => cluster.compare_trees(status).await,
-            None => compare(status, "/").await,
+            None => compare(status, "/", &self.lab.login()).await,
         }
     }
 
@@ -503,16 +510,16 @@ fn retain_comparable_nodes(status: &mut Status, required: &[NodeId]) -> bool {
 
 /// Compares the nodes' data trees. Returns `None` unless they are at the same zxid. Reads no
 /// znodes but `root` and its descendants.
-pub(super) async fn compare(status: &Status, root: &str) -> Option<TreeComparison> {
+pub(super) async fn compare(status: &Status, root: &str, login: &Login) -> Option<TreeComparison> {
     if let [only] = &status.nodes[..] {
         return Some(TreeComparison::Equal(only.zxid?, 1));
     }
     if !all_report_digest(status) {
-        return tree_diff::compare_by_reading(status, root).await;
+        return tree_diff::compare_by_reading(status, root, login).await;
     }
     let mut trees = compare_digests(status)?;
     if let TreeComparison::Different(_, _, znodes) = &mut trees {
-        *znodes = tree_diff::find_differences(status, root).await;
+        *znodes = tree_diff::find_differences(status, root, login).await;
     }
     Some(trees)
 }

@@ -18,6 +18,7 @@ use crate::event::LabEvent;
 use crate::fault::registry::{self, StepOptions};
 use crate::id::NodeId;
 use crate::net::NetKind;
+use crate::probe::login::Login;
 use crate::supervisor::client::{Connection, InterimMessage};
 use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{Request, UpReport, UpRequest};
@@ -93,7 +94,7 @@ impl Lab {
     /// Starts a new lab.
     ///
     /// # Errors
-    /// Fails if the lab cannot be started.
+    /// Fails if the lab cannot be started, or its own clients may not write.
     pub(crate) fn up(request: UpRequest) -> Result<Self, LabError> {
         let root = RuntimeDir::open()?;
         let (name, net, start_us) = (request.name.clone(), request.net, request.asked_us);
@@ -101,6 +102,10 @@ impl Lab {
         let report: UpReport = lease
             .call(&Request::Up(request), |_| true)?
             .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
+        if let Some(lockout) = report.lockout {
+            return Err(lockout);
+        }
+
         Ok(Self {
             events: follow_events(&root, &name, Vec::new(), 0)?,
             root,
@@ -171,6 +176,14 @@ impl Lab {
             existing: None,
             cluster: Some(Arc::clone(cluster)),
         })
+    }
+
+    /// Returns the identity of the lab's own clients. A cluster never gets a lab's password.
+    pub(crate) fn login(&self) -> Login {
+        match self.root.lab_dir(&self.name) {
+            Ok(dir) if self.cluster.is_none() => dir.login(),
+            _ => Login::default(),
+        }
     }
 
     /// Adapts a timeout that suits local processes to this lab.

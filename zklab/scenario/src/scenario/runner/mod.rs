@@ -536,7 +536,7 @@ async fn execute(
     let cpu_meter = host_monitor::CpuWaitMeter::start(pids, lab.start_us);
 
     let handle = LoadHandle::default();
-    let load = start_load(case, info, run_dir, &handle);
+    let load = start_load(case, &lab, info, run_dir, &handle);
     round.limit(wait_for_setup(&handle, load.as_ref())).await;
 
     let mut programs = ProgramRunner::new(info, run_dir.path());
@@ -653,6 +653,7 @@ type LoadTask = JoinHandle<Result<LoadSummary, LabError>>;
 
 fn start_load(
     case: &Case,
+    lab: &Lab,
     info: &LabInfo,
     run_dir: &RunDir,
     handle: &LoadHandle,
@@ -670,7 +671,10 @@ fn start_load(
         seed: case.plan.load_seed(),
     };
     let handle = handle.clone();
-    Ok(tokio::spawn(async move { load::run(&plan, &handle).await }))
+    let access = Arc::new(load::ConnectionSettings::of_lab(&lab.login()));
+    Ok(tokio::spawn(async move {
+        load::run_with(&plan, &access, true, &handle).await
+    }))
 }
 
 /// Waits until the workload's setup succeeds or fails. Faults before that would test nothing.

@@ -46,6 +46,7 @@ impl Executor {
         let writer_timeout = Duration::from_micros(self.plan.session_timeout_us);
         let config = MonitorConfig {
             servers: self.addresses.clone(),
+            login: self.lab.login(),
             writer_timeout: facts.setup.has_writers.then_some(writer_timeout),
             holder_timeout: facts.setup.has_holders.then(|| holder_timeout(&facts)),
         };

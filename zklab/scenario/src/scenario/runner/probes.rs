@@ -10,7 +10,10 @@ use tokio::time::sleep;
 use super::executor::Executor;
 use crate::event::{LabEvent, LabEventKind};
 use crate::id::NodeId;
-use crate::load::request_probe::{ProbeError, ServerFeatures, probe_requests, probe_semantics};
+use crate::load::request_probe::{
+    ProbeError, ProbeResult, ServerFeatures, probe_requests, probe_semantics,
+};
+use crate::probe::login::is_lockout;
 use crate::probe::session::SessionError;
 use crate::scenario::artifacts::facts::{
     Convergence, ProbeFailure, ProbeKind, ProbeResponse, TreeComparison,
@@ -111,6 +114,26 @@ impl Executor {
         ServerFeatures::of(&self.current_facts().await.lab.starts, &nodes)
     }
 
+    /// Runs the series of requests anonymously, or else with the login that the servers require.
+    async fn run_script(
+        &self,
+        address: SocketAddr,
+        timeout: Duration,
+        features: &ServerFeatures,
+    ) -> ProbeResult {
+        let result = probe_semantics(address, timeout, features).await;
+        if !matches!(&result, Err((_, ProbeError::Failed(error))) if is_lockout(error)) {
+            return result;
+        }
+
+        let login = self.lab.login();
+        let Some(features) = features.with_required_login(address, timeout, &login).await else {
+            return result;
+        };
+        self.records().facts.has_probe_logged_in = true;
+        probe_semantics(address, timeout, &features).await
+    }
+
     /// Repeats a probe until it succeeds, or the verdict's rules need no further attempt. Records the
     /// last failure, or returns the microseconds that were spent before the success.
     async fn repeat_probe(
@@ -125,8 +148,10 @@ impl Executor {
         let mut attempt_us = begin_us;
         loop {
             let result = match kind {
-                ProbeKind::EachRequest => probe_requests(address, limit / 2).await,
-                ProbeKind::Semantics => probe_semantics(address, limit / 2, &features).await,
+                ProbeKind::EachRequest => {
+                    probe_requests(address, limit / 2, &self.lab.login()).await
+                }
+                ProbeKind::Semantics => self.run_script(address, limit / 2, &features).await,
             };
             let Err((request, error)) = result else {
                 return attempt_us - begin_us;

@@ -11,6 +11,7 @@ use crate::check::trees::{Difference, TreeCopy};
 use crate::ensemble::status::{NodeState, NodeStatus, Status};
 use crate::event::HexZxid;
 use crate::observe::tree_readers::TreeReaders;
+use crate::probe::login::Login;
 use crate::scenario::artifacts::facts::TreeComparison;
 
 /// Timeout for each request to a server.
@@ -21,9 +22,9 @@ const READ_ATTEMPTS: usize = 5;
 /// Returns one witness line for each deviating server: the first znode in which its tree differs
 /// from the most common tree. Empty if the trees cannot be read without concurrent writes, which
 /// would show up as differences.
-pub(crate) async fn find_differences(status: &Status, root: &str) -> Vec<Value> {
+pub(crate) async fn find_differences(status: &Status, root: &str, login: &Login) -> Vec<Value> {
     for _ in 0..READ_ATTEMPTS {
-        let trees = read_trees(status, root).await.unwrap_or_default();
+        let trees = read_trees(status, root, login).await.unwrap_or_default();
         if all_read_at_same_zxid(&trees) {
             return first_difference_lines(&trees);
         }
@@ -41,8 +42,12 @@ fn all_read_at_same_zxid(trees: &[(String, TreeCopy)]) -> bool {
 
 /// Compares the trees by reading `root` and its descendants, for ensembles in which some servers
 /// (Apache's) report no digest. Returns `None` if a tree is still changing.
-pub(crate) async fn compare_by_reading(status: &Status, root: &str) -> Option<TreeComparison> {
-    match read_trees(status, root).await {
+pub(crate) async fn compare_by_reading(
+    status: &Status,
+    root: &str,
+    login: &Login,
+) -> Option<TreeComparison> {
+    match read_trees(status, root, login).await {
         Ok(trees) => compare_read_trees(trees),
         Err(why) => Some(TreeComparison::Unreadable(why)),
     }
@@ -70,7 +75,11 @@ fn compare_read_trees(mut trees: Vec<(String, TreeCopy)>) -> Option<TreeComparis
 
 /// Reads the tree of each serving node, with the node's name. Nodes with the most common digest
 /// come first.
-async fn read_trees(status: &Status, root: &str) -> Result<Vec<(String, TreeCopy)>, String> {
+async fn read_trees(
+    status: &Status,
+    root: &str,
+    login: &Login,
+) -> Result<Vec<(String, TreeCopy)>, String> {
     let serving = status
         .nodes
         .iter()
@@ -90,8 +99,7 @@ async fn read_trees(status: &Status, root: &str) -> Result<Vec<(String, TreeCopy
         )
     };
 
-    // Only a lab's own servers are read completely, and only they may get its password.
-    let readers = TreeReaders::open_as(&addresses, REQUEST_TIMEOUT, root == "/").await;
+    let readers = TreeReaders::open_as(&addresses, REQUEST_TIMEOUT, login).await;
     let mut readers = readers.map_err(describe)?;
     let trees = readers.read_subtree(root).await;
     readers.close().await;

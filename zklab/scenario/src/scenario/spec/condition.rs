@@ -87,7 +87,7 @@ pub enum WhenCondition {
     },
     /// The ensemble has a quorum (`true`) or has none (`false`).
     Quorum(bool),
-    /// The ensemble has reached at least this epoch.
+    /// The ensemble has reached at least this epoch. The lab's first epoch counts as 1.
     Epoch(i64),
     /// At least this many workload writes have been acknowledged.
     Writes(u64),
@@ -281,6 +281,8 @@ pub(crate) struct ObservedLab {
     nodes: Vec<(NodeId, String)>,
     quorum: bool,
     epoch: i64,
+    /// The first epoch of the lab, which is above 1 if the lab has started from existing data.
+    first_epoch: Option<i64>,
 }
 
 impl ObservedLab {
@@ -289,7 +291,12 @@ impl ObservedLab {
         match &event.kind {
             LabEventKind::QuorumLost { .. } => self.quorum = false,
             LabEventKind::QuorumRegained { .. } => self.quorum = true,
-            LabEventKind::EpochBumped { to, .. } => self.epoch = self.epoch.max(*to),
+            LabEventKind::EpochBumped { from, to } => {
+                let first = *self
+                    .first_epoch
+                    .get_or_insert(if *from > 0 { *from } else { *to });
+                self.epoch = self.epoch.max(to - first + 1);
+            }
             _ => {}
         }
 

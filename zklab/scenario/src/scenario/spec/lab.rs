@@ -17,7 +17,7 @@ use crate::fault::amount::{AmountDistribution, Unit};
 use crate::net::NetKind;
 
 /// Keys of the `lab` table.
-pub(super) const KEYS: [&str; 22] = [
+pub(super) const KEYS: [&str; 24] = [
     "nodes",
     "observers",
     "tick",
@@ -29,6 +29,8 @@ pub(super) const KEYS: [&str; 22] = [
     "set",
     "env",
     "jvm",
+    "auth",
+    "jaas",
     "apps",
     "restart_apps",
     "relay",

@@ -61,6 +61,9 @@ impl LabSetup {
             Ok::<_, LabError>(paths::locate_server(value.file(), &word))
         });
         let jvm = lab.get("jvm").map(|options| options.texts());
+        let auth = lab.get("auth").map(|identities| identities.texts());
+        let jaas = (lab.get("jaas"))
+            .map(|value| Ok::<_, LabError>(paths::locate(value.file(), &value.text()?)));
         let leader = lab.get("leader").map(|value| value.node(voters));
         let restart = lab
             .get("restart_apps")
@@ -73,6 +76,8 @@ impl LabSetup {
                 config: parse_pairs(lab, "set", parse_setting)?,
                 env: parse_pairs(lab, "env", parse_variable)?,
                 jvm: jvm.transpose()?.unwrap_or_default(),
+                auth: auth.transpose()?.unwrap_or_default(),
+                jaas: jaas.transpose()?.map(Into::into),
             },
             apps: parse_pairs(lab, "apps", AppRequest::parse)?,
             restart_apps_us: restart.transpose()?,
@@ -121,7 +126,14 @@ impl LabSetup {
         let Self {
             server,
             version_of,
-            settings: Settings { config, env, jvm },
+            settings:
+                Settings {
+                    config,
+                    env,
+                    jvm,
+                    auth,
+                    jaas,
+                },
             apps,
             restart_apps_us,
             forces_relay,
@@ -155,6 +167,8 @@ impl LabSetup {
             ("leader", leader.map(|node| quoted(&node.to_string()))),
             ("relay", flag(*forces_relay)),
             ("jvm", render_list(jvm)),
+            ("auth", render_list(auth)),
+            ("jaas", jaas.as_ref().map(path)),
             ("from", from.as_ref().map(|from| path(&from.dir))),
             (
                 "from_logs",

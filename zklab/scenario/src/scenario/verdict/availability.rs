@@ -398,6 +398,10 @@ fn check_requests(run: &RunEvidence) -> Checked<Judgment> {
 
     let omission = match (explained, facts.last_probe) {
         (Some(reason), _) => Omission::inapplicable(reason, "run the case without it"),
+        _ if facts.has_probe_logged_in => Omission::inapplicable(
+            "anonymous clients may not write, and ACLs do not apply to the lab's super user",
+            "run without required authentication and an ACL on /",
+        ),
         (None, Some(ProbeKind::Semantics)) => return Ok(Judgment::Held),
         _ if facts.cut_short_by.is_some() => cut_short(),
         _ if !facts.why_probes_are_unknown.is_empty() => {

@@ -30,6 +30,7 @@ use crate::load::monitors::{MonitorConfig, Monitors};
 use crate::load::session_log::SessionRecorder;
 use crate::load::{self, ClientKind, LoadConfig, LoadHandle, OpMix, SubtreeClient};
 use crate::net::UnconnectedSocket;
+use crate::probe::login::Login;
 use crate::probe::{self, four_letter};
 use crate::scenario::artifacts::facts::TreeComparison;
 use crate::scenario::runner::host_monitor::HostMonitor;
@@ -308,6 +309,7 @@ impl Agent {
 
         let nodes = (0..config.addresses.len()).map(NodeId::from_index);
         let writers = MonitorConfig {
+            login: Login::default(),
             servers: nodes.zip(config.addresses.clone()).collect(),
             writer_timeout: config.mix.has_writes().then_some(config.session_timeout),
             holder_timeout: None,
@@ -343,7 +345,7 @@ impl Agent {
         for node in &mut status.nodes {
             node.addr = addresses.get(node.id.index())?.to_string();
         }
-        converge::compare(&status, &workload_root()?).await
+        converge::compare(&status, &workload_root()?, &Login::default()).await
     }
 
     async fn delete_znodes(&self) -> Result<(), LabError> {

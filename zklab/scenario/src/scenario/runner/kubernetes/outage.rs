@@ -415,6 +415,7 @@ impl ClusterLab {
             have: now.have,
             need: now.need,
             writes_paused_ms: None,
+            warnings: Vec::new(),
             exit: Exit::Ok,
         }
     }
