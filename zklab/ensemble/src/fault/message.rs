@@ -341,7 +341,7 @@ pub async fn resolve_filter(
 /// Fails if the lab has no emulated links, uses quorum TLS or was started with `--no-wire`.
 pub fn require_decoding_emulator(lab: &Ensemble) -> Result<&Emulator, LabError> {
     let emulator = emulator(lab)?;
-    if lab.spec.settings.has_quorum_tls() {
+    if lab.has_quorum_tls() {
         let cause = "sslQuorum encrypts the messages between servers, so the lab cannot select any";
         return Err(LabError::usage(cause).hint("start the lab with --set sslQuorum=false"));
     }

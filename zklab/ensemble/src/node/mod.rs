@@ -10,8 +10,8 @@ mod maven;
 pub mod private_files;
 pub mod process;
 pub mod secrets;
-pub mod setting_values;
 mod setting_changes;
+pub mod setting_values;
 pub mod settings;
 pub mod tls;
 

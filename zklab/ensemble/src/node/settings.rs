@@ -137,7 +137,9 @@ pub fn parse_variable(text: &str) -> Result<(String, String), String> {
 
 /// Returns entries as the lines of a `zoo.cfg`.
 fn lines_of(entries: &[(String, String)]) -> String {
-    let lines = entries.iter().map(|(key, value)| format!("{key}={value}\n"));
+    let lines = entries
+        .iter()
+        .map(|(key, value)| format!("{key}={value}\n"));
     lines.collect()
 }
 

@@ -171,8 +171,7 @@ impl<'l> ArmedFaults<'l> {
         self.period.set(Some(period));
 
         if is_expiry {
-            expire_absent_session(self.lab, session, rule).await;
-            return Ok(());
+            return expire_absent_session(self.lab, session, rule).await;
         }
         self.step("start all").await
     }

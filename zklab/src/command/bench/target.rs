@@ -57,17 +57,6 @@ impl ServerSource {
             });
         }
 
-        // The JVM options of a comparison are for the side that has a JVM.
-        let has_jvm =
-            |origin: &Self| matches!(origin, Self::Program(lab) if lab.servers.has_apache());
-        if all.iter().any(has_jvm) {
-            for origin in all.iter_mut().filter(|origin| !has_jvm(origin)) {
-                if let Self::Program(lab) = origin {
-                    lab.description.setup.settings.jvm.clear();
-                }
-            }
-        }
-
         let is_external = |origin: &Self| matches!(origin, Self::External(_));
         if args.mode.needs_labs() && all.iter().any(is_external) {
             return Err(LabError::usage(

@@ -22,7 +22,7 @@ use super::lab::Lab;
 use super::service::UnreachedFaults;
 use crate::error::LabError;
 use crate::event::{LabEvent, LabEventKind};
-use crate::fault::client::{ClientRequest, SessionsReport};
+use crate::fault::client::{ClientRequest, RulesReport, SessionsReport};
 use crate::fault::registry::{self, StepOptions};
 use crate::relay::trace::TraceFollower;
 use crate::relay::{
@@ -165,12 +165,31 @@ async fn application_sessions(lab: &Lab) -> Option<Vec<SessionStatus>> {
 }
 
 /// Expires a session whose client `rule` keeps away, and then lets the client reconnect.
-pub(crate) async fn expire_absent_session(lab: &Lab, session: HexSessionId, rule: &str) {
+///
+/// # Errors
+/// Fails if the session may still exist.
+pub(crate) async fn expire_absent_session(
+    lab: &Lab,
+    session: HexSessionId,
+    rule: &str,
+) -> Result<(), LabError> {
     let options = StepOptions::default();
-    // Ignore the errors: the servers may have expired the session, and the user may have healed.
-    let _ = call_step(lab, &format!("expire session {session}"), &options).await;
+    let ended = call_step(lab, &format!("expire session {session}"), &options).await;
+
     sleep(ABSENCE_AFTER_EXPIRY).await;
+    // Ignore the error: the user may have healed.
     let _ = call_step(lab, &format!("heal {rule}"), &options).await;
+
+    // The step also fails if the servers have expired the session, but then no rule has its error.
+    let Err(error) = ended else {
+        return Ok(());
+    };
+    let request = Request::Fault(Fault::Client(ClientRequest::Rules));
+    let rules = lab.call::<RulesReport>(request).await?.rules;
+    match (rules.iter()).any(|rule| rule.error.as_ref() == Some(&error.cause)) {
+        true => Err(LabError::environment(error.cause)),
+        false => Ok(()),
+    }
 }
 
 /// The faults that repeat while the user's command runs.
@@ -416,8 +435,10 @@ impl FaultInjector {
             let is_due = |expiry: &PendingExpiry| expiry.due <= Instant::now();
             while let Some(at) = self.pending_expiries.iter().position(is_due) {
                 let expiry = self.pending_expiries.remove(at);
-                expire_absent_session(&self.executor.lab, expiry.session, &expiry.rule).await;
-                self.reached.insert((expiry.app, ApplicationFault::Expire));
+                let ended = expire_absent_session(&self.executor.lab, expiry.session, &expiry.rule);
+                if ended.await.is_ok() {
+                    self.reached.insert((expiry.app, ApplicationFault::Expire));
+                }
             }
             let left = duration.saturating_sub(begin.elapsed());
             let is_over = left.is_zero()
