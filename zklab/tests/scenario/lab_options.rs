@@ -51,10 +51,7 @@ fn option_that_cannot_apply_is_rejected_with_the_reason() {
     lab.file("led.toml", "lab = { nodes = 5, leader = 'n5' }");
     for (line, reason) in [
         ("run led.toml -n 3", "the voters are n1 to n3"),
-        (
-            "run clean --jvm -Xmx1g",
-            "no server in this lab runs on a JVM",
-        ),
+        ("run clean --auth secret", "SCHEME:CREDENTIALS"),
         ("run clean --count 2 --data ./kept", "several labs"),
         (
             "run clean --count 2 --jobs 2 --publish 2181",
@@ -169,10 +166,10 @@ fn moved_project_replays_with_its_own_server() {
 #[test]
 fn invalid_lab_of_a_file_stops_no_other_scenario() {
     let lab = LabFixture::new();
-    lab.file("java.toml", "lab.jvm = '-Xmx256m'");
-    let (code, text) = run(&lab, "run java.toml clean --dry-run");
+    lab.file("auth.toml", "lab.auth = 'secret'");
+    let (code, text) = run(&lab, "run auth.toml clean --dry-run");
     assert!(
-        code == 0 && text.contains("warning: java.toml: --jvm"),
+        code == 0 && text.contains("warning: auth.toml: invalid --auth"),
         "{text}"
     );
 }

@@ -31,6 +31,7 @@ async fn feed_events_precede_exit_event() {
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
     let n1 = NodeId(1);
     let spec = LabSpec {
+        login: Default::default(),
         name: "x".to_owned(),
         tick_ms: 200,
         data_dir: dir.path().to_owned(),

@@ -59,12 +59,9 @@ pub fn parse_identity(text: &str) -> Result<(String, String), String> {
 /// Returns the error for a lab whose servers have rejected one of its own writes with `refusal`.
 pub(crate) fn lockout_error(refusal: &SessionError) -> LabError {
     LabError::usage(format!(
-        "the lab's own clients may not write, so the lab cannot measure or check anything: {refusal}"
+        "the lab's own clients may not write ({refusal}), so they cannot measure anything; start \
+         the lab with a user who may: --auth digest:USER:PASSWORD, or --jaas FILE for SASL"
     ))
-    .hint(
-        "start the lab with a user who may write to /: --auth digest:USER:PASSWORD, or --jaas FILE \
-         for SASL (DIGEST-MD5)",
-    )
 }
 
 /// Returns true if a server with these system properties rejects all requests of anonymous clients.

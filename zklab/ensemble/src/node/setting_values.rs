@@ -91,6 +91,8 @@ mod tests {
     #[test]
     fn existing_files_get_absolute_paths_in_every_kind_of_setting() {
         let settings_with = |path: &str| Settings {
+            auth: Vec::new(),
+            jaas: None,
             config: vec![
                 ("ssl.keyStore.location".to_owned(), path.to_owned()),
                 ("ssl.trustStore.location".to_owned(), "missing".to_owned()),

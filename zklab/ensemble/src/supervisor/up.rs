@@ -215,13 +215,7 @@ async fn start_servers(
         ..from
     });
     report.doubts = request.setting_warnings()?;
-    report.doubts.extend(lockout.as_ref().map(|error| {
-        format!(
-            "{}; {}",
-            error.cause,
-            error.hint.as_deref().unwrap_or_default()
-        )
-    }));
+    (report.doubts).extend(lockout.as_ref().map(|error| error.cause.clone()));
     report.lockout = lockout;
     Ok(report)
 }

@@ -71,6 +71,8 @@ fn draw_values(id: &str, dir: &Path, prng: &mut Prng) -> Vec<String> {
         "profile" => prng.pick(&["wan3".to_owned(), path("links.toml")]).clone(),
         "from" => path("snapshots"),
         "from_logs" => path("logs"),
+        "jaas" => path("client.jaas"),
+        "auth" => format!("digest:ops:{}", prng.pick(&TEXTS)),
         "jvm" => format!("-Dx={}", prng.pick(&TEXTS)),
         "no_wire" | "tls" | "relay" | "no_relay" | "disk_faults" | "disk_writes" => {
             return Vec::new();

@@ -125,16 +125,6 @@ impl CaseGenerator {
         Ok(plan)
     }
 
-    /// Returns the plan of a seed for one of the servers. The JVM options of a comparison are for
-    /// the side that has a JVM.
-    fn plan_for(&self, number: u64, servers: &ServerSelection) -> Result<Plan, LabError> {
-        let mut plan = self.plan(number)?;
-        if !servers.has_apache() && self.servers.iter().any(ServerSelection::has_apache) {
-            plan.own.settings.jvm.clear();
-        }
-        Ok(plan)
-    }
-
     /// Validates the labs of the first seeds that this host can run, and returns the warnings.
     /// Without `has_overrides`, an invalid lab is the fault of this scenario alone. That is a
     /// warning, because it fails only this scenario's cases.
@@ -143,7 +133,7 @@ impl CaseGenerator {
         let mut warnings = BTreeSet::new();
         for number in 0..self.seeds.min(SEEDS_VALIDATED_UP_FRONT) {
             for servers in &self.servers {
-                let plan = self.plan_for(number, servers)?;
+                let plan = self.plan(number)?;
                 if supported_network_for_plan(self.net, &plan).is_err() {
                     continue;
                 }
@@ -163,7 +153,7 @@ impl CaseGenerator {
     /// Builds a case, without its run directory. A scenario that contradicts itself or the existing
     /// lab is an error.
     fn case(&self, number: u64, servers: &ServerSelection) -> Result<QueuedCase, LabError> {
-        let plan = self.plan_for(number, servers)?;
+        let plan = self.plan(number)?;
         if let Some(existing) = &self.existing_lab {
             let case = existing.case(plan, self.stall_limit_us)?;
             return Ok(QueuedCase {
@@ -185,8 +175,6 @@ impl CaseGenerator {
             Err(why) => (NetKind::Loopback, Some(why)),
         };
 
-        // The command line would fail for the side of a comparison that has no JVM.
-        let has_all_options = plan.own.settings.jvm == self.scenario.lab.own.settings.jvm;
         let case = Case {
             plan,
             servers: servers.clone(),
@@ -195,7 +183,7 @@ impl CaseGenerator {
             stall_limit_us: self.stall_limit_us,
             on: None,
             subject: None,
-            lab_options: has_all_options.then(|| self.lab_options.clone()),
+            lab_options: Some(self.lab_options.clone()),
         };
         Ok(QueuedCase {
             case,

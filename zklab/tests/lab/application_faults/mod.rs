@@ -260,7 +260,7 @@ fn invalid_options_are_usage_errors() {
         ("--faults pause", "unknown fault"),
         ("--sweep --faults election", "unknown request fault"),
         ("--sweep --chaos", "cannot be used with"),
-        ("--jvm -Xmx1g", "no server in this lab runs on a JVM"),
+        ("--auth secret", "SCHEME:CREDENTIALS"),
         ("--sweep --allow-errors=", "would excuse any failure"),
         ("--sweep --ready true", "cannot be used with"),
         ("--budget 1m", "--sweep"),
