@@ -36,7 +36,7 @@ fn settings_reach_servers_or_are_rejected_with_a_hint() {
         ("--set initLimit=many", "initLimit=many"),
         ("--set snapCount", "key=value"),
         ("--env X", "NAME=VALUE"),
-        ("--jvm -Djute.maxbuffer=many", "jute.maxbuffer"),
+        ("--auth secret", "SCHEME:CREDENTIALS"),
         ("--app n1=true", "reserved name"),
     ] {
         let text = lab.expect(2, &format!("up --nodes 1 {args}"));
