@@ -112,7 +112,9 @@ impl Ensemble {
         };
         config::write(node, common)?;
 
-        let zoo_cfg = config::zoo_cfg(node, common);
+        let file = node.config_file();
+        let zoo_cfg =
+            fs::read_to_string(&file).doing(|| format!("cannot read {}", file.display()))?;
         (self.node_settings()).insert(node.id, NodeSettings { settings, zoo_cfg });
         Ok(())
     }
