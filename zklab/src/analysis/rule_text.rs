@@ -1,11 +1,12 @@
 //! Plain-language descriptions of rules and expectations.
 
-use super::time_text::reformat_durations;
+use super::time_text::{format_got, format_round_duration, format_wanted};
+use crate::fault::amount::Unit;
 use crate::scenario::ExpectationResult;
 use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 use crate::scenario::runner::host_monitor::StallMessage;
 pub(crate) use crate::scenario::spec::checks::describe_rule;
-use crate::scenario::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
+use crate::scenario::spec::expect::limit_title;
 
 /// Capitalizes the first letter, unless the text starts with a name such as `n3`.
 pub(crate) fn capitalize(text: &str) -> String {
@@ -63,7 +64,7 @@ pub(crate) fn readable_verdict_message(run: &RunJson) -> String {
 /// Rewrites a message of the form `host stall 300 ms > 100ms (…)` as a sentence.
 fn explain_host_stall(text: &str) -> Option<String> {
     let StallMessage { stall, limit, rest } = StallMessage::parse(text)?;
-    let limit = reformat_durations(limit);
+    let limit = format_round_duration(Unit::Time.parse(limit).ok()?);
     Some(format!(
         "the host stalled for {stall}, and timings are unreliable after a stall of more than \
          {limit}{rest}"
@@ -76,8 +77,8 @@ pub(crate) fn describe_missed(expect: &ExpectationResult) -> String {
     format!(
         "{}: {}, expected {}",
         describe_expectation_key(&expect.what),
-        reformat_durations(&expect.got),
-        reformat_durations(&expect.wanted)
+        format_got(expect),
+        format_wanted(expect)
     )
 }
 
@@ -85,25 +86,10 @@ pub(crate) fn describe_missed(expect: &ExpectationResult) -> String {
 #[must_use]
 pub(crate) fn describe_expectation_key(name: &str) -> String {
     let known = match name {
-        "no_writes_max" => "longest write pause",
-        "p99_max" => "p99 latency",
-        "sessions_lost" => "sessions lost",
-        "epoch_bumps" => "new epochs",
-        "ops_min" => "successful operations",
-        "converge_within" => "time until all servers converged",
-        "quorum_regained_within" => "time until quorum was regained",
         "core serves" => "time until the healed servers were serving",
         "all serve" => "time until all servers were serving",
         "digest equal" => "time until all data trees were equal",
-        other => {
-            return match other.split_once(' ') {
-                Some((NO_OWNER_MAX, path)) => format!("longest time without an owner of {path}"),
-                Some((TAKEOVER_MAX, path)) => {
-                    format!("time from a fault to the takeover of {path}")
-                }
-                _ => other.replace('_', " "),
-            };
-        }
+        other => return limit_title(other).unwrap_or_else(|| other.replace('_', " ")),
     };
     known.to_owned()
 }
@@ -111,6 +97,7 @@ pub(crate) fn describe_expectation_key(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::spec::expect::{LimitNumbers, LimitUnit};
 
     #[test]
     fn verdict_message_has_no_keys() {
@@ -119,6 +106,12 @@ mod tests {
             wanted: "at most 1s".to_owned(),
             got: "1219ms".to_owned(),
             ok: false,
+            numbers: Some(LimitNumbers {
+                unit: LimitUnit::Us,
+                minimum: None,
+                maximum: Some(1_000_000),
+                measured: Some(1_219_300),
+            }),
             timing: crate::scenario::spec::expect::Timing::Unmeasured,
         };
         let mut run = RunJson {

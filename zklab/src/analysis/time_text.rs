@@ -1,32 +1,39 @@
 //! Formats durations and times for reports.
 
-/// Reformats the durations in `text`: `1219300us` and `1219ms` become `1.22 s`, and `4s` becomes `4
-/// s`. Other text is unchanged.
-#[must_use]
-pub(crate) fn reformat_durations(text: &str) -> String {
-    let words: Vec<String> = text.split(' ').map(reformat_duration_word).collect();
-    words.join(" ")
+use crate::scenario::ExpectationResult;
+use crate::scenario::spec::expect::{LimitNumbers, LimitUnit};
+
+fn numbers_of_time(result: &ExpectationResult) -> Option<LimitNumbers> {
+    result
+        .numbers
+        .filter(|numbers| numbers.unit == LimitUnit::Us)
 }
 
-fn reformat_duration_word(word: &str) -> String {
-    let end = word.find(|c: char| !c.is_ascii_digit() && c != '.');
-    let Some((number, unit)) = end.map(|end| word.split_at(end)) else {
-        return word.to_owned();
-    };
-    let in_us = |factor: f64| {
-        number
-            .parse::<f64>()
-            .ok()
-            .map(|value| (value * factor) as u64)
-    };
-    match (unit, in_us(1.0), in_us(1e3)) {
-        ("us", Some(us), _) => format_duration(us),
-        ("ms", _, Some(us)) if us >= 1_000_000 => format_duration(us),
-        ("ms" | "s" | "m" | "h", Some(_), _) => {
-            let unit = if unit == "m" { "min" } else { unit };
-            format!("{number} {unit}")
-        }
-        _ => word.to_owned(),
+/// Returns what an expectation required, with a time in readable units.
+#[must_use]
+pub(crate) fn format_wanted(result: &ExpectationResult) -> String {
+    match numbers_of_time(result).and_then(|numbers| numbers.maximum) {
+        Some(us) => format!("at most {}", format_round_duration(us)),
+        None => result.wanted.clone(),
+    }
+}
+
+/// Returns what a run measured for an expectation, with a time in readable units.
+#[must_use]
+pub(crate) fn format_got(result: &ExpectationResult) -> String {
+    match numbers_of_time(result).and_then(|numbers| numbers.measured) {
+        Some(us) => format_round_duration(us),
+        None => result.got.clone(),
+    }
+}
+
+/// Like [`format_duration`], but without decimals for whole seconds or milliseconds.
+#[must_use]
+pub(crate) fn format_round_duration(us: u64) -> String {
+    match us {
+        ..1_000_000 if us.is_multiple_of(1000) => format!("{} ms", us / 1000),
+        _ if us.is_multiple_of(1_000_000) => format!("{} s", us / 1_000_000),
+        _ => format_duration(us),
     }
 }
 
@@ -63,14 +70,14 @@ mod tests {
 
     #[test]
     fn durations_get_readable_units() {
-        assert_eq!(reformat_durations("1219300us"), "1.22 s");
-        assert_eq!(reformat_durations("at most 800us"), "at most 800 µs");
-        assert_eq!(reformat_durations("1219ms"), "1.22 s");
-        assert_eq!(reformat_durations("3.8ms"), "3.8 ms");
-        assert_eq!(reformat_durations("at most 4s"), "at most 4 s");
-        assert_eq!(reformat_durations("within 1m 30s"), "within 1 min 30 s");
-        for text in ["focus", "1 to 2", "1213 ms", "us", "not in time"] {
-            assert_eq!(reformat_durations(text), text);
+        for (us, text) in [
+            (1_219_300, "1.22 s"),
+            (800, "800 µs"),
+            (3_800, "3.8 ms"),
+            (50_000, "50 ms"),
+            (4_000_000, "4 s"),
+        ] {
+            assert_eq!(format_round_duration(us), text);
         }
     }
 }

@@ -135,13 +135,9 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
         "proxy".clone_into(&mut lab.net);
     }
 
-    let mut expect = Some(&mut scenario.expect).filter(|_| !args.service.once);
-    while let Some(current) = expect {
-        // These expectations count events in one round, and the number of rounds is unknown.
-        current.epoch_bumps = None;
-        current.sessions_lost = None;
-        current.ops_min = None;
-        expect = current.apache.as_deref_mut();
+    // The number of rounds is unknown.
+    if !args.service.once {
+        scenario.expect.remove_counts();
     }
     Ok(scenario)
 }

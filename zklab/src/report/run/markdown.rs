@@ -243,8 +243,8 @@ fn failure_details(run_dir: &RunData) -> String {
         text.push_str(&format!(
             "- {}: expected {}, got {}\n",
             cell(&rule_text::describe_expectation_key(&missed.what)),
-            cell(&time_text::reformat_durations(&missed.wanted)),
-            cell(&time_text::reformat_durations(&missed.got))
+            cell(&time_text::format_wanted(missed)),
+            cell(&time_text::format_got(missed))
         ));
     }
 

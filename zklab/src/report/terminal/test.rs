@@ -16,7 +16,7 @@ use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::runner::application_faults::count_lost_responses;
 use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
 use crate::scenario::runner::test_options::TestOptions;
-use crate::scenario::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
+use crate::scenario::spec::expect;
 use crate::scenario::{Case, RunRecord, Verdict};
 use crate::traffic::count_noun;
 use crate::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
@@ -314,7 +314,7 @@ fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
     let is_only_untested = summary.untested_reason().as_ref() == Some(&record.message);
     let is_about_owners = problems
         .iter()
-        .all(|problem| problem.starts_with(NO_OWNER_MAX) || problem.starts_with(TAKEOVER_MAX));
+        .all(|problem| expect::is_about_owners(problem));
     let subject = match record.verdict {
         Verdict::Bug | Verdict::Died => "the ensemble",
         _ if is_about_owners && !problems.is_empty() => "the application",

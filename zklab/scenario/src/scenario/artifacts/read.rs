@@ -393,6 +393,9 @@ fn parse_expectation(value: &Value) -> ExpectationResult {
         wanted: text(value, "wanted"),
         got: text(value, "got"),
         ok: value["ok"].as_bool().unwrap_or_default(),
+        numbers: serde_json::from_value(value["numbers"].clone())
+            .ok()
+            .or_else(|| upgrade::limit_numbers(&text(value, "wanted"), &text(value, "got"))),
         timing: Timing::Unmeasured,
     }
 }

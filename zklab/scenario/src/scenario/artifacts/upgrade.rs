@@ -12,8 +12,10 @@ use super::availability::Availability;
 use super::facts::{self, RunFacts};
 use crate::event::fault_outcome::{DiskEffect, FaultOutcome};
 use crate::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
+use crate::fault::amount::Unit;
 use crate::id::NodeId;
 use crate::node::Settings;
+use crate::scenario::spec::expect::{LimitNumbers, LimitUnit};
 
 /// What a run directory contains, depending on the release that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,28 @@ pub(super) fn facts(facts: &mut RunFacts, format: RunFormat, canaries: Option<&A
     if facts.scenario.is_empty() && facts.last_probe.is_none() {
         "release 0.7 recorded only failures".clone_into(&mut facts.why_probes_are_unknown);
     }
+}
+
+/// Returns the numbers of a limit whose result has only texts, such as `1 to 3` or `at most 2s`.
+pub(super) fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
+    let (minimum, maximum) = match Vec::from_iter(wanted.split(' '))[..] {
+        ["at", "most", bound] | ["within", bound] => (None, Some(bound)),
+        ["at", "least", bound] => (Some(bound), None),
+        [low, "to", high] => (Some(low), Some(high)),
+        [bound] => (Some(bound), Some(bound)),
+        _ => return None,
+    };
+    let bound = minimum.or(maximum)?;
+    let mut units = [(LimitUnit::Count, Unit::Count), (LimitUnit::Us, Unit::Time)].into_iter();
+    let (unit, syntax) = units.find(|(_, syntax)| syntax.parse(bound).is_ok())?;
+
+    let parse = |text| syntax.parse(text).ok();
+    Some(LimitNumbers {
+        unit,
+        minimum: minimum.and_then(parse),
+        maximum: maximum.and_then(parse),
+        measured: parse(got),
+    })
 }
 
 /// Adds a fault's kind, and the result of a power cut, to an event that has them only as text.

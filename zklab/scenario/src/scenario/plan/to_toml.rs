@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use super::{Plan, PlannedStep, StepTrigger};
-use crate::fault::amount::{AmountDistribution, Unit};
+use crate::fault::amount::Unit;
 use crate::scenario::spec::condition::WhenCondition;
 use crate::scenario::spec::expect::{EnabledChecks, Expectations};
+use crate::scenario::spec::limit_table::LIMITS;
 use crate::scenario::spec::limits::ScenarioLimits;
 use crate::scenario::spec::setup::quoted;
 use crate::scenario::spec::{FinalCondition, FinalHeal, canaries, checks};
@@ -167,47 +168,16 @@ fn render_final_step(step: &FinalCondition) -> String {
 
 fn render_expectations(expect: &Expectations) -> Vec<String> {
     let mut parts = Vec::new();
-    let mut add = |key: &str, value: Option<String>| {
-        if let Some(value) = value {
-            parts.push(format!("{key} = {value}"));
-        }
-    };
-
-    add("no_writes_max", expect.no_writes_max.map(time));
-    add("p99_max", expect.p99_max.map(time));
-    add("sessions_lost", expect.sessions_lost.map(|n| n.to_string()));
-    add("epoch_bumps", expect.epoch_bumps.as_ref().map(render_count));
-    add("converge_within", expect.converge_within.map(time));
-    add(
-        "quorum_regained_within",
-        expect.quorum_regained_within.map(time),
-    );
-    add("ops_min", expect.ops_min.map(|n| n.to_string()));
-
-    for (key, limits) in [
-        ("no_owner_max", &expect.no_owner_max),
-        ("takeover_max", &expect.takeover_max),
-    ] {
-        let limits = limits.iter();
-        let limits =
-            Vec::from_iter(limits.map(|(path, us)| format!("{} = {}", quoted(path), time(*us))));
-        add(
-            key,
-            (!limits.is_empty()).then(|| render_inline_table(&limits)),
-        );
+    for limit in LIMITS {
+        let value = limit.render(expect);
+        parts.extend(value.map(|value| format!("{} = {value}", limit.key)));
     }
 
-    let apache = expect.apache.as_deref().map(render_expectations);
-    add("apache", apache.as_deref().map(render_inline_table));
+    if let Some(apache) = &expect.apache {
+        let table = render_inline_table(&render_expectations(apache));
+        parts.push(format!("apache = {table}"));
+    }
     parts
-}
-
-fn render_count(choice: &AmountDistribution) -> String {
-    match choice {
-        AmountDistribution::One(amounts) if amounts.len() == 1 => amounts[0].to_string(),
-        AmountDistribution::One(amounts) => format!("{amounts:?}"),
-        AmountDistribution::Between(low, high) => quoted(&format!("{low}..{high}")),
-    }
 }
 
 fn render_checks(enabled: &EnabledChecks) -> Vec<String> {

@@ -9,6 +9,7 @@ use crate::load::OpMix;
 use crate::load::monitors::{MonitorConfig, Monitors};
 use crate::scenario::artifacts::facts::{RunFacts, WriterObstacle};
 use crate::scenario::spec::checks;
+use crate::scenario::spec::limit_table::{LIMITS, WriterEffect};
 use crate::scenario::verdict::allowance::{
     limiting_setting, session_config, setting_that_limits_own_clients,
 };
@@ -56,10 +57,12 @@ impl Executor {
 
     /// Returns why the scenario itself leaves no room for writers, if it does not.
     fn writer_obstacle(&self, shares_request_faults: bool) -> Option<WriterObstacle> {
-        let limits = &self.limits;
-        let limits_only_latency = limits.p99_max.is_some()
-            && limits.no_writes_max.is_none()
-            && limits.quorum_regained_within.is_none();
+        let has_limit = |effect| {
+            let mut limits = LIMITS.iter().filter(|limit| limit.writers == effect);
+            limits.any(|limit| limit.is_set(&self.limits))
+        };
+        let limits_only_latency =
+            has_limit(WriterEffect::Distorts) && !has_limit(WriterEffect::Measures);
 
         if !OpMix::parse(&self.plan.mix).is_ok_and(|mix| mix.has_writes()) {
             Some(WriterObstacle::ReadOnlyMix)

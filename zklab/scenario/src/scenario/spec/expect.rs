@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::checks;
+use super::limit_table::{LIMITS, Limit};
 use super::reader::{Section, Value};
 use crate::check::Rule;
 use crate::clock::ms;
@@ -46,18 +47,6 @@ pub const TAKEOVER_MAX: &str = "takeover_max";
 /// Prefix of an application's name in its `ProgramResult` and its [`ExpectationResult`].
 pub(crate) const APPLICATION_PREFIX: &str = "application ";
 
-const KEYS: [&str; 9] = [
-    TAKEOVER_MAX,
-    NO_OWNER_MAX,
-    "no_writes_max",
-    "p99_max",
-    "sessions_lost",
-    "epoch_bumps",
-    "converge_within",
-    "quorum_regained_within",
-    "ops_min",
-];
-
 /// Parses the `expect` table.
 ///
 /// # Errors
@@ -66,55 +55,26 @@ pub(crate) fn parse_expectations(value: Option<Value<'_>>) -> Result<Expectation
     let Some(value) = value else {
         return Ok(Expectations::default());
     };
-    let keys: Vec<&str> = KEYS.iter().copied().chain(["apache"]).collect();
-    let section = value.section("expect", &keys)?;
+    let own_keys = Vec::from_iter(LIMITS.iter().map(|limit| limit.key));
+    let all_keys = [&own_keys[..], &["apache"]].concat();
+
+    let section = value.section("expect", &all_keys)?;
     let mut expect = parse_limits(&section)?;
     if let Some(apache) = section.get("apache") {
-        let section = apache.section("expect.apache", &KEYS)?;
+        let section = apache.section("expect.apache", &own_keys)?;
         expect.apache = Some(Box::new(parse_limits(&section)?));
     }
     Ok(expect)
 }
 
 fn parse_limits(section: &Section<'_>) -> Result<Expectations, LabError> {
-    let amount = |key, unit| section.get(key).map(|v| v.amount(unit)).transpose();
-    Ok(Expectations {
-        no_writes_max: amount("no_writes_max", Unit::Time)?,
-        p99_max: amount("p99_max", Unit::Time)?,
-        sessions_lost: amount("sessions_lost", Unit::Count)?,
-        epoch_bumps: section
-            .get("epoch_bumps")
-            .map(|v| v.choice(Unit::Count))
-            .transpose()?,
-        converge_within: amount("converge_within", Unit::Time)?,
-        quorum_regained_within: amount("quorum_regained_within", Unit::Time)?,
-        ops_min: amount("ops_min", Unit::Count)?,
-        no_owner_max: parse_owner_limits(section, NO_OWNER_MAX)?,
-        takeover_max: parse_owner_limits(section, TAKEOVER_MAX)?,
-        apache: None,
-    })
-}
-
-fn parse_owner_limits(
-    section: &Section<'_>,
-    key: &'static str,
-) -> Result<BTreeMap<String, u64>, LabError> {
-    let Some(table) = section.get(key) else {
-        return Ok(BTreeMap::new());
-    };
-    let example = &format!(r#"for example: {key} = {{ "/service/leader" = "10s" }}"#);
-    let entries = (table.key_value_entries()).map_err(|failure| failure.hint(example))?;
-    let limits = entries.iter().map(|(entry, _)| {
-        let path = entry.key();
-        let is_name = |name: &str| !name.is_empty();
-        if path != "/" && !(path.strip_prefix('/')).is_some_and(|rest| rest.split('/').all(is_name))
-        {
-            let cause = format!("{path:?} is not the path of a znode");
-            return Err(entry.error(cause).hint(example));
+    let mut limits = Expectations::default();
+    for limit in LIMITS {
+        if let Some(value) = section.get(limit.key) {
+            limit.parse(&value, &mut limits)?;
         }
-        Ok((path.to_owned(), entry.amount(Unit::Time)?))
-    });
-    limits.collect()
+    }
+    Ok(limits)
 }
 
 impl Expectations {
@@ -122,31 +82,13 @@ impl Expectations {
     /// set.
     #[must_use]
     pub fn for_server(&self, is_apache: bool) -> Self {
-        let (Some(apache), true) = (&self.apache, is_apache) else {
-            return Self {
-                apache: None,
-                ..self.clone()
-            };
-        };
-
-        Self {
-            no_writes_max: apache.no_writes_max.or(self.no_writes_max),
-            p99_max: apache.p99_max.or(self.p99_max),
-            sessions_lost: apache.sessions_lost.or(self.sessions_lost),
-            epoch_bumps: apache.epoch_bumps.clone().or(self.epoch_bumps.clone()),
-            converge_within: apache.converge_within.or(self.converge_within),
-            quorum_regained_within: apache
-                .quorum_regained_within
-                .or(self.quorum_regained_within),
-            ops_min: apache.ops_min.or(self.ops_min),
-            takeover_max: (self.takeover_max.clone().into_iter())
-                .chain(apache.takeover_max.clone())
-                .collect(),
-            no_owner_max: (self.no_owner_max.clone().into_iter())
-                .chain(apache.no_owner_max.clone())
-                .collect(),
-            apache: None,
+        let mut limits = self.clone();
+        if let Some(apache) = limits.apache.take().filter(|_| is_apache) {
+            for limit in LIMITS {
+                limit.copy(&apache, &mut limits);
+            }
         }
+        limits
     }
 }
 
@@ -245,9 +187,35 @@ pub struct ExpectationResult {
     pub got: String,
     /// Whether the expectation was met.
     pub ok: bool,
+    /// The numbers in `wanted` and `got`, if the expectation is a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub numbers: Option<LimitNumbers>,
     /// How the result depends on time. Unavailable in a saved run.
     #[serde(skip)]
     pub timing: Timing,
+}
+
+/// The bounds of a limit, and the figure of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitNumbers {
+    /// The unit of the other fields.
+    pub unit: LimitUnit,
+    /// The smallest figure that passes, if there is such a bound.
+    pub minimum: Option<u64>,
+    /// The largest figure that passes, if there is such a bound.
+    pub maximum: Option<u64>,
+    /// The figure, or `None` for a time that never ended.
+    pub measured: Option<u64>,
+}
+
+/// Unit of a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LimitUnit {
+    /// Microseconds.
+    Us,
+    /// A number of events.
+    Count,
 }
 
 /// Dependence of an expectation on time, which determines what a slow host can explain.
@@ -304,6 +272,7 @@ impl ExpectationResult {
             what: name.unwrap_or_else(|| Self::TEST_COMMAND.to_owned()),
             wanted: Self::PROGRAM_SUCCESS.to_owned(),
             got: end,
+            numbers: None,
             timing: Timing::Unmeasured,
             ok,
         }
@@ -317,11 +286,7 @@ impl ExpectationResult {
     /// Returns true if the expectation is that a step succeeds or that the servers recover. A
     /// server's exit makes a case miss these too.
     pub fn is_about_recovery(&self) -> bool {
-        let is_limit = self
-            .what
-            .split(' ')
-            .next()
-            .is_some_and(|key| KEYS.contains(&key));
+        let is_limit = Limit::of_result(&self.what).is_some();
         let is_recovery = matches!(
             self.timing,
             Timing::Unmeasured
@@ -353,14 +318,10 @@ impl ExpectationResult {
         Some(&self.what)
     }
 
-    /// Compares the texts, such as `0` and `1 to 3`, because a saved run has no [`Timing`].
     fn is_below_minimum(&self) -> bool {
-        let range = self.wanted.trim_start_matches("at least ");
-        let minimum = range.split(" to ").next().unwrap_or(range);
-        match (self.got.parse::<u64>(), minimum.parse::<u64>()) {
-            (Ok(got), Ok(minimum)) => got < minimum,
-            _ => false,
-        }
+        let figure_and_minimum = |numbers: LimitNumbers| numbers.measured.zip(numbers.minimum);
+        let pair = self.numbers.and_then(figure_and_minimum);
+        pair.is_some_and(|(measured, minimum)| measured < minimum)
     }
 
     /// Describes the result, such as `epoch_bumps 2, expected 1`.
@@ -369,72 +330,15 @@ impl ExpectationResult {
     }
 }
 
-/// Measurements of a run that the expectations refer to. Times are in microseconds.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Measurements {
-    /// The longest write pause, or `None` if no client wrote.
-    pub(crate) longest_write_pause_us: Option<u64>,
-    pub(crate) p99: u64,
-    pub(crate) sessions_lost: u64,
-    pub(crate) epoch_bumps: u64,
-    /// Time to converge, or `None` if the nodes never converged.
-    pub(crate) time_to_converge_us: Option<u64>,
-    /// Longest time to regain a quorum, or `None` if it was never regained.
-    pub(crate) quorum_regain_time_us: Option<u64>,
-    pub(crate) ops_ok: u64,
+/// Returns the title of a limit's result, given its name, such as `takeover_max /lock`.
+pub fn limit_title(name: &str) -> Option<String> {
+    let limit = Limit::of_result(name)?;
+    Some(name.replacen(limit.key, limit.title, 1))
 }
 
-/// Evaluates each expectation that is set against the measurements.
-pub(crate) fn evaluate(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
-    let mut results = evaluate_durations(expect, measured);
-    let mut record = |what: &str, wanted: String, got: u64, ok: bool, timing| {
-        results.push(ExpectationResult {
-            what: what.to_owned(),
-            wanted,
-            got: got.to_string(),
-            ok,
-            timing,
-        });
-    };
-
-    if let Some(limit) = expect.sessions_lost {
-        let wanted = format!("at most {limit}");
-        let got = measured.sessions_lost;
-        record("sessions_lost", wanted, got, got <= limit, Timing::Sessions);
-    }
-
-    if let Some(wanted) = &expect.epoch_bumps {
-        let got = measured.epoch_bumps;
-        let low = wanted.smallest();
-        let high = wanted.largest();
-        let text = if low == high {
-            low.to_string()
-        } else {
-            format!("{low} to {high}")
-        };
-        let ok = (low..=high).contains(&got);
-        let extra = got.saturating_sub(high);
-        record("epoch_bumps", text, got, ok, Timing::Elections { extra });
-    }
-
-    if let Some(least) = expect.ops_min {
-        let wanted = format!("at least {least}");
-        let got = measured.ops_ok;
-        let timing = Timing::Operations { least, got };
-        record("ops_min", wanted, got, got >= least, timing);
-    }
-    results
-}
-
-/// Evaluates the limit `key` for one path, given its longest time or the reason why there is none.
-pub(crate) fn evaluate_owner_limit(
-    key: &str,
-    path: &str,
-    limit_us: u64,
-    got: &Result<u64, String>,
-) -> ExpectationResult {
-    let got = got.as_ref().copied().map_err(String::as_str);
-    evaluate_duration(&format!("{key} {path}"), limit_us, got, Period::Workload)
+/// Returns true if a text starts with the key of a limit on the owners of a znode.
+pub fn is_about_owners(text: &str) -> bool {
+    Limit::of_result(text).is_some_and(Limit::is_about_owners)
 }
 
 /// Formats a measured time for a result.
@@ -445,61 +349,10 @@ pub(crate) fn render_measured(us: u64) -> String {
     }
 }
 
-fn evaluate_duration(
-    what: &str,
-    limit_us: u64,
-    got: Result<u64, &str>,
-    during: Period,
-) -> ExpectationResult {
-    ExpectationResult {
-        what: what.to_owned(),
-        wanted: format!("at most {}", Unit::Time.render(limit_us)),
-        got: got.map_or_else(str::to_owned, render_measured),
-        ok: got.is_ok_and(|got_us| got_us <= limit_us),
-        timing: Timing::Duration {
-            during,
-            limit_us,
-            got_us: got.ok(),
-        },
-    }
-}
-
-fn evaluate_durations(expect: &Expectations, measured: &Measurements) -> Vec<ExpectationResult> {
-    let at_most = |what: &str, limit_us: Option<u64>, got_us: Option<u64>, during| {
-        limit_us.map(|limit_us| evaluate_duration(what, limit_us, got_us.ok_or("never"), during))
-    };
-    let results = [
-        at_most(
-            "no_writes_max",
-            measured.longest_write_pause_us.and(expect.no_writes_max),
-            measured.longest_write_pause_us,
-            Period::WritePause,
-        ),
-        at_most(
-            "p99_max",
-            expect.p99_max,
-            Some(measured.p99),
-            Period::Workload,
-        ),
-        at_most(
-            "converge_within",
-            expect.converge_within,
-            measured.time_to_converge_us,
-            Period::Convergence,
-        ),
-        at_most(
-            "quorum_regained_within",
-            expect.quorum_regained_within,
-            measured.quorum_regain_time_us,
-            Period::Workload,
-        ),
-    ];
-    results.into_iter().flatten().collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::spec::limit_table::Measurements;
     use crate::scenario::spec::limits::ScenarioLimits;
 
     #[test]
@@ -519,7 +372,7 @@ mod tests {
                     ops_ok: count,
                     ..Measurements::default()
                 };
-                let result = evaluate(&limits.expect, &measured).remove(0);
+                let result = limits.expect.evaluate(&measured).remove(0).unwrap();
                 assert_eq!(result.miss_name().is_some(), count > maximum, "{result:?}");
             }
         }

@@ -16,6 +16,8 @@ pub mod expect;
 mod faults;
 mod final_table;
 pub(crate) mod lab;
+pub(crate) mod limit;
+pub(crate) mod limit_table;
 pub(crate) mod limits;
 pub mod matrix;
 pub(crate) mod paths;

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::condition::AWAITABLE_EVENTS;
 use super::expect::check_keys;
+use super::limit_table::{LIMITS, LimitKind};
 use super::{KEYS, LOAD_KEYS, STEP_KEYS, lab};
 use crate::fault::amount::Unit;
 use crate::fault::network::random_link_settings;
@@ -60,12 +61,17 @@ pub fn schema() -> Value {
     }
     fault["required"] = json!(["kind"]);
 
-    let expect = json!({
-        "no_writes_max": time, "p99_max": time, "sessions_lost": { "type": "integer" }, "epoch_bumps": count,
-        "converge_within": time, "quorum_regained_within": time, "ops_min": { "type": "integer" },
-        "takeover_max": { "type": "object", "additionalProperties": time },
-        "no_owner_max": { "type": "object", "additionalProperties": time },
-    });
+    let mut expect = json!({});
+    for limit in LIMITS {
+        expect[limit.key] = match limit.kind {
+            LimitKind::Time { .. } => time.clone(),
+            LimitKind::TimeByPath { .. } => {
+                json!({ "type": "object", "additionalProperties": time })
+            }
+            LimitKind::Count { .. } => json!({ "type": "integer" }),
+            LimitKind::CountRange { .. } => count.clone(),
+        };
+    }
     let mut with_apache = expect.clone();
     with_apache["apache"] = table(expect);
 

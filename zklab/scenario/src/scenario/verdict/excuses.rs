@@ -13,11 +13,10 @@ use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::LabPlace;
 use crate::scenario::artifacts::record::RunRecord;
 use crate::scenario::spec::expect::{Period, Timing};
+use crate::scenario::spec::limit_table::Limit;
 
 /// CPU pressure, in percent, above which the host counts as overloaded.
 const CPU_PRESSURE_MAX: u64 = 75;
-/// The expectations that a slow start of pods can violate.
-const OUTAGE_EXPECTATIONS: [&str; 3] = ["no_writes_max", "sessions_lost", "p99_max"];
 
 /// Reason why the missed expectations cannot be blamed on the servers.
 #[derive(Debug)]
@@ -73,9 +72,9 @@ pub(super) fn find(
         return Some(Excuse::Setup(reason.to_owned()));
     }
     if run.facts.setup.place == (LabPlace::Kubernetes { awaited_pods: true })
-        && findings
-            .missed()
-            .all(|result| OUTAGE_EXPECTATIONS.contains(&result.what.as_str()))
+        && findings.missed().all(|result| {
+            Limit::of_result(&result.what).is_some_and(|limit| limit.is_missed_in_outage)
+        })
     {
         let reason = "the quorum had to wait for Kubernetes to start pods";
         return Some(Excuse::Setup(reason.to_owned()));

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::allowance::session_config;
 use super::client_experience::ClientExperience;
 use super::outages::OutageRules;
+use super::takeovers::longest_takeover_us;
 use crate::account::{Account, length_us};
 use crate::clock::ms;
 use crate::scenario::artifacts::account;
@@ -13,7 +14,8 @@ use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
 use crate::scenario::artifacts::record::LoadRecord;
 use crate::scenario::artifacts::recovery::Recovery;
-use crate::scenario::spec::expect::Measurements;
+use crate::scenario::spec::expect::Expectations;
+use crate::scenario::spec::limit_table::{Measurements, TimesByPath};
 
 /// What a run measured. Times are in microseconds on the event timeline.
 pub(super) struct RunFigures {
@@ -24,7 +26,12 @@ pub(super) struct RunFigures {
 }
 
 impl RunFigures {
-    pub(super) fn new(run: &RunEvidence, clients: &ClientExperience, rules: &OutageRules) -> Self {
+    pub(super) fn new(
+        run: &RunEvidence,
+        clients: &ClientExperience,
+        rules: &OutageRules,
+        limits: &Expectations,
+    ) -> Self {
         let facts = &run.facts;
         let canaries = run.canaries.as_ref();
         let summary = facts.load_summary();
@@ -51,6 +58,8 @@ impl RunFigures {
             time_to_converge_us: account.convergence_us,
             quorum_regain_time_us: account.longest_quorum_regain_us(),
             ops_ok: summary.map_or(0, |load| load.ok),
+            longest_takeovers_us: longest_takeovers(facts, limits),
+            longest_owner_gaps_us: facts.owners.longest_gaps_us.clone(),
         };
         Self {
             measured,
@@ -77,6 +86,15 @@ impl RunFigures {
             longest_gap_ms: ms(self.measured.longest_write_pause_us.unwrap_or(0)),
         }
     }
+}
+
+/// Returns the longest takeover of each path. Its limit decides which faults an owner may survive.
+fn longest_takeovers(facts: &RunFacts, limits: &Expectations) -> TimesByPath {
+    let times = limits.takeover_max.iter().filter_map(|(path, limit_us)| {
+        let records = Vec::from_iter(facts.owners.takeovers.get(path)?);
+        Some((path.clone(), longest_takeover_us(&records, *limit_us)))
+    });
+    times.collect()
 }
 
 /// Returns the longest wait of the writers while the faults permitted writes, if it exceeds the

@@ -43,6 +43,7 @@ pub(super) fn missed(what: &str, got: String, wanted: String) -> ExpectationResu
         wanted,
         got,
         ok: false,
+        numbers: None,
         timing: Timing::Duration {
             during: Period::Workload,
             limit_us: 0,

@@ -2,14 +2,14 @@
 
 use super::Findings;
 use super::consistency::cut_short;
-use super::takeovers::longest_takeover_us;
 use crate::fault::amount::Unit;
-use crate::scenario::artifacts::facts::{OwnerFacts, RunFacts, WaitEnd};
+use crate::scenario::artifacts::facts::{RunFacts, WaitEnd};
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::spec::expect::{
-    self, APPLICATION_PREFIX, ExpectationResult, Expectations, NO_OWNER_MAX, Period, TAKEOVER_MAX,
-    Timing,
+    APPLICATION_PREFIX, ExpectationResult, Expectations, Period, Timing,
 };
+use crate::scenario::spec::limit::compare_time;
+use crate::scenario::spec::limit_table::{Measurements, MissingFigure};
 use crate::scenario::spec::limits::ScenarioLimits;
 
 /// Returns the omission of a limit or a check that was added to the scenario after the run.
@@ -17,26 +17,25 @@ pub(super) fn not_recorded() -> Omission {
     Omission::required("the run did not record it", "replay the case")
 }
 
-/// Evaluates `takeover_max` and `no_owner_max`.
-pub(super) fn check_owners(owners: &OwnerFacts, limits: &Expectations, findings: &mut Findings) {
-    let takeovers = limits.takeover_max.iter().map(|(pattern, limit_us)| {
-        let records = owners.takeovers.get(pattern).map(Vec::from_iter);
-        let got = records.map(|records| longest_takeover_us(&records, *limit_us));
-        (TAKEOVER_MAX, pattern, limit_us, got)
-    });
-    let gaps = limits.no_owner_max.iter().map(|(pattern, limit_us)| {
-        let got = owners.longest_gaps_us.get(pattern).cloned();
-        (NO_OWNER_MAX, pattern, limit_us, got)
-    });
-
-    for (key, pattern, limit_us, got) in takeovers.chain(gaps) {
-        match got {
-            Some(got) => findings
-                .expects
-                .push(expect::evaluate_owner_limit(key, pattern, *limit_us, &got)),
-            None => findings.add_omission(&format!("{key} {pattern}"), not_recorded()),
+/// Evaluates the limits of `expect`.
+pub(super) fn check_limits(
+    limits: &Expectations,
+    measured: &Measurements,
+    facts: &RunFacts,
+    findings: &mut Findings,
+) {
+    let mut results = Vec::new();
+    for evaluation in limits.evaluate(measured) {
+        match evaluation {
+            Ok(result) => results.push(result),
+            Err((name, MissingFigure::NoWrites)) => {
+                let omission = Omission::required("no client wrote", "add writes to load.mix");
+                findings.add_omission(&name, omission);
+            }
+            Err((name, MissingFigure::NotRecorded)) => findings.add_omission(&name, not_recorded()),
         }
     }
+    add_decided(results, facts, findings);
 }
 
 /// Evaluates the final steps that have a time limit.
@@ -70,15 +69,13 @@ pub(super) fn check_final_steps(
         };
 
         findings.expects.push(ExpectationResult {
-            what: what.to_owned(),
             wanted: format!("within {}", Unit::Time.render(limit_us)),
-            got: got_us.map_or_else(|| "timed out".to_owned(), |us| Unit::Time.render(us)),
-            ok: got_us.is_some_and(|us| us <= limit_us),
-            timing: Timing::Duration {
-                during: Period::Convergence,
+            ..compare_time(
+                what,
                 limit_us,
-                got_us,
-            },
+                got_us.ok_or("timed out"),
+                Period::Convergence,
+            )
         });
     }
 }
@@ -91,6 +88,7 @@ pub(super) fn implicit_expectations(facts: &RunFacts) -> Vec<ExpectationResult> 
         wanted: wanted.to_owned(),
         got: got.to_owned(),
         ok: false,
+        numbers: None,
         timing: Timing::Unmeasured,
     };
 

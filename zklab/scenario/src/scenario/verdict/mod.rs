@@ -39,8 +39,9 @@ use super::artifacts::facts::{self, EarlyEnd, RunFacts};
 use super::artifacts::omission::Omission;
 use super::artifacts::record::{RunRecord, Verdict};
 use super::artifacts::upgrade::RunFormat;
+use super::spec::checks;
+use super::spec::limit_table::{Limit, WriterEffect};
 use super::spec::limits::ScenarioLimits;
-use super::spec::{checks, expect};
 use crate::error::LabError;
 use crate::id::NodeId;
 use crate::observe::waterfall::join_names;
@@ -131,16 +132,10 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
         Err(_) => ClientExperience::default(),
     };
     let rules = OutageRules::new(facts, &run.events);
-    let figures = RunFigures::new(run, &clients, &rules);
-
     let expect = limits.expect.for_server(facts.has_apache());
-    findings.expects = expect::evaluate(&expect, &figures.measured);
-    if expect.no_writes_max.is_some() && figures.measured.longest_write_pause_us.is_none() {
-        let omission = Omission::required("no client wrote", "add writes to load.mix");
-        findings.add_omission("no_writes_max", omission);
-    }
-    limits::check_owners(&facts.owners, &expect, &mut findings);
-    limits::add_decided(std::mem::take(&mut findings.expects), facts, &mut findings);
+    let figures = RunFigures::new(run, &clients, &rules, &expect);
+
+    limits::check_limits(&expect, &figures.measured, facts, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);
     limits::add_decided(limits::implicit_expectations(facts), facts, &mut findings);
 
@@ -161,7 +156,10 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     findings.expects.extend(of_limits);
 
     findings.excuse = excuses::find(run, record, &figures, &rules, &findings);
-    let misses_latency = findings.missed().any(|result| result.what == "p99_max");
+    let misses_latency = findings
+        .missed()
+        .filter_map(|result| Limit::of_result(&result.what))
+        .any(|limit| limit.writers == WriterEffect::Distorts);
     findings.store_in(record);
     if misses_latency && facts.setup.has_writers {
         append_note(record, WRITERS_NOTE);

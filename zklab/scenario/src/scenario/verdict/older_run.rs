@@ -12,7 +12,7 @@ use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::artifacts::record::{RunRecord, Verdict};
 use crate::scenario::plan::to_toml::HEADER;
 use crate::scenario::spec::checks;
-use crate::scenario::spec::expect::{self, Measurements};
+use crate::scenario::spec::limit_table::Measurements;
 use crate::scenario::spec::limits::ScenarioLimits;
 
 /// The limits whose figures are in `run.json`.
@@ -55,11 +55,13 @@ pub(super) fn findings(dir: &Path, record: &RunRecord, limits: &ScenarioLimits) 
     };
     let expect = limits.expect.for_server(has_apache);
     let mut lacking = vec!["the steps' effects".to_owned()];
-    for result in expect::evaluate(&expect, &measured) {
-        if RECORDED_LIMITS.contains(&result.what.as_str()) && !record.unfinished {
-            findings.expects.push(result);
-        } else {
-            lacking.push(result.what);
+    for evaluation in expect.evaluate(&measured) {
+        match evaluation {
+            Ok(result) if RECORDED_LIMITS.contains(&&*result.what) && !record.unfinished => {
+                findings.expects.push(result);
+            }
+            Ok(result) => lacking.push(result.what),
+            Err((name, _)) => lacking.push(name),
         }
     }
     let programs = record

@@ -171,11 +171,8 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             let mut expects = data.run.expects.iter();
             let expect = expects.find(|expect| expect.what == what)?;
             let mark = if expect.ok { "" } else { " (NOT MET)" };
-            let got = time_text::reformat_durations(&expect.got);
-            Some(format!(
-                "{got}, {}{mark}",
-                time_text::reformat_durations(&expect.wanted)
-            ))
+            let got = time_text::format_got(expect);
+            Some(format!("{got}, {}{mark}", time_text::format_wanted(expect)))
         });
     }
 

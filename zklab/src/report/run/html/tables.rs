@@ -66,8 +66,8 @@ pub(super) fn expectations(page: &mut Markup, run_dir: &RunData) {
             };
             table.row("").cell(class, word);
             table.cell("", rule_text::describe_expectation_key(&expect.what));
-            table.cell("number", time_text::reformat_durations(&expect.wanted));
-            table.cell("number", time_text::reformat_durations(&expect.got));
+            table.cell("number", time_text::format_wanted(expect));
+            table.cell("number", time_text::format_got(expect));
         }
         table.end();
     });

@@ -16,7 +16,7 @@ use crate::fault::process::FailureMode;
 use crate::scenario::chaos_mesh::{self, Translation};
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::condition::WhenCondition;
-use crate::scenario::spec::expect::Expectations;
+use crate::scenario::spec::limit_table::LIMITS;
 use crate::scenario::spec::{FinalCondition, FinalHeal, Scenario};
 
 /// The events that probes and the states of pods reveal.
@@ -109,7 +109,7 @@ impl ClusterTarget {
                 FinalCondition::HealAll | FinalCondition::Reload => {}
             }
         }
-        scale_limits(&mut plan.expect, &scale);
+        plan.expect.scale_with_tick(&scale);
     }
 
     /// Scales the stall limit like the time limits whose results it qualifies.
@@ -132,11 +132,10 @@ impl ClusterTarget {
             return Err(unsupported("a scenario's applications run only in a lab"));
         }
         let expect = [Some(&plan.expect), plan.expect.apache.as_deref()];
-        if (expect.iter().flatten()).any(|expect| !expect.no_owner_max.is_empty()) {
-            return Err(unsupported("no_owner_max works only in a lab"));
-        }
-        if (expect.iter().flatten()).any(|expect| !expect.takeover_max.is_empty()) {
-            return Err(unsupported("takeover_max works only in a lab"));
+        for limit in LIMITS.iter().filter(|limit| limit.is_about_owners()) {
+            if expect.iter().flatten().any(|expect| limit.is_set(expect)) {
+                return Err(unsupported(&format!("{} works only in a lab", limit.key)));
+            }
         }
         if plan.own.from.is_some() {
             return Err(unsupported("lab.from works only in a lab"));
@@ -349,19 +348,6 @@ fn can_draw(choice: &AmountDistribution, amount: u64) -> bool {
     match choice {
         AmountDistribution::One(amounts) => amounts.contains(&amount),
         AmountDistribution::Between(low, high) => (*low..=*high).contains(&amount),
-    }
-}
-
-/// Scales the limits that depend on the servers' timeouts. Latency does not depend on them.
-fn scale_limits(expect: &mut Expectations, scale: &dyn Fn(&mut u64)) {
-    let limits = [
-        &mut expect.no_writes_max,
-        &mut expect.converge_within,
-        &mut expect.quorum_regained_within,
-    ];
-    limits.into_iter().flatten().for_each(scale);
-    if let Some(apache) = &mut expect.apache {
-        scale_limits(apache, scale);
     }
 }
 

@@ -17,6 +17,7 @@ use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::facts::{
     FinalWait, LabPlace, ProbeFailure, ProbeResponse, WaitEnd,
 };
+use crate::scenario::spec::expect;
 
 const ALL_LINKS: &str = "n1>n2 n2>n1 n1>n3 n3>n1 n2>n3 n3>n2";
 const NO_NODE: Outcome = Outcome::Failed(-101);
