@@ -93,7 +93,7 @@ pub struct TestArgs {
     #[arg(long, value_name = "WHEN", conflicts_with = "per_request")]
     pub(crate) keep: Option<KeepPolicy>,
     /// Inject only these faults: drop-response, expire, outage. With --sweep also drop-request,
-    /// disconnect, pause-client; without it also election, no-quorum, kill-leader
+    /// disconnect, pause-client, reorder-children; without it also election, no-quorum, kill-leader
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["scenario", "chaos", "calm", "inject"])]
     pub(crate) faults: Vec<String>,

@@ -361,7 +361,7 @@ impl Connection {
             .map(Bytes::from)
     }
 
-    /// Forwards, delays or drops a decoded message, as the rules decide.
+    /// Forwards, changes, delays or drops a decoded message, as the rules decide.
     fn on_message(&mut self, frame: Bytes, mut record: TraceRecord, arrival: Instant) {
         record.bytes = Some(frame.len() as u64 - 4);
         let Some(effect) = self.relay.intercept(&record) else {
@@ -382,6 +382,9 @@ impl Connection {
                 until: arrival + Duration::from_millis(ms),
                 effect,
             });
+        } else if effect.fault.action == ClientAction::ReorderChildren {
+            effect.mark_record_as_hit(&mut record);
+            self.deliver(&decode::reverse_children(&frame), record);
         } else if is_drop {
             effect.mark_record_as_hit(&mut record);
             record.dropped = true;

@@ -248,10 +248,37 @@ pub(super) fn decode_response(frame: &[u8], record: &mut TraceRecord) -> Result<
     record.error = error_name(reader.int("err")?);
     match record.op.as_deref().filter(|_| record.error.is_none()) {
         Some("create") => record.created = reader.opt_string("path")?,
+        Some("getChildren") => record.children = split_children(frame).map(|names| names.len()),
         Some("multi") => multi_results(&mut reader, record)?,
         _ => {}
     }
     Ok(())
+}
+
+/// Returns the encoded names in a response to `getChildren`. Returns `None` if the response is
+/// malformed, or has further lists in the same order, as one of ClickHouse Keeper's does.
+fn split_children(frame: &[u8]) -> Option<Vec<&[u8]>> {
+    let (count, mut rest) = frame.get(RESPONSE_HEADER_BYTES..)?.split_first_chunk()?;
+    let mut names = Vec::new();
+    for _ in 0..u32::from_be_bytes(*count) {
+        let length = usize::try_from(i32::from_be_bytes(*rest.first_chunk()?)).ok()?;
+        let (name, after) = rest.split_at_checked(4 + length)?;
+        names.push(name);
+        rest = after;
+    }
+    [0, STAT_BYTES].contains(&rest.len()).then_some(names)
+}
+
+/// Returns a response to `getChildren` with its names in reverse order. That order differs from the
+/// server's at both ends, and is as stable as the server's.
+pub(super) fn reverse_children(frame: &[u8]) -> Vec<u8> {
+    let mut reversed = frame.to_vec();
+    if let Some(mut names) = split_children(frame) {
+        names.reverse();
+        let list = names.concat();
+        reversed[RESPONSE_HEADER_BYTES + 4..][..list.len()].copy_from_slice(&list);
+    }
+    reversed
 }
 
 fn multi_results(reader: &mut Reader<'_>, record: &mut TraceRecord) -> Result<(), DecodeError> {
@@ -355,6 +382,38 @@ mod tests {
         let results = (500..508).map(|code| (code, path[..if code == 502 { 6 } else { 0 }].into()));
         decode_response(&multi(&[0; 16], results), &mut record).unwrap();
         assert_eq!(record.ops[2].created.as_deref(), Some("/a"));
+    }
+
+    #[test]
+    fn only_the_order_of_a_plain_list_of_children_changes() {
+        let response = |names: &[&str], tail: usize| {
+            zkd_proto::client::frame(|out| {
+                out.raw(&[0; 16]);
+                out.int(names.len() as i32);
+                names.iter().for_each(|name| out.string(name));
+                out.raw(&vec![7; tail]);
+            })
+        };
+
+        for count in 0..=4 {
+            let names = &["a", "ü-2", "", "last"][..count];
+            let reversed = Vec::from_iter(names.iter().rev().copied());
+            for (tail, is_plain) in [(0, true), (STAT_BYTES, true), (2 * STAT_BYTES, false)] {
+                let frame = response(names, tail);
+                let expected = if is_plain { &reversed } else { names };
+                assert_eq!(reverse_children(&frame), response(expected, tail));
+
+                let mut record = TraceRecord::new(TraceKind::Response, 1, "web", NodeId(1));
+                record.op = Some("getChildren".to_owned());
+                decode_response(&frame, &mut record).unwrap();
+                assert_eq!(record.has_several_children(), is_plain && count > 1);
+            }
+
+            let frame = response(names, 0);
+            for length in 0..frame.len() {
+                assert_eq!(reverse_children(&frame[..length]), frame[..length]);
+            }
+        }
     }
 
     #[test]

@@ -139,6 +139,9 @@ pub struct TraceRecord {
     /// Path of the created znode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
+    /// Number of names in a response to `getChildren`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub children: Option<usize>,
     /// Microseconds from the request to its response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latency_us: Option<u64>,
@@ -185,6 +188,7 @@ impl TraceRecord {
             zxid: None,
             error: None,
             created: None,
+            children: None,
             latency_us: None,
             timeout_ms: None,
             event: None,
@@ -193,5 +197,11 @@ impl TraceRecord {
             fault: None,
             dropped: false,
         }
+    }
+
+    /// Returns true if the record is a response whose children could have another order.
+    #[must_use]
+    pub fn has_several_children(&self) -> bool {
+        self.children.is_some_and(|count| count > 1)
     }
 }

@@ -57,6 +57,8 @@ pub enum ClientAction {
     },
     /// Makes the servers reject clients that have seen a zxid from before the fault.
     Rewind,
+    /// Reverses the list in a response to `getChildren` that has several names.
+    ReorderChildren,
 }
 
 impl ClientAction {
@@ -74,6 +76,7 @@ impl ClientAction {
             Self::Pause { .. } => "pause-client",
             Self::Route { .. } => "route",
             Self::Rewind => "rewind",
+            Self::ReorderChildren => "reorder-children",
         }
     }
 
@@ -331,6 +334,7 @@ impl ClientFault {
                 || record.ops.iter().any(|op| mode == op.mode.as_ref()))
             && (self.versioned).is_none_or(|wanted| wanted == versions.any(|version| version >= 0))
             && self.watch.is_none_or(|wanted| wanted == record.watch)
+            && (self.action != ClientAction::ReorderChildren || record.has_several_children())
             && !(self.successful && record.error.is_some())
             && (self.larger_than).is_none_or(|limit| record.bytes.unwrap_or(0) > limit)
     }

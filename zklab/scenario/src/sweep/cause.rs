@@ -2,7 +2,8 @@
 //!
 //! The first of these rules that applies decides:
 //!
-//! 1. A failed verification, a failed assertion and a hang are misbehavior.
+//! 1. A failed verification, a failed assertion and a hang are misbehavior. So is any failure if
+//!    only the order of children has changed.
 //! 2. The command has given up if it exits with 75 or prints the user's pattern.
 //! 3. An uncaught exception other than a connection error is misbehavior. Rule 2 ignores the
 //!    output after it.
@@ -109,6 +110,14 @@ impl FailureCause {
 
     /// Classifies a failed run by the rules in the module's documentation.
     pub(super) fn of(run: &CaseRun, usual: &UsualOutput, policy: &FailurePolicy) -> Self {
+        let found = Self::of_exit(run, usual, policy);
+        if run.effects.is_only_reordered {
+            return Self::new(FailureKind::Misbehaved, &found.cause);
+        }
+        found
+    }
+
+    fn of_exit(run: &CaseRun, usual: &UsualOutput, policy: &FailurePolicy) -> Self {
         use FailureKind::{GaveUp, Misbehaved};
 
         if let Some(cause) = &run.cause_from_framework {
@@ -410,6 +419,18 @@ mod tests {
                 end,
                 ..verified(true, "")
             };
+            assert_eq!(classify(&run), Misbehaved);
+        }
+    }
+
+    #[test]
+    fn another_order_is_no_reason_to_give_up() {
+        for mut run in [
+            verified(true, "bye"),
+            CaseRun::for_test(false, "exit status 75"),
+        ] {
+            assert_eq!(classify(&run), GaveUp);
+            run.effects.is_only_reordered = true;
             assert_eq!(classify(&run), Misbehaved);
         }
     }

@@ -43,6 +43,8 @@ pub(super) struct FaultPeriod {
 pub(super) struct FaultEffects {
     /// Whether each injection took effect.
     pub(super) fired: Vec<bool>,
+    /// Whether the faults only changed the order of children, which is no reason to give up.
+    pub(super) is_only_reordered: bool,
     /// The last expiry or outage.
     pub(super) period: Option<FaultPeriod>,
     /// When the command ended, in microseconds on the lab's timeline.
@@ -190,8 +192,12 @@ impl<'l> ArmedFaults<'l> {
             from_us: end_us,
             until_us: None,
         });
+        let mut injections = self.rules.iter().filter(|(_, id)| has_fired(id));
+        let is_only_reordered = fired.contains(&true)
+            && injections.all(|(injection, _)| injection.fault == RequestFault::ReorderChildren);
         Ok(FaultEffects {
             fired,
+            is_only_reordered,
             period: self.period.get().or(unseen),
             end_us,
         })

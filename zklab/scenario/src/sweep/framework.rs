@@ -463,7 +463,7 @@ fn summarize(tally: &CaseResults) -> String {
     if !faults.is_empty() {
         summary += &format!("; fails under {}", Vec::from_iter(faults).join(", "));
     }
-    for notice in &tally.early_expiry_notices {
+    for notice in &tally.notices {
         summary += &format!("; {notice}");
     }
 

@@ -32,18 +32,21 @@ pub enum RequestFault {
     Disconnect,
     /// The connection closes before the request reaches the server.
     DropRequest,
+    /// Every response to a kind of `getChildren` lists the children in reverse order.
+    ReorderChildren,
     /// After the response, all servers are down for longer than the session timeout.
     Outage,
 }
 
 impl RequestFault {
     /// All faults.
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::DropResponse,
         Self::Expire,
         Self::PauseClient,
         Self::Disconnect,
         Self::DropRequest,
+        Self::ReorderChildren,
         Self::Outage,
     ];
 
@@ -55,6 +58,7 @@ impl RequestFault {
             Self::PauseClient => "pause-client",
             Self::Disconnect => "disconnect",
             Self::DropRequest => "drop-request",
+            Self::ReorderChildren => "reorder-children",
             Self::Outage => "outage",
         }
     }
@@ -110,9 +114,13 @@ impl Injection {
             }
             RequestFault::PauseClient => (ClientAction::Expire, EXPIRY_UNNOTICED_MS),
             RequestFault::Disconnect => (ClientAction::Disconnect, RECONNECT_BLOCKED_MS),
+            RequestFault::ReorderChildren => (ClientAction::ReorderChildren, 0),
         };
+        // A server keeps its order, so a program may compare two of its lists.
+        let times = (self.fault != RequestFault::ReorderChildren).then_some(1);
         ClientFault {
             nth: self.nth,
+            times,
             outage_ms,
             ..self.kind.to_relay_rule(action)
         }
@@ -121,7 +129,9 @@ impl Injection {
     /// Returns for how long the fault keeps a client with this session timeout from the servers.
     pub(super) fn duration(&self, timeout: Duration) -> Duration {
         match self.fault {
-            RequestFault::DropResponse | RequestFault::DropRequest => Duration::ZERO,
+            RequestFault::DropResponse
+            | RequestFault::DropRequest
+            | RequestFault::ReorderChildren => Duration::ZERO,
             RequestFault::Disconnect => Duration::from_millis(RECONNECT_BLOCKED_MS),
             RequestFault::PauseClient => Duration::from_millis(EXPIRY_UNNOTICED_MS),
             RequestFault::Expire => self.absence.unwrap_or(timeout.min(ABSENCE_MAX)),
@@ -145,6 +155,9 @@ impl Injection {
             RequestFault::Outage => {
                 "A session can outlive an outage. Check the owner of an ephemeral znode that exists."
             }
+            RequestFault::ReorderChildren => {
+                "ZooKeeper returns children in no particular order. Sort them by their sequence number."
+            }
             _ if self.kind.has_watch => "Watches are lost. Read again after every reconnect.",
             RequestFault::Expire => {
                 "An expiry deletes ephemeral znodes. Stop using a lock, and create them again."
@@ -164,6 +177,9 @@ impl Injection {
             RequestFault::Expire => format!("the session expires after {request}"),
             RequestFault::PauseClient => format!("the session expires unnoticed after {request}"),
             RequestFault::Disconnect => format!("the connection is lost after {request}"),
+            RequestFault::ReorderChildren => {
+                format!("{request} returns the children in another order")
+            }
             RequestFault::Outage => {
                 format!("an outage outlasts the session timeout after {request}")
             }
@@ -215,10 +231,19 @@ impl FromStr for Injection {
             ),
             None => (fault, None),
         };
+
+        let fault = fault.parse()?;
+        let kind: RequestKind = kind.parse()?;
+        if fault == RequestFault::ReorderChildren && kind.op != "getChildren" {
+            return Err(format!(
+                "reorder-children applies only to getChildren, not to {}",
+                kind.op
+            ));
+        }
         Ok(Self {
-            fault: fault.parse()?,
+            fault,
             absence: absence.map(|absence| absence.min(ABSENCE_MAX)),
-            kind: kind.parse()?,
+            kind,
             nth: number.ok_or_else(|| format!("invalid occurrence #{nth}; the first is #1"))?,
         })
     }
@@ -275,6 +300,7 @@ mod tests {
             ("expire:creat /a", "use create"),
             ("expire:create a", "not a request"),
             ("expire:delete /a (watch)", "does not apply to delete"),
+            ("reorder-children:getData /a", "only to getChildren"),
             ("expire:create /a #0", "invalid occurrence"),
         ] {
             let error = text.parse::<Injection>().unwrap_err();

@@ -295,7 +295,7 @@ impl<'s> OutcomeWriter<'s> {
 
         let (verdict, message) = self.verdict(&cases, baseline, passed);
         let mut outcome = self.finish(verdict, message, cases, baseline);
-        outcome.notices.extend(tally.early_expiry_notices);
+        outcome.notices.extend(tally.notices);
         if is_unchecked {
             outcome.message += "; no check ran under a fault";
             outcome.notices.push(UNCHECKED_NOTICE.to_owned());

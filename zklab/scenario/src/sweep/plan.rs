@@ -58,6 +58,7 @@ struct Occurrence {
     /// Whether the session had received a watch event before the request.
     follows_event: bool,
     has_succeeded: bool,
+    has_several_children: bool,
     /// Whether the session later changes a znode other than its ephemeral ones while it owns any.
     precedes_guarded_write: bool,
 }
@@ -75,6 +76,7 @@ impl Occurrence {
             RequestFault::Expire => changes_session || self.owns_ephemeral,
             RequestFault::PauseClient => self.creates_ephemeral || may_acquire || reads_as_owner,
             RequestFault::Disconnect => changes_session || may_acquire,
+            RequestFault::ReorderChildren => self.has_several_children,
             RequestFault::Outage => self.creates_ephemeral || may_acquire,
         }
     }
@@ -110,6 +112,7 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
                 owns_ephemeral: false,
                 follows_event: notified.contains(&record.session),
                 has_succeeded: false,
+                has_several_children: false,
                 precedes_guarded_write: false,
             });
         } else if record.kind == TraceKind::Event {
@@ -121,6 +124,7 @@ fn occurrences(trace: &[TraceRecord]) -> Vec<(RequestKind, Vec<Occurrence>)> {
             let mut modes = writes.iter().map(|write| write.mode);
             let occurrence = &mut found[at].1[number];
             occurrence.has_succeeded = traffic::is_success(record);
+            occurrence.has_several_children = record.has_several_children();
             occurrence.creates_ephemeral = modes.any(traffic::is_ephemeral);
             occurrence.owns_ephemeral = ephemerals.owned_by(record.session).next().is_some();
         }
@@ -150,10 +154,14 @@ fn injection_for_request(
     fault: RequestFault,
     kind: &RequestKind,
 ) -> Injection {
+    let nth = match fault {
+        RequestFault::ReorderChildren => 1,
+        _ => kind.count_selected_requests(&trace[..=index]).max(1),
+    };
     Injection {
         fault,
         kind: kind.clone(),
-        nth: kind.count_selected_requests(&trace[..=index]).max(1),
+        nth,
         absence: (fault == RequestFault::Expire).then_some(SHORT_ABSENCE),
     }
 }
@@ -243,6 +251,11 @@ fn targets<'o>(
     else {
         return Vec::new();
     };
+
+    // One case changes the order for all requests of the kind.
+    if fault == RequestFault::ReorderChildren {
+        return vec![first];
+    }
 
     let mut chosen: Vec<&Occurrence> = targets.clone().take(filter.targets_per_kind).collect();
     // An outage hits all sessions at once.
@@ -459,6 +472,32 @@ mod tests {
         assert!(has_pause("setData /count", &[]));
         assert!(!has_pause("delete /lock", &[]));
         assert!(has_pause("delete /lock", &[RequestFault::PauseClient]));
+    }
+
+    #[test]
+    fn each_kind_of_list_with_several_children_is_reordered_once() {
+        for count in 0..4 {
+            let mut trace = TestTrace::default();
+            for (session, path, count) in [
+                (1, "/a", 0),
+                (1, "/a", count),
+                (2, "/a", count),
+                (2, "/b", 5),
+            ] {
+                trace.push_successful_request(session, &format!("getChildren {path} watch"));
+                trace.records.last_mut().unwrap().children = Some(count);
+            }
+
+            let filter = CaseFilter {
+                faults: vec![RequestFault::ReorderChildren],
+                ignore: vec!["/b".to_owned()],
+                targets_per_kind: 9,
+                ..filter(&[])
+            };
+            let expected = (count > 1).then_some("reorder-children:getChildren /a (watch)");
+            let (cases, _) = cases_from_baseline(&trace.records, &filter);
+            assert_eq!(texts(&cases), Vec::from_iter(expected));
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Decides which run of a sweep is next, and what each result means. This module does no I/O.
 //!
-//! Invariant: every planned case ends in exactly one of the lists of [`CaseResults`]. It counts as
-//! passed only if its faults took effect and the command succeeded.
+//! Invariant: every planned case ends in exactly one of the lists of [`CaseResults`], or is withdrawn
+//! with a notice. It counts as passed only if its faults took effect and the command succeeded.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -48,8 +48,9 @@ pub(super) struct FailedCase {
 pub(super) struct CaseResults {
     /// Cases in which the command succeeded.
     pub(super) recovered: Vec<Vec<Injection>>,
-    /// Descriptions of the failures that occurred only with an expiry that no server would decide.
-    pub(super) early_expiry_notices: Vec<String>,
+    /// Descriptions of the withdrawn cases, and of the failures that occurred only with an expiry
+    /// that no server would decide.
+    pub(super) notices: Vec<String>,
     /// The passed cases in which the command gave up.
     pub(super) gave_up: Vec<FailedCase>,
     pub(super) coverage: Coverage,
@@ -230,7 +231,7 @@ impl CaseQueue {
             && (job.failure_to_reproduce.is_none() || was_slow || was_hurried)
         {
             if let Some(first) = job.failure_to_reproduce.as_ref().filter(|_| !was_slow) {
-                self.tally.early_expiry_notices.push(format!(
+                self.tally.notices.push(format!(
                     "passes when {}, but not if that takes only {SHORT_ABSENCE:?} ({})",
                     describe(&job.injections),
                     first.cause.cause
@@ -252,6 +253,13 @@ impl CaseQueue {
                 );
             }
             self.jobs.push_back(job);
+        } else if job.injections[0].fault == RequestFault::ReorderChildren {
+            // Whether a list has several names can depend on a race, such as that for a lock.
+            self.planned -= 1;
+            self.tally.notices.push(format!(
+                "not tried: another order for {}, which returned several children only without faults",
+                job.injections[0].kind.quoted()
+            ));
         } else {
             self.tally.not_fired.push(job.injections);
         }
@@ -380,6 +388,16 @@ mod tests {
     use super::*;
     use crate::traffic::test_trace::TestTrace;
 
+    fn filter_for(fault: RequestFault) -> CaseFilter {
+        CaseFilter {
+            faults: vec![fault],
+            waived: Vec::new(),
+            only: Vec::new(),
+            ignore: Vec::new(),
+            targets_per_kind: 1,
+        }
+    }
+
     fn sweep(outcomes: &str) -> CaseResults {
         sweep_with(
             RequestFault::DropRequest,
@@ -395,13 +413,7 @@ mod tests {
         let mut trace = TestTrace::default();
         trace.connect(1).records[1].timeout_ms = Some(9000);
         trace.push_successful_request(1, "getData /a watch");
-        let filter = CaseFilter {
-            faults: vec![fault],
-            waived: Vec::new(),
-            only: Vec::new(),
-            ignore: Vec::new(),
-            targets_per_kind: 1,
-        };
+        let filter = filter_for(fault);
         let run = |is_ok, output| CaseRun {
             trace: trace.records.clone(),
             ..CaseRun::for_test(is_ok, output)
@@ -443,6 +455,27 @@ mod tests {
         assert_eq!(sweep("??+").passed(), 1);
         assert_eq!(sweep("????").not_fired.len(), 1);
         assert_eq!(sweep("").not_run.len(), 1);
+    }
+
+    #[test]
+    fn order_that_cannot_change_again_is_withdrawn_with_a_notice() {
+        let mut trace = TestTrace::default();
+        trace.push_successful_request(1, "getChildren /lock");
+        trace.records[1].children = Some(2);
+        let baseline = CaseRun {
+            trace: trace.records,
+            ..CaseRun::for_test(true, "")
+        };
+        let filter = filter_for(RequestFault::ReorderChildren);
+
+        let mut queue = CaseQueue::new(&baseline, filter, FailurePolicy::default());
+        while let Some(job) = queue.next() {
+            let mut run = CaseRun::for_test(true, "");
+            run.effects.fired = vec![false];
+            queue.on_result(job, Box::new(run));
+        }
+        assert_eq!((queue.planned, queue.tally.finished()), (0, 0));
+        assert!(queue.tally.notices[0].contains("`getChildren /lock`"));
     }
 
     #[test]

@@ -60,6 +60,39 @@ fn sweep_names_the_request_and_its_command_reproduces_the_failure() {
     assert!(text.contains(message), "{text}");
 }
 
+/// Prints the children of `/q` in the order of the response, which `zkd cli` would sort.
+const LIST_CHILDREN: &str = r#"
+import os, re, socket, struct
+host, port = os.environ["ZK_HOSTS"].split(",")[0].split(":")
+server = socket.create_connection((host, int(port)))
+for frame in struct.pack(">iqiqi16s", 0, 0, 30000, 0, 16, b""), struct.pack(">iii2s?", 1, 8, 2, b"/q", False):
+    server.sendall(struct.pack(">i", len(frame)) + frame)
+    response = server.recv(int.from_bytes(server.recv(4, socket.MSG_WAITALL), "big"), socket.MSG_WAITALL)
+print(*re.findall("job-.", response.decode("latin-1")), sep="\n")
+"#;
+
+#[test]
+fn sweep_names_the_order_of_children_as_the_cause() {
+    let lab = LabFixture::new();
+    std::fs::write(lab.dir.path().join("list.py"), LIST_CHILDREN).unwrap();
+    let script = |filter: &str| {
+        let setup = "zk create /q; zk create /q/job-a; zk create /q/job-b";
+        format!("{setup}; python3 list.py | {filter} | head -n 1 | grep job-a")
+    };
+    let sweep = ["--sweep", "--faults", "reorder-children"];
+
+    let text = test_script(&lab, 7, &sweep, &script("cat"));
+    for part in [
+        "FAIL fails when `getChildren /q` returns the children in another order",
+        "--inject 'reorder-children:getChildren /q'",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+
+    let text = test_script(&lab, 0, &sweep, &script("sort"));
+    assert!(text.contains("PASS 1 of 1 case passed"), "{text}");
+}
+
 #[test]
 fn sweep_passes_only_if_every_fault_took_effect() {
     let lab = LabFixture::new();
