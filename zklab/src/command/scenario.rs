@@ -17,7 +17,7 @@ use crate::scenario::from_lab::{self, RecordedScenario};
 use crate::scenario::spec::discover::{self, scenarios};
 use crate::scenario::spec::schema::{TEMPLATE, schema};
 use crate::scenario::{Plan, Scenario, ServerSelection, shell_path};
-use crate::supervisor::command_log::CommandsReport;
+use crate::supervisor::command_log::{AppPresence, CommandsReport};
 use crate::supervisor::protocol::{HexSeed, Request};
 
 /// Number of seeds for which `scenario check` builds a plan.
@@ -110,11 +110,16 @@ impl SavedLab {
 /// Writes the lab's options and its actions so far to a new scenario file.
 pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabError> {
     let report: CommandsReport = context.request_supervisor(&Request::Commands)?;
+    let presence: Vec<AppPresence> = if report.up.apps.is_empty() {
+        Vec::new()
+    } else {
+        context.request_supervisor(&Request::Presence)?
+    };
     let RecordedScenario {
         text,
         actions,
         mut notes,
-    } = from_lab::record(&report, &events::fetch_all(context)?);
+    } = from_lab::record(&report, &events::fetch_all(context)?, &presence);
 
     let name = file.display().to_string();
     let mut run = format!(

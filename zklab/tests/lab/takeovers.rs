@@ -2,8 +2,10 @@
 //! `examples/election`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -43,6 +45,43 @@ fn failover(standby: &str, step: &str, more: &str) -> LabFixture {
     scenario(&format!(
         "lab.nodes = 1\nlab.apps.a = '{MEMBER}'\nlab.apps.b = '{standby}'\nstep = [{{ do = '{step}' }}]\n{more}"
     ))
+}
+
+/// Queues for `/lock`, and owns a znode whose name differs in each run.
+const QUEUED_MEMBER: &str = r#"{ printf 'create /lock\ncreate -e /pid-%s\ncreate -e -s /lock/m\n' $$; sleep 600; } |
+    zkd cli --server "$ZK_HOSTS" --timeout 2s --waitforconnection"#;
+
+#[test]
+fn saved_lab_has_the_user_s_pattern_its_settings_and_a_wait_for_the_restart() {
+    let lab = fixture();
+    let member = lab.dir.path().join("member");
+    fs::write(&member, format!("#!/bin/sh\n{QUEUED_MEMBER}")).unwrap();
+    fs::set_permissions(&member, fs::Permissions::from_mode(0o755)).unwrap();
+    let await_both = || {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while lab.expect(0, "sessions --json").matches("/lock/m").count() < 2 {
+            assert!(Instant::now() < deadline, "a member did not queue");
+        }
+    };
+
+    zklab(
+        &lab,
+        0,
+        "up -n 1 --tick 500ms --app a=./member --app b=./member",
+    );
+    await_both();
+    zklab(&lab, 0, "kill-leader --owner /lo*k --restart");
+    await_both();
+    zklab(&lab, 0, "scenario new s.toml --from-lab");
+    zklab(&lab, 0, "down");
+
+    let text = fs::read_to_string(lab.dir.path().join("s.toml")).unwrap();
+    let (_, after_restart) = text.split_once("start @").expect(&text);
+    assert!(after_restart.contains("wait app @"), "{text}");
+    assert!(text.contains("leaderGapMaxMs=2000"), "{text}");
+    assert!(text.contains("kill owner /lo*k"), "{text}");
+    assert!(!text.contains("/lock") && !text.contains("/pid"), "{text}");
+    zklab(&lab, 0, "run s.toml");
 }
 
 #[test]

@@ -22,6 +22,9 @@ pub struct EffectiveConfig {
     pub cnx_timeout_us: u64,
     /// zkd's `leaderTimeoutMs`, or 0 if it is off.
     pub leader_timeout_us: u64,
+    /// zkd's `leaderGapMaxMs`.
+    #[serde(default)]
+    pub leader_gap_us: u64,
     /// The time for which zkd keeps its clients without a leader, if no lease limits it.
     pub unleased_gap_us: u64,
     /// The time by which the settings make a failover slower than the defaults do.
@@ -155,6 +158,7 @@ impl EffectiveConfig {
             session_max_us: u64::from(config.max_session_timeout_ms.unsigned_abs()) * 1000,
             cnx_timeout_us: config.cnx_timeout_ms * 1000,
             leader_timeout_us: u64::from(modes.leader_timeout_ms) * 1000,
+            leader_gap_us: gap_ms * 1000,
             unleased_gap_us: if modes.session_leases {
                 0
             } else {

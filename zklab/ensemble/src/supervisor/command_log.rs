@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+use super::Lab;
 use super::protocol::{Fault, UpRequest};
 use crate::ensemble::Ensemble;
 use crate::ensemble::action_scope::ActionScope;
@@ -12,7 +13,11 @@ pub use crate::ensemble::action_scope::RoleSnapshot;
 use crate::error::LabError;
 use crate::event::FaultDetails;
 use crate::fault::description::action_of;
+use crate::fault::label::replace_names;
+use crate::fault::owner::OwnerReport;
 use crate::id::NodeId;
+use crate::node::EffectiveConfig;
+use crate::relay::spec::is_glob_match;
 
 /// Maximum number of actions in the log. Later ones are only counted.
 const ACTIONS_MAX: usize = 10_000;
@@ -34,6 +39,9 @@ pub struct LoggedAction {
     pub injected: Vec<FaultDetails>,
     /// Ids of the faults that the action healed.
     pub healed_ids: Vec<String>,
+    /// The pattern of `--owner` by which the command found an application that the request names.
+    #[serde(default)]
+    pub owner_pattern: Option<String>,
 }
 
 impl LoggedAction {
@@ -51,11 +59,46 @@ impl LoggedAction {
     }
 }
 
+/// Period in which an application had a session, or a znode in the queue of a lock. Times are in
+/// microseconds since the start of the lab.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppPresence {
+    /// Name of the application.
+    pub app: String,
+    /// The sequential ephemeral, or `None` for the session itself.
+    pub znode: Option<String>,
+    /// When the session or the znode was created.
+    pub from_us: u64,
+    /// When it was removed or the application exited, if that has happened.
+    pub until_us: Option<u64>,
+}
+
+impl AppPresence {
+    /// Returns true if the period includes this time.
+    #[must_use]
+    pub fn contains(&self, t_us: u64) -> bool {
+        self.from_us <= t_us && self.until_us.is_none_or(|until_us| t_us < until_us)
+    }
+
+    /// Returns true if a pattern of `--owner` selects the znode, or its lock.
+    #[must_use]
+    pub fn is_queued_for(&self, pattern: &str) -> bool {
+        let pattern = pattern.trim_end_matches('/');
+        self.znode.as_deref().is_some_and(|znode| {
+            let (lock, _) = znode.rsplit_once('/').unwrap_or_default();
+            is_glob_match(pattern, lock) || is_glob_match(pattern, znode)
+        })
+    }
+}
+
 /// Everything that was requested of a lab so far.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CommandsReport {
     /// The request that started the lab.
     pub up: UpRequest,
+    /// The settings with which the first server started, if they are known.
+    #[serde(default)]
+    pub initial_config: Option<EffectiveConfig>,
     /// The actions that succeeded or injected a fault, in the order in which they started.
     pub actions: Vec<LoggedAction>,
     /// Number of actions that did not fit into the log.
@@ -68,6 +111,29 @@ pub struct CommandsReport {
 struct LogEntries {
     actions: Vec<(LoggedAction, Arc<ActionScope>)>,
     omitted: usize,
+    /// The last owner that a command has looked up.
+    last_lookup: Option<OwnerLookup>,
+}
+
+/// An application, and how a command has found it.
+#[derive(Debug)]
+struct OwnerLookup {
+    /// The pattern as the user wrote it.
+    pattern: String,
+    /// The path that the pattern selected.
+    path: String,
+    app: String,
+}
+
+impl Lab {
+    /// Returns the current owner for a pattern of `--owner`, and logs that pattern.
+    pub(super) async fn find_owner(&self, pattern: String) -> Result<OwnerReport, LabError> {
+        let report = self.znode_owners.find(pattern.clone()).await?;
+        if let Ok(app) = report.application(true) {
+            self.commands.record_lookup(pattern, &report.path, app);
+        }
+        Ok(report)
+    }
 }
 
 /// Log of a lab's actions.
@@ -85,6 +151,38 @@ impl CommandLog {
         }
     }
 
+    fn record_lookup(&self, mut pattern: String, path: &str, app: &str) {
+        let mut entries = self.entries();
+        // A command confirms its target by the selected path, which may differ in each run.
+        if let Some(last) = entries
+            .last_lookup
+            .take()
+            .filter(|last| last.path == pattern)
+        {
+            pattern = last.pattern;
+        }
+        entries.last_lookup = Some(OwnerLookup {
+            pattern,
+            path: path.to_owned(),
+            app: app.to_owned(),
+        });
+    }
+
+    /// Returns the pattern of the last lookup, if the request names the application that it found.
+    fn owner_pattern(&self, request: &Fault) -> Option<String> {
+        let entries = self.entries();
+        let lookup = entries.last_lookup.as_ref()?;
+
+        let mut is_named = false;
+        for selector in request.clone().selectors_mut() {
+            replace_names(selector, |name| {
+                is_named |= name == lookup.app;
+                None
+            });
+        }
+        is_named.then(|| lookup.pattern.clone())
+    }
+
     /// Runs `work`, which executes `request`, in the scope of its action, and logs it.
     pub(super) async fn record<T>(
         &self,
@@ -97,6 +195,7 @@ impl CommandLog {
         };
 
         let action = LoggedAction {
+            owner_pattern: self.owner_pattern(&request),
             request,
             begin_us: lab.journal.elapsed_us(),
             end_us: None,
@@ -143,6 +242,10 @@ impl CommandLog {
         };
         CommandsReport {
             up: self.up.clone(),
+            initial_config: lab
+                .server_starts()
+                .first()
+                .and_then(|start| start.config.clone()),
             actions: actions.filter(has_effect).collect(),
             omitted: entries.omitted,
             now_us: lab.journal.elapsed_us(),

@@ -323,8 +323,12 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             connection.respond_unless_disconnected(work).await;
         }
         Request::Owner { path } => {
-            let report = lab.znode_owners.find(path).await;
+            let report = lab.find_owner(path).await;
             connection.send_final_response(report).await;
+        }
+        Request::Presence => {
+            let periods = lab.znode_owners.presence().await;
+            connection.send_final_response(periods).await;
         }
         Request::Pcap(request) => pcap::handle(&lab, request, connection).await,
         Request::Events { follow } => connection.stream_events(ensemble, 0, follow).await,

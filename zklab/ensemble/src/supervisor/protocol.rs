@@ -113,6 +113,8 @@ pub enum Request {
     },
     /// Kill the leader and measure the failover.
     KillLeader(KillLeaderRequest),
+    /// Return the periods in which the applications had sessions, and were queued for locks.
+    Presence,
     /// Return the owner of a znode or a lock, and report its changes from now on.
     Owner {
         /// A pattern of `--owner`.

@@ -2,13 +2,17 @@
 //!
 //! Invariant: an option or an action that the scenario does not repeat is named in a note.
 
+#[cfg(test)]
+mod application_tests;
 mod outcomes;
+mod paths;
 mod targets;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use self::outcomes::LabOutcomes;
 use self::targets::TargetWriter;
+use super::spec::LEADER_GAP_KEY;
 use super::spec::lab::LabDescription;
 use super::spec::setup::{LabSetup, quoted};
 use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
@@ -18,7 +22,8 @@ use crate::fault::description::server_argument;
 use crate::fault::message::matched_fault_id;
 use crate::fault::registry::{self, ParsedStep, StepOptions};
 use crate::fault::syntax::has_wait;
-use crate::supervisor::command_log::{CommandsReport, LoggedAction};
+use crate::node::Settings;
+use crate::supervisor::command_log::{AppPresence, CommandsReport, LoggedAction};
 use crate::supervisor::lab_dir::DataLocation;
 use crate::supervisor::protocol::{Fault, NetworkRequest, UpRequest};
 
@@ -38,12 +43,16 @@ pub struct RecordedScenario {
     pub notes: Vec<String>,
 }
 
-/// Converts a lab's actions and events to a scenario.
+/// Converts a lab's actions, its events and the sessions of its applications to a scenario.
 #[must_use]
-pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario {
+pub fn record(
+    report: &CommandsReport,
+    events: &[LabEvent],
+    presence: &[AppPresence],
+) -> RecordedScenario {
     let outcomes = LabOutcomes::of(report, events);
     let mut targets = TargetWriter::new(report, &outcomes);
-    let mut writer = StepWriter::new(report, events, &outcomes);
+    let mut writer = StepWriter::new(report, events, presence, &outcomes);
     for (index, action) in report.actions.iter().enumerate() {
         let next = report.actions.get(index + 1);
         writer.add(
@@ -78,7 +87,7 @@ pub fn record(report: &CommandsReport, events: &[LabEvent]) -> RecordedScenario 
             "name = {}",
             quoted(&format!("recorded in lab {}", report.up.name))
         ),
-        describe_lab(&report.up).to_toml(),
+        describe_lab(report).to_toml(),
         comment("This workload replaces the lab's clients, such as `zklab cli` and `zklab load`."),
         "load = { clients = 4, rate = 400 }".to_owned(),
     ]);
@@ -107,7 +116,8 @@ fn comment(text: &str) -> String {
 }
 
 /// Returns the description of a running lab, without what a second lab cannot share with it.
-fn describe_lab(up: &UpRequest) -> LabDescription {
+fn describe_lab(report: &CommandsReport) -> LabDescription {
+    let up = &report.up;
     let versions = up.version_of.iter();
     let versions = versions.map(|(node, server)| (*node, server_argument(server)));
     LabDescription {
@@ -124,7 +134,7 @@ fn describe_lab(up: &UpRequest) -> LabDescription {
             // The command that is printed with the scenario has `--server`.
             server: None,
             version_of: versions.collect(),
-            settings: up.settings.clone(),
+            settings: settings_of(report),
             apps: up.apps.clone(),
             restart_apps_us: up.restart_apps_ms.map(|ms| ms.saturating_mul(1000)),
             forces_relay: up.relay,
@@ -136,6 +146,24 @@ fn describe_lab(up: &UpRequest) -> LabDescription {
             disks: up.disks,
         },
     }
+}
+
+/// Returns the lab's settings, including a default that a run with applications would change.
+fn settings_of(report: &CommandsReport) -> Settings {
+    let up = &report.up;
+    let mut settings = up.settings.clone();
+    let is_set = settings.config.iter().any(|(key, _)| key == LEADER_GAP_KEY);
+    if !is_set
+        && !up.apps.is_empty()
+        && up.server.has_feed()
+        && let Some(config) = &report.initial_config
+    {
+        let gap_ms = config.leader_gap_us / 1000;
+        settings
+            .config
+            .push((LEADER_GAP_KEY.to_owned(), gap_ms.to_string()));
+    }
+    settings
 }
 
 /// Returns a note for each option of `up` that the scenario does not repeat.
@@ -161,29 +189,45 @@ struct RepeatedFault<'a> {
     run_id: String,
 }
 
+/// An application that has opened its session, or has queued for a lock.
+struct JoinedApp<'a> {
+    app: &'a str,
+    lock: Option<&'a str>,
+    since_us: u64,
+}
+
 /// Converter of actions to steps.
 struct StepWriter<'a> {
     events: &'a [LabEvent],
+    presence: &'a [AppPresence],
     outcomes: &'a LabOutcomes,
     /// Number of elections for which the steps have waited.
     awaited_elections: usize,
     /// The last owner for which the steps have waited, by path.
     awaited_owners: HashMap<&'a str, &'a str>,
+    /// For each application, the lab's time at which the steps last found it present.
+    awaited_apps_us: HashMap<&'a str, u64>,
     options: StepOptions,
     /// When each fault ended, by its id in the lab.
     ends_us: HashMap<&'a str, u64>,
     faults: Vec<RepeatedFault<'a>>,
     /// The lab's time up to which the steps reach.
     written_us: Option<u64>,
-    /// When the last timer so far healed its fault. No time before that is idle.
-    last_expiry_us: u64,
+    /// When the last timer so far healed its fault, or an application joined. No time before that
+    /// is idle.
+    busy_until_us: u64,
     lines: Vec<String>,
     actions: usize,
     notes: Vec<String>,
 }
 
 impl<'a> StepWriter<'a> {
-    fn new(report: &CommandsReport, events: &'a [LabEvent], outcomes: &'a LabOutcomes) -> Self {
+    fn new(
+        report: &CommandsReport,
+        events: &'a [LabEvent],
+        presence: &'a [AppPresence],
+        outcomes: &'a LabOutcomes,
+    ) -> Self {
         let ends = events.iter().filter_map(|event| match &event.kind {
             LabEventKind::FaultOff(fault) => Some((fault.id.as_str(), event.t_us)),
             _ => None,
@@ -191,7 +235,9 @@ impl<'a> StepWriter<'a> {
         let apps = report.up.apps.iter().map(|app| app.name.clone()).collect();
         Self {
             events,
+            presence,
             outcomes,
+            awaited_apps_us: HashMap::new(),
             awaited_elections: 0,
             awaited_owners: HashMap::new(),
             options: StepOptions {
@@ -201,7 +247,7 @@ impl<'a> StepWriter<'a> {
             ends_us: ends.collect(),
             faults: Vec::new(),
             written_us: None,
-            last_expiry_us: 0,
+            busy_until_us: 0,
             lines: Vec::new(),
             actions: 0,
             notes: Vec::new(),
@@ -328,7 +374,7 @@ impl<'a> StepWriter<'a> {
                 "may cut other links in a run"
             }
             _ if names_app && self.options.apps.len() > 1 && !action.injected.is_empty() => {
-                "keeps the application's name, because the lab saw no znode change its owner"
+                "keeps the application's name, and may hit another role in a run; select it with --owner"
             }
             _ => return,
         };
@@ -348,7 +394,7 @@ impl<'a> StepWriter<'a> {
             self.faults.push(RepeatedFault { details, run_id });
             let end_us = self.ends_us.get(details.id.as_str()).copied().unwrap_or(0);
             if parsed.lasts_us > 0 && end_us >= action.begin_us.saturating_add(parsed.lasts_us) {
-                self.last_expiry_us = self.last_expiry_us.max(end_us);
+                self.busy_until_us = self.busy_until_us.max(end_us);
             }
         }
         ids
@@ -401,9 +447,70 @@ impl<'a> StepWriter<'a> {
         Some(vec![for_all.to_owned()])
     }
 
+    /// Adds the steps that wait for the lab's time `until_us`, and for the applications that joined
+    /// before it. A slower run would otherwise inject a fault while a standby is still starting.
+    fn wait_until(&mut self, until_us: u64) {
+        let joined = self.joined_apps(until_us);
+        if let Some(joined_us) = joined.iter().map(|joined| joined.since_us).max() {
+            let is_first = self.written_us.is_none();
+            let joined_us = joined_us.max(self.written_us.unwrap_or(0));
+            self.busy_until_us = self.busy_until_us.max(joined_us);
+            self.wait_for_outcomes(joined_us);
+            self.wait_for_apps(&joined, until_us);
+
+            // The time before the first action is idle, whatever happened in it.
+            let idle_until_us = if is_first {
+                until_us.saturating_sub(IDLE_MAX_US)
+            } else {
+                0
+            };
+            self.written_us = Some(joined_us.max(idle_until_us));
+        }
+        self.wait_for_outcomes(until_us);
+    }
+
+    /// Returns the applications that were present at a time, and had joined since the last wait.
+    fn joined_apps(&self, at_us: u64) -> Vec<JoinedApp<'a>> {
+        let present = self.presence.iter().filter(|period| period.contains(at_us));
+        let apps = BTreeSet::from_iter(present.clone().map(|period| period.app.as_str()));
+
+        let mut joined = Vec::new();
+        for app in apps {
+            let find = |lock: Option<&'a str>| {
+                let own = present.clone().filter(|period| {
+                    period.app == app && lock.is_none_or(|lock| period.is_queued_for(lock))
+                });
+                let since_us = own.map(|period| period.from_us).min()?;
+                Some(JoinedApp {
+                    app,
+                    lock,
+                    since_us,
+                })
+            };
+            let queued = Vec::from_iter(self.outcomes.paths().filter_map(|lock| find(Some(lock))));
+            if queued.is_empty() {
+                joined.extend(find(None));
+            }
+            joined.extend(queued);
+        }
+
+        joined.retain(|joined| self.awaited_apps_us.get(joined.app) < Some(&joined.since_us));
+        joined
+    }
+
+    fn wait_for_apps(&mut self, joined: &[JoinedApp<'a>], until_us: u64) {
+        let label = if self.outcomes.has_owners() { "@" } else { "" };
+        for JoinedApp { app, lock, .. } in joined {
+            let lock = lock.map(|lock| format!(" {lock}")).unwrap_or_default();
+            let step = quoted(&format!("wait app {label}{app}{lock}"));
+            self.lines.push(format!("  {{ do = {step} }},"));
+            self.awaited_apps_us.insert(app, until_us);
+        }
+    }
+
     /// Adds the steps that wait for the lab's time `until_us`, and for its elections and takeovers
     /// until then. A slower run would otherwise heal a fault before it has had its effect.
-    fn wait_until(&mut self, until_us: u64) {
+    fn wait_for_outcomes(&mut self, until_us: u64) {
         let (length, remark) = self.time_until(until_us);
         let elections = self.outcomes.count_elections(until_us);
         if elections > self.awaited_elections {
@@ -441,7 +548,7 @@ impl<'a> StepWriter<'a> {
             .filter(|event| event.t_us < until_us && is_change_of_state(event));
         let busy_us = changes
             .map(|event| event.t_us)
-            .fold(from_us.max(self.last_expiry_us), u64::max);
+            .fold(from_us.max(self.busy_until_us), u64::max);
         let end_us = until_us.min(busy_us + IDLE_MAX_US);
 
         let length = |end_us: u64| {
@@ -545,6 +652,7 @@ mod tests {
                     selections: [("any-follower".to_owned(), vec![NodeId(1)])].into(),
                     injected: ids('+').map(details).collect(),
                     healed_ids: ids('-').map(str::to_owned).collect(),
+                    owner_pattern: None,
                 }
             }));
             leader = ids('^').next().map_or(leader, |name| name.parse().unwrap());
@@ -554,11 +662,13 @@ mod tests {
         let result = record(
             &CommandsReport {
                 up,
+                initial_config: None,
                 actions,
                 omitted: 0,
                 now_us,
             },
             &events,
+            &[],
         );
         let steps = Scenario::parse("a.toml", &result.text)
             .unwrap()

@@ -133,7 +133,7 @@ impl PlannedStep {
     /// # Errors
     /// Fails if the action names a node that a lab of this size does not have.
     pub fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
-        let is_wait = self.do_ == action::WAIT || action::awaited_owner(&self.do_).is_some();
+        let is_wait = self.do_ == action::WAIT || action::waits_for_application(&self.do_);
         if self.exec_command().is_some() || is_wait {
             return Ok(None);
         }

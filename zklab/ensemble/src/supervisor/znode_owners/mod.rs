@@ -8,6 +8,7 @@
 //! A lab without applications reads nothing until a command asks for an owner.
 
 mod log_tail;
+mod presence;
 mod table;
 
 use std::cell::LazyCell;
@@ -20,7 +21,9 @@ use tokio::time::{Instant, timeout};
 use zkd_proto::ids::Zxid;
 
 use self::log_tail::{LogTail, TxnBatch};
+use self::presence::PresenceLog;
 use self::table::{OwnerTable, SessionClient, Update};
+use super::command_log::AppPresence;
 use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::error::{Exit, LabError};
@@ -38,8 +41,13 @@ const IDENTIFY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one four-letter word.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A pattern of `--owner`, and the channel for its result.
-type Query = (String, oneshot::Sender<Result<OwnerReport, LabError>>);
+/// A request to the task, with the channel for its result.
+#[derive(Debug)]
+enum Query {
+    /// The owner for a pattern of `--owner`.
+    Owner(String, oneshot::Sender<Result<OwnerReport, LabError>>),
+    Presence(oneshot::Sender<Vec<AppPresence>>),
+}
 
 /// Handle of the task that follows the owners.
 #[derive(Debug)]
@@ -65,14 +73,23 @@ impl OwnerTracker {
         }
         let (sender, result) = oneshot::channel();
         // An error also drops `sender`.
-        let _ = self.0.send((pattern, sender)).await;
+        let _ = self.0.send(Query::Owner(pattern, sender)).await;
         (result.await).unwrap_or_else(|_| Err(LabError::environment("the lab is stopping")))
+    }
+
+    /// Returns the periods in which the applications had sessions, and were queued for locks.
+    pub(super) async fn presence(&self) -> Result<Vec<AppPresence>, LabError> {
+        let (sender, result) = oneshot::channel();
+        // An error also drops `sender`.
+        let _ = self.0.send(Query::Presence(sender)).await;
+        (result.await).map_err(|_| LabError::environment("the lab is stopping"))
     }
 }
 
 #[derive(Default)]
 struct LogFollower {
     table: OwnerTable,
+    presence: PresenceLog,
     /// The last transaction that the table contains, or `None` if it needs a listing.
     last_zxid: Option<Zxid>,
     /// The leader with the time at which it started to serve, and the position in its log.
@@ -98,9 +115,18 @@ impl LogFollower {
             // Without a leader, no owner changes.
             let _ = self.catch_up(&lab).await;
             self.publish(&lab);
-            if let Ok(Some((pattern, sender))) = received {
-                // Ignore the error: the command may have disconnected.
-                let _ = sender.send(self.find(&lab, &pattern));
+
+            // Ignore the errors: the command may have disconnected.
+            match received {
+                Ok(Some(Query::Owner(pattern, sender))) => {
+                    let _ = sender.send(self.find(&lab, &pattern));
+                }
+                Ok(Some(Query::Presence(sender))) => {
+                    self.identify_new_sessions(&lab).await;
+                    self.read_exits(&lab);
+                    let _ = sender.send(self.presence.periods());
+                }
+                _ => {}
             }
         }
     }
@@ -192,6 +218,7 @@ impl LogFollower {
         if (self.next_identification).is_none_or(|due| Instant::now() >= due) {
             self.identify(lab, self.table.unidentified().collect())
                 .await;
+            self.identify_new_sessions(lab).await;
             self.next_identification = Some(Instant::now() + IDENTIFY_INTERVAL);
         }
         Some(())
@@ -213,53 +240,88 @@ impl LogFollower {
             let age_us = u64::try_from(wall_us - (i128::from(time_ms) + 1) * 1000).unwrap_or(0);
             let at_us = read_us.saturating_sub(age_us).max(self.complete_until_us);
             self.apply_exits(lab, at_us);
+            for update in &updates {
+                self.presence.apply(lab.journal.since_start(at_us), update);
+                if let Update::Create { session, .. } = update {
+                    self.presence.identify(*session, self.table.app(*session));
+                }
+            }
             self.table.apply(at_us, updates);
             self.complete_until_us = at_us;
         }
     }
 
-    /// Applies the exits of applications up to a time.
-    fn apply_exits(&mut self, lab: &Ensemble, until_us: u64) {
+    /// Finds the new exits of applications in the lab's events.
+    fn read_exits(&mut self, lab: &Ensemble) {
         for event in lab.journal.after(self.last_seq) {
             self.last_seq = event.seq;
             if let LabEventKind::AppEnded { app, .. } = event.kind {
+                self.presence.apply(event.t_us, &Update::Exit(app.clone()));
                 self.exits.push_back((lab.start_us + event.t_us, app));
             }
         }
+    }
+
+    /// Applies the exits of applications up to a time.
+    fn apply_exits(&mut self, lab: &Ensemble, until_us: u64) {
+        self.read_exits(lab);
         while let Some((at_us, app)) = self.exits.pop_front_if(|exit| exit.0 <= until_us) {
             self.table.apply(at_us, vec![Update::Exit(app)]);
         }
     }
 
-    /// Finds the applications of these sessions in the relay, or else by their connections.
+    /// Finds the clients of these sessions, which own znodes.
     async fn identify(&mut self, lab: &Arc<Ensemble>, mut ids: BTreeSet<HexSessionId>) {
-        let at_us = self.complete_until_us;
-        ids.retain(|id| {
-            if lab.apps.is_empty() || self.table.client(*id).is_some() {
-                return false;
-            }
-            let Some((app, timeout_ms)) = lab.relay().app_and_timeout_ms(*id) else {
-                return true;
-            };
-            let app = lab.app(&app).is_some().then_some(app);
-            (self.table).identify(at_us, *id, SessionClient { app, timeout_ms });
-            false
-        });
-
-        for (node, state) in lab.reported_states() {
-            if ids.is_empty() || !state.serving {
-                continue;
-            }
-            let cons = send_word(lab, node, "cons").await.unwrap_or_default();
-            for connection in parse_clients(&cons).filter(|listed| ids.remove(&listed.session)) {
-                let client = SessionClient {
-                    app: app_of(lab, node, &connection),
-                    timeout_ms: connection.timeout_ms.unwrap_or(0),
-                };
-                self.table.identify(at_us, connection.session, client);
-            }
+        ids.retain(|id| self.table.client(*id).is_none());
+        for (id, client) in find_clients(lab, ids).await {
+            self.presence.identify(id, client.app.as_ref());
+            self.table.identify(self.complete_until_us, id, client);
         }
     }
+
+    /// Finds the applications of recent sessions. The table does not get these results, because a
+    /// session that is still in its handshake can seem to have no application.
+    async fn identify_new_sessions(&mut self, lab: &Arc<Ensemble>) {
+        let ids = self.presence.unidentified(lab.journal.elapsed_us());
+        for (id, client) in find_clients(lab, ids).await {
+            self.presence.identify(id, client.app.as_ref());
+        }
+    }
+}
+
+/// Finds the applications of these sessions in the relay, or else by their connections.
+async fn find_clients(
+    lab: &Arc<Ensemble>,
+    mut ids: BTreeSet<HexSessionId>,
+) -> Vec<(HexSessionId, SessionClient)> {
+    let mut clients = Vec::new();
+    if lab.apps.is_empty() {
+        return clients;
+    }
+
+    ids.retain(|id| {
+        let Some((app, timeout_ms)) = lab.relay().app_and_timeout_ms(*id) else {
+            return true;
+        };
+        let app = lab.app(&app).is_some().then_some(app);
+        clients.push((*id, SessionClient { app, timeout_ms }));
+        false
+    });
+
+    for (node, state) in lab.reported_states() {
+        if ids.is_empty() || !state.serving {
+            continue;
+        }
+        let cons = send_word(lab, node, "cons").await.unwrap_or_default();
+        for connection in parse_clients(&cons).filter(|listed| ids.remove(&listed.session)) {
+            let client = SessionClient {
+                app: app_of(lab, node, &connection),
+                timeout_ms: connection.timeout_ms.unwrap_or(0),
+            };
+            clients.push((connection.session, client));
+        }
+    }
+    clients
 }
 
 /// Returns the application that has the address of a connection, or else its socket.

@@ -169,7 +169,8 @@ impl OwnerTable {
         Some((path, *session, self.owner_of(znode)))
     }
 
-    fn app(&self, id: HexSessionId) -> Option<&String> {
+    /// Returns the application of a session, if it is known to have one.
+    pub(super) fn app(&self, id: HexSessionId) -> Option<&String> {
         self.client(id)?.app.as_ref()
     }
 

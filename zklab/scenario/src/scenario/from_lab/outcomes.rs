@@ -1,11 +1,12 @@
 //! The elections and takeovers that followed a lab's actions, which its scenario must repeat.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::paths::{self, OwnerTimeline};
 use crate::event::{LabEvent, LabEventKind};
 use crate::fault::amount::Unit;
 use crate::fault::takeover::{Takeover, TakeoverOutcome};
-use crate::observe::ownership::changes_by_path;
+use crate::observe::ownership::is_selected;
 use crate::scenario::spec::setup::quoted;
 use crate::scenario::verdict::exits::is_crash;
 use crate::supervisor::command_log::CommandsReport;
@@ -14,8 +15,8 @@ use crate::supervisor::command_log::CommandsReport;
 pub(super) struct LabOutcomes {
     /// The time of each election that a run can repeat.
     elections_us: Vec<u64>,
-    /// For each path for which applications compete, its live owner from each time on.
-    owners: BTreeMap<String, Vec<(u64, Option<String>)>>,
+    /// The owners of each path or pattern that the scenario follows.
+    owners: BTreeMap<String, OwnerTimeline>,
     /// The `takeover_max` of each path.
     takeover_limits_us: BTreeMap<String, u64>,
     pub(super) notes: Vec<String>,
@@ -30,9 +31,8 @@ impl LabOutcomes {
             notes: Vec::new(),
         };
         outcomes.find_elections(report, events);
-        if report.up.apps.len() > 1 {
-            outcomes.find_takeovers(report, events);
-        }
+        outcomes.owners = paths::choose(report, events, &mut outcomes.notes);
+        outcomes.find_takeovers(report, events);
         outcomes
     }
 
@@ -66,29 +66,11 @@ impl LabOutcomes {
     }
 
     fn find_takeovers(&mut self, report: &CommandsReport, events: &[LabEvent]) {
-        for (path, changes) in changes_by_path(events) {
-            let owners = changes.iter().map(|(t_us, change)| {
-                (
-                    *t_us,
-                    change.live_owner().and_then(|owner| owner.app.clone()),
-                )
-            });
-            self.owners.insert(path.to_owned(), owners.collect());
-        }
-
-        // A path with one owner may only register a member, unless no other application has one.
-        let count_apps = |owners: &[(u64, Option<String>)]| {
-            BTreeSet::from_iter(owners.iter().filter_map(|(_, app)| app.as_ref())).len()
-        };
-        self.owners.retain(|_, owners| count_apps(owners) > 0);
-        if self.owners.len() > 1 {
-            self.owners.retain(|_, owners| count_apps(owners) > 1);
-        }
-
         let takeovers = Takeover::all_in(events, &(0..report.now_us));
         for path in self.owners.keys() {
             // `takeover_max` fails for a fault without a successor, which the lab may have had too.
-            let own = Vec::from_iter(takeovers.iter().filter(|takeover| takeover.path == *path));
+            let is_own = |takeover: &&Takeover| is_selected(path, &takeover.path, &takeover.victim);
+            let own = Vec::from_iter(takeovers.iter().filter(is_own));
             let has = |outcome| own.iter().any(|takeover| takeover.outcome == outcome);
             if !has(TakeoverOutcome::TakenOver)
                 || has(TakeoverOutcome::Regained)
@@ -125,7 +107,12 @@ impl LabOutcomes {
         }))
     }
 
-    /// Returns true if applications have competed for a path.
+    /// Returns the paths and patterns that the scenario follows.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.owners.keys().map(String::as_str)
+    }
+
+    /// Returns true if the scenario follows a path.
     pub(super) fn has_owners(&self) -> bool {
         !self.owners.is_empty()
     }

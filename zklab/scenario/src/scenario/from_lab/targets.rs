@@ -2,6 +2,7 @@
 //! elects its own leaders. Labels connect the steps that hit the same target.
 
 use super::outcomes::LabOutcomes;
+use super::paths::named_pattern;
 use crate::event::FaultKind;
 use crate::fault::description::action_of;
 use crate::fault::label::replace_names;
@@ -43,7 +44,9 @@ impl<'a> TargetWriter<'a> {
 
         // `owner PATH` waits for a live owner, and a request fault has its own option of that name.
         let accepts_owner = !action.request.is_undo() && !matches!(request, Fault::Client(_));
-        let owners = self.outcomes.owners_at(action.begin_us);
+        let mut owners = self.outcomes.owners_at(action.begin_us);
+        // An application may own several paths, and the action's own one comes first.
+        owners.sort_by_key(|(path, _)| named_pattern(action) != Some(path));
         let mut owned_path = None;
         for selector in request.selectors_mut() {
             *selector = replace_names(selector, |name| {

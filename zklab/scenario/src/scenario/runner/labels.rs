@@ -52,11 +52,17 @@ impl LabelTable {
         Some(replace_names(action, |name| {
             match Label::parse(name, apps)? {
                 Label::Node(name, _) => chosen.get(name).map(NodeId::to_string),
-                Label::App(name) => {
-                    Some(self.apps.get(name).map_or(name, String::as_str).to_owned())
-                }
+                Label::App(name) => Some(self.app(name)),
             }
         }))
+    }
+
+    /// Returns the application that has this label.
+    pub(super) fn app(&self, label: &str) -> String {
+        self.apps
+            .get(label)
+            .map_or(label, String::as_str)
+            .to_owned()
     }
 
     /// Returns the label's node if that fits the role, and otherwise the best other voter.

@@ -13,6 +13,7 @@ use crate::observe::ownership::{changes_by_path, gaps, is_selected};
 use crate::scenario::plan::PlannedStep;
 use crate::scenario::spec::action;
 use crate::scenario::spec::expect::render_measured;
+use crate::supervisor::command_log::AppPresence;
 use crate::supervisor::protocol::Request;
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
@@ -44,6 +45,9 @@ impl Executor {
         if let Some((path, label)) = action::awaited_owner(&step.do_) {
             self.await_next_owner(path, label).await?;
             action::WAIT.clone_into(&mut step.do_);
+        } else if let Some((name, lock)) = action::awaited_app(&step.do_) {
+            self.await_app(name, lock).await?;
+            action::WAIT.clone_into(&mut step.do_);
         } else if step.has_labels() {
             step.do_ = self.resolve_labels(&step).await?;
         }
@@ -68,6 +72,38 @@ impl Executor {
                     "no nodes currently match the labels of {:?}",
                     step.do_
                 ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until an application's current process has a session, or is queued for a lock.
+    async fn await_app(&self, name: &str, lock: Option<&str>) -> Result<(), String> {
+        let app = match name.strip_prefix('@') {
+            Some(label) => self.records().labels.app(label),
+            None => name.to_owned(),
+        };
+        let is_awaited = |period: &AppPresence| {
+            period.app == app
+                && period.until_us.is_none()
+                && lock.is_none_or(|lock| period.is_queued_for(lock))
+        };
+
+        let begin_us = self.lab.timeline_now_us();
+        loop {
+            let periods = self.lab.call::<Vec<AppPresence>>(Request::Presence).await;
+            let periods = periods.map_err(|failure| failure.cause)?;
+            if periods.iter().any(is_awaited) {
+                return Ok(());
+            }
+
+            if self.has_timed_out(begin_us, OWNER_TIMEOUT) {
+                let seconds = OWNER_TIMEOUT.as_secs();
+                let state = match lock {
+                    Some(lock) => format!("is not queued for {lock}"),
+                    None => "has no session".to_owned(),
+                };
+                return Err(format!("timed out after {seconds} s: {app} {state}"));
             }
             sleep(POLL_INTERVAL).await;
         }

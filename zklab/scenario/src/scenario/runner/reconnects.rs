@@ -10,9 +10,8 @@ use super::application_faults::ApplicationFault;
 use super::test_options::TestOptions;
 use crate::fault::owner;
 use crate::scenario::plan::PlannedStep;
+use crate::scenario::spec::LEADER_GAP_KEY as KEY;
 use crate::supervisor::protocol::{LabInfo, UpRequest};
-
-const KEY: &str = "leaderGapMaxMs";
 
 /// Returns true if the case tests a user's program with faults that may replace the leader, and
 /// the user has not chosen a value. The rotation's `election` disconnects the clients itself.

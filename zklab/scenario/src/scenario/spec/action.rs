@@ -29,6 +29,20 @@ pub(crate) fn awaited_owner(action: &str) -> Option<(&str, Option<&str>)> {
     }
 }
 
+/// Returns the application and the lock in an action such as `wait app @a /lock`.
+pub(crate) fn awaited_app(action: &str) -> Option<(&str, Option<&str>)> {
+    match Vec::from_iter(action.split_whitespace())[..] {
+        [WAIT, "app", name] => Some((name, None)),
+        [WAIT, "app", name, lock] if lock.starts_with('/') => Some((name, Some(lock))),
+        _ => None,
+    }
+}
+
+/// Returns true if the action waits for an owner or for an application.
+pub(crate) fn waits_for_application(action: &str) -> bool {
+    awaited_owner(action).is_some() || awaited_app(action).is_some()
+}
+
 /// The `kill` that a `kill-leader` step stands for.
 pub(super) struct LeaderKills {
     pub(super) action: String,

@@ -46,6 +46,9 @@ use crate::load::{ClientKind, OpMix};
 #[doc(hidden)]
 pub use crate::compat::in_scenario_spec::*;
 
+/// The server setting that a run with applications changes, unless the scenario sets it.
+pub(crate) const LEADER_GAP_KEY: &str = "leaderGapMaxMs";
+
 /// A parsed scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {

@@ -27,7 +27,8 @@ const OPTION_KEYS: [(&str, &str); 11] = [
     ("zxid", "zxid"),
 ];
 
-const WAIT_HINT: &str = "to wait for some time, write `do = \"wait 5s\"`";
+const WAIT_HINT: &str = "to wait for some time, write `do = \"wait 5s\"`; other forms are \
+    `wait owner PATH` and `wait app NAME [LOCK]`";
 
 /// Converts an action to step syntax, and checks it against the step's keys. Returns its number of
 /// repetitions and the pause between them, if it has any.
@@ -63,7 +64,9 @@ pub(super) fn check_step(
         return Ok(());
     };
     for (item, text) in actions.items().iter().zip(&step.do_) {
-        if let Some((_, label)) = action::awaited_owner(text) {
+        let owner = action::awaited_owner(text).map(|(_, label)| label);
+        let app = action::awaited_app(text).map(|(name, _)| name.strip_prefix('@').or(Some(name)));
+        if let Some(label) = owner.or(app) {
             let is_selected = |app: &String| label.is_none_or(|label| label == app);
             if !step.apps.iter().any(is_selected) {
                 let error = item.error(format!("{text:?} matches no application"));
@@ -357,6 +360,7 @@ mod tests {
         for (entries, cause) in [
             ("do = 'heal cut'", "unknown fault \"cut\""),
             ("do = 'wait 20'", "needs a unit"),
+            ("do = 'wait app none'", "matches no application"),
             ("do = 'wait 2s', for = '1s'", "does not accept"),
             (
                 "do = 'kill n1 --for 1s', restart_after = '2s'",
