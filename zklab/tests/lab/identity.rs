@@ -13,6 +13,7 @@ const CUSTOM_SUPER_USER: &str =
 fn protected_data(lab: &LabFixture) -> String {
     let kept = lab.dir().join("kept");
     lab.expect(0, &format!("up --nodes 1 --data {}", kept.display()));
+    lab.expect(0, "cli create /app 1");
     lab.expect(0, "cli setAcl / world:anyone:r,digest:ops:AAAA:cdrwa");
     lab.expect(0, "down");
     format!("--from {}", kept.join("n1/data").display())
