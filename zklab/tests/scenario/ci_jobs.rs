@@ -243,5 +243,10 @@ fn retries_end_and_never_repeat_a_failure_or_a_step_without_an_effect() {
         let text = lab.expect(code, "run a.toml --retries 1 --inconclusive-as fail");
         assert_eq!(text.matches("RETRY").count(), retries, "{text}");
         assert_has_all(&text, &["host stall"]);
+        assert_eq!(
+            text.contains("had no effect"),
+            step.contains("kill"),
+            "{text}"
+        );
     }
 }

@@ -154,7 +154,11 @@ impl ScenarioSelection {
         Ok(selection)
     }
 
-    fn load(
+    /// Loads everything that the arguments select.
+    ///
+    /// # Errors
+    /// Fails like [`Self::for_run`].
+    pub fn load(
         paths: &[PathBuf],
         filter: Option<&str>,
         overrides: LabOverrides<'_>,

@@ -121,7 +121,14 @@ impl Findings {
         }
         if !missed.is_empty() {
             return match &self.excuse {
-                Some(why) => (Verdict::Inconclusive, format!("{why} ({missed})")),
+                // A step without an effect must be fixed, and is why the case is not repeated.
+                Some(why) => {
+                    let reasons = [
+                        &[format!("{why} ({missed})")],
+                        &self.steps_without_effect[..],
+                    ];
+                    (Verdict::Inconclusive, reasons.concat().join("; "))
+                }
                 None => (Verdict::Missed, missed),
             };
         }
