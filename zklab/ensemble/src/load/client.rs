@@ -176,30 +176,26 @@ impl BuiltinClient {
         }
     }
 
-    /// Sends one recorded request, connecting first if necessary, and waits for its response.
-    /// Returns the operation's id, or `None` if the connection is lost or `until` passes.
-    pub(super) async fn call_recorded(
+    /// Sends recorded requests without waiting in between, and repeats those whose response is lost
+    /// with a connection. Returns false if no response arrives within `limit` of the previous one.
+    pub(super) async fn call_all_recorded(
         &mut self,
-        request: LoadRequest,
-        until: Instant,
-    ) -> Option<i32> {
-        let mut sent = None;
-        while Instant::now() < until {
-            if self.connection.is_none() {
-                if sent.is_some() {
-                    return None;
-                }
+        mut requests: &[LoadRequest],
+        limit: Duration,
+    ) -> bool {
+        let mut until = Instant::now() + limit;
+        while !requests.is_empty() && Instant::now() < until {
+            let Some(conn) = &mut self.connection else {
                 self.connect().await;
                 continue;
-            }
-
-            if sent.is_none() {
-                sent = self.send(request.clone()).await;
-            }
-
-            let Some(conn) = &mut self.connection else {
-                continue;
             };
+
+            let in_flight = self.pending.len();
+            if let Some(request) = requests.get(in_flight) {
+                self.send(request.clone()).await;
+                continue;
+            }
+
             tokio::select! {
                 frame = conn.frames.recv() => match frame {
                     Some((at, bytes)) => self.on_frame(at, &bytes),
@@ -208,12 +204,14 @@ impl BuiltinClient {
                 () = sleep(TICK_INTERVAL) => {}
             }
 
-            if self.connection.is_some() && self.pending.is_empty() {
-                return sent;
+            // Responses arrive in the order of their requests.
+            if self.connection.is_some() && self.pending.len() < in_flight {
+                requests = &requests[1..];
+                until = Instant::now() + limit;
             }
             self.keep_alive().await;
         }
-        None
+        requests.is_empty()
     }
 
     /// Sends a request that is not recorded in the history, retrying on new connections until

@@ -291,19 +291,12 @@ async fn create_initial_znodes(client: &mut BuiltinClient, root: &str) -> Result
     let registers = (0..REGISTER_COUNT).map(|number| format!("{root}/r/{number}"));
     let pairs = (0..MULTI_PAIR_COUNT)
         .flat_map(|number| ["a", "b"].map(|half| format!("{root}/m/{number}-{half}")));
-    for path in dirs.into_iter().chain(registers).chain(pairs) {
-        // Each request has its own deadline, so that a slow ensemble is not taken for a dead one.
-        let until = Instant::now() + READY_TIMEOUT;
-        // Retrying is safe: if the first attempt succeeded, the retry fails with `NodeExists`.
-        while client
-            .call_recorded(LoadRequest::new(OpKind::Create, &path), until)
-            .await
-            .is_none()
-        {
-            if Instant::now() >= until {
-                return Err(client.unavailable_error());
-            }
-        }
+    let paths = dirs.into_iter().chain(registers).chain(pairs);
+    let creates = Vec::from_iter(paths.map(|path| LoadRequest::new(OpKind::Create, path)));
+
+    // Retrying is safe: if the first attempt succeeded, the retry fails with `NodeExists`.
+    if !client.call_all_recorded(&creates, READY_TIMEOUT).await {
+        return Err(client.unavailable_error());
     }
     Ok(())
 }
