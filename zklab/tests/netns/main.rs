@@ -26,11 +26,11 @@ mod lab;
 mod members;
 mod ports;
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::process::{Command, ExitCode, Output, Stdio};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Trial};
@@ -179,7 +179,7 @@ fn main() -> ExitCode {
     if args.iter().any(|arg| arg == "--measure") {
         for kind in [NetKind::Tun, NetKind::Packet] {
             if missing_feature(kind, has_namespaces).is_none() {
-                *KIND.lock().unwrap() = kind;
+                KIND.set(Some(kind));
                 println!("{kind}:");
                 measure();
             }
@@ -187,8 +187,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut arguments = Arguments::from_args();
-    // The tests share `KIND`.
-    arguments.test_threads = Some(1);
+    // Each test keeps a thread of the emulator busy. nextest has the same limit.
+    arguments.test_threads = Some(arguments.test_threads.unwrap_or(2).min(2));
     let mut trials = Vec::new();
     for kind in [NetKind::Tun, NetKind::Packet, NetKind::Proxy] {
         let missing = missing_feature(kind, has_namespaces);
@@ -197,7 +197,7 @@ fn main() -> ExitCode {
                 println!("skipped: {kind}::{name} needs {missing}");
             }
             let trial = Trial::test(format!("{kind}::{name}"), move || {
-                *KIND.lock().unwrap() = kind;
+                KIND.set(Some(kind));
                 test();
                 Ok(())
             });
@@ -211,10 +211,12 @@ fn main() -> ExitCode {
 
 /// Returns the network kind under test. Every test runs once with each kind.
 fn kind() -> NetKind {
-    *KIND.lock().unwrap()
+    KIND.get().expect("only the thread of a test has a kind")
 }
 
-static KIND: Mutex<NetKind> = Mutex::new(NetKind::Tun);
+thread_local! {
+    static KIND: Cell<Option<NetKind>> = const { Cell::new(None) };
+}
 
 fn three_nodes() -> NamespacedNetwork {
     NamespacedNetwork::create(kind(), &[N1, N2, N3], 0x8f21c0)
