@@ -206,7 +206,7 @@ fn read_and_compare(status: &Status, login: &Login) -> Result<Option<TreeCompari
         .doing(|| "cannot start clients".to_owned())?;
     let done = runtime.block_on(async {
         let mut readers = TreeReaders::open_as(&addresses, RESPONSE_TIMEOUT, login).await?;
-        let trees = readers.read().await;
+        let trees = readers.read_subtree("/").await;
         readers.close().await;
         trees
     });

@@ -65,14 +65,23 @@ impl TreeReaders {
     /// # Errors
     /// Fails with the index of a server whose request failed.
     pub async fn read(&mut self) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
-        self.read_subtree("/").await
+        self.read_all("/", false).await
     }
 
-    /// Like [`Self::read`], but reads only `root` and its descendants.
+    /// Like [`Self::read`], but reads only `root` and its descendants. A server's reading ends at
+    /// its first change, because such a copy cannot be compared.
     #[doc(hidden)]
     pub async fn read_subtree(
         &mut self,
         root: &str,
+    ) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
+        self.read_all(root, true).await
+    }
+
+    async fn read_all(
+        &mut self,
+        root: &str,
+        stops_at_change: bool,
     ) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
         let reading = watch::Sender::new(());
         let mut reads = JoinSet::new();
@@ -80,7 +89,7 @@ impl TreeReaders {
             let root = root.to_owned();
             let (reading, token) = (reading.clone(), reading.subscribe());
             reads.spawn(async move {
-                let tree = read_tree(&mut session, root).await;
+                let tree = read_tree(&mut session, root, stops_at_change).await;
                 drop(token);
 
                 // The expiry of this session would be a transaction that spoils the other readings.
@@ -109,7 +118,11 @@ impl TreeReaders {
     }
 }
 
-async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, SessionError> {
+async fn read_tree(
+    session: &mut Session,
+    root: String,
+    stops_at_change: bool,
+) -> Result<TreeCopy, SessionError> {
     session.sync("/").await?;
 
     let mut znodes = BTreeMap::new();
@@ -140,6 +153,10 @@ async fn read_tree(session: &mut Session, root: String) -> Result<TreeCopy, Sess
             let parent = path.trim_end_matches('/');
             let names = found.into_iter().flat_map(|found| found.children);
             paths.extend(names.map(|name| format!("{parent}/{name}")));
+        }
+
+        if stops_at_change && from != Some(to) {
+            break;
         }
     }
 
