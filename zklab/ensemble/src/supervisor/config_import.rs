@@ -24,7 +24,7 @@ use crate::node::settings::parse_setting;
 use crate::node::tls::SECURE_CLIENT_PORT;
 
 /// Starts of the keys that say where a server listens, and who its peers are.
-const ADDRESS_KEYS: [&str; 12] = [
+const ADDRESS_KEYS: [&str; 10] = [
     "server.",
     "group.",
     "weight.",
@@ -35,8 +35,6 @@ const ADDRESS_KEYS: [&str; 12] = [
     "secureClientPort",
     "quorumListenOnAllIPs",
     "admin.serverAddress",
-    "metricsProvider.httpHost",
-    "metricsProvider.httpsPort",
 ];
 
 /// Starts of the keys, after `ssl.` or `ssl.quorum.`, that only work with the original's
@@ -87,6 +85,7 @@ enum Replacement {
     Directory,
     Certificate,
     Access,
+    Metrics,
     OfProcess,
 }
 
@@ -105,7 +104,7 @@ impl Replacement {
             _ if tls_key.is_some_and(|key| starts_with_any(key, &CERTIFICATE_KEYS)) => {
                 Self::Certificate
             }
-            _ if key.starts_with("metricsProvider.ssl.") => Self::Certificate,
+            _ if key.starts_with("metricsProvider.") => Self::Metrics,
             "4lw.commands.whitelist" | "DigestAuthenticationProvider.superDigest" => Self::Access,
             _ => return None,
         })
@@ -117,6 +116,7 @@ impl Replacement {
             Self::Directory => "replaced by the lab's directories",
             Self::Certificate => "replaced by certificates from the lab's CA",
             Self::Access => "replaced, so that the lab can inspect its servers",
+            Self::Metrics => "left out, because a downloaded Apache release lacks the classes",
             Self::OfProcess => "left out, as options of the original's JVM",
         }
     }

@@ -20,7 +20,7 @@ use super::protocol::{
     HexSeed, ImportedData, NodeStateAfterStart, ProgressMessage, StateAfterNodeStart, UpNode,
     UpReport, UpRequest,
 };
-use super::{Lab, ProgressSink, network_setup, tls_failure};
+use super::{Lab, ProgressSink, network_setup, start_failure};
 use crate::clock::{ms, now_us};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::ensemble::{Ensemble, LabSpec, apps};
@@ -29,7 +29,7 @@ use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use crate::id::NodeId;
 use crate::net::{self, Network};
 use crate::node::credentials::lockout_error;
-use crate::node::{NodeSpec, ServerKind, VotingRole, tail, tls};
+use crate::node::{NodeSpec, ServerKind, VotingRole, tls};
 use crate::probe::four_letter;
 use crate::probe::login::{Login, is_lockout};
 use crate::probe::session::{Session, SessionError};
@@ -152,7 +152,7 @@ pub async fn run(
             cause: format!("{}\n{}", defect.cause, failure.cause),
             ..defect
         },
-        _ => tls_failure::explain(ensemble, failure),
+        _ => start_failure::explain_certificates(ensemble, failure),
     })
 }
 
@@ -290,7 +290,7 @@ async fn wait_unless_server_exits(
 
     if let Some((id, view)) = died(ensemble) {
         let how = view.end.map(|end| end.how.to_string()).unwrap_or_default();
-        let log = tail(&ensemble.node(id).log_file(), 5).join("\n  ");
+        let log = start_failure::last_lines(&ensemble.node(id).log_file()).join("\n  ");
         return Err(LabError::new(
             Exit::NodeDied,
             format!("{id} exited while the lab was starting ({how}); its last log lines:\n  {log}"),

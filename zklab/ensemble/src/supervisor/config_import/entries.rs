@@ -82,6 +82,7 @@ impl Entry {
             }
             (_, Some((family, id))) if id.parse::<u64>().is_ok() => format!("{family}.N"),
             (_, Some((store, _))) if store.ends_with("Store") => format!("{store}.*"),
+            _ if self.key.starts_with("metricsProvider.") => "metricsProvider.*".to_owned(),
             _ => self.key.clone(),
         }
     }

@@ -1,4 +1,6 @@
-//! Explains a failed start of servers that use their own certificates with each other.
+//! Finds the reason for a failed start in the server logs.
+
+use std::path::Path;
 
 use crate::ensemble::Ensemble;
 use crate::error::LabError;
@@ -7,9 +9,20 @@ use crate::node::tail;
 /// Number of lines at the end of a server log that are searched.
 const SEARCHED_LINES: usize = 300;
 
+/// Number of lines that show why a server has exited.
+const QUOTED_LINES: usize = 5;
+
+/// Returns the last lines of a server log, without the frames of Java's stack traces, which would
+/// displace the exception.
+pub(super) fn last_lines(log: &Path) -> Vec<String> {
+    let mut lines = tail(log, SEARCHED_LINES);
+    lines.retain(|line| !line.starts_with('\t'));
+    lines.split_off(lines.len().saturating_sub(QUOTED_LINES))
+}
+
 /// Adds the last complaint about a certificate in the server logs to the error of a start, if there
 /// is one.
-pub(super) fn explain(lab: &Ensemble, error: LabError) -> LabError {
+pub(super) fn explain_certificates(lab: &Ensemble, error: LabError) -> LabError {
     let is_complaint = |line: &String| {
         let line = line.to_lowercase();
         let mut levels = ["warn", "error", "exception"].into_iter();
