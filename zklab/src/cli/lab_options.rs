@@ -44,6 +44,9 @@ pub(crate) struct LabOptions {
     #[arg(long, value_name = "NODE=SERVER", value_parser = parse_node_server)]
     #[arg(hide_short_help = true)]
     version_of: Vec<(NodeId, String)>,
+    /// The server of the scenario `upgrade`, and of `restart --server upgrade` (default: zkd)
+    #[arg(long, value_name = "SERVER", hide_short_help = true)]
+    upgrade_to: Option<String>,
     /// The servers' tickTime
     #[arg(long, value_parser = duration, value_name = "DURATION", hide_short_help = true)]
     pub(crate) tick: Option<Duration>,
@@ -135,6 +138,7 @@ impl LabOptions {
             observers,
             server,
             version_of,
+            upgrade_to,
             tick,
             net,
             publish,
@@ -175,6 +179,7 @@ impl LabOptions {
 
         let setup = &mut lab.own;
         setup.server = server.clone().or(setup.server.take());
+        setup.upgrade_to = upgrade_to.clone().or(setup.upgrade_to.take());
         override_entries(&mut setup.version_of, version_of, |(node, _)| node);
         override_entries(&mut setup.settings.config, set, |(key, _)| key);
         override_entries(&mut setup.settings.env, env, |(name, _)| name);

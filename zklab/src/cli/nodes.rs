@@ -253,8 +253,9 @@ pub struct RestartArgs {
     /// Use SIGKILL instead of SIGTERM
     #[arg(long)]
     pub hard: bool,
-    /// Switch to this server, for example to test an upgrade
-    #[arg(long, value_name = "PATH")]
+    /// Switch to this server, as for `up --server`. `upgrade` is the lab's --upgrade-to, and
+    /// `original` the server that each node started with
+    #[arg(long, value_name = "SERVER")]
     pub server: Option<String>,
     /// Change a setting in each node's zoo.cfg, in that node's turn (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]

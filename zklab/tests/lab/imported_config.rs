@@ -1,7 +1,7 @@
 //! Tests labs that copy an ensemble from its `zoo.cfg`, and labs with TLS.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::fixture::LabFixture;
@@ -95,16 +95,17 @@ fn run_keeps_secrets_and_imported_data_in_its_private_directory_and_can_be_repla
         env!("CARGO_BIN_EXE_zklab")
     );
     fs::write(lab.dir().join("check.sh"), check).unwrap();
-    fs::write(
-        lab.dir().join("x.toml"),
-        "step = [{ exec = 'sh check.sh' }]",
-    )
-    .unwrap();
+    let restart = format!("restart n1 set ssl.trustStore.password={PASSWORD}");
+    let scenario = format!("step = [{{ do = '{restart}' }}, {{ exec = 'sh check.sh' }}]");
+    fs::write(lab.dir().join("x.toml"), scenario).unwrap();
 
     let options = format!(
         "-n1 --from production/n1/data --set ssl.keyStore.password={PASSWORD} \
-         --set ssl.trustStore.passwordPath=pw --env JVMFLAGS=-Dmy.password={PASSWORD}"
+         --set ssl.trustStore.passwordPath=pw --env JVMFLAGS=-Dmy.password={PASSWORD} \
+         --auth digest:ops:{PASSWORD}"
     );
+    let plan = lab.expect(0, &format!("run x.toml --dry-run {options}"));
+    assert!(!plan.contains(PASSWORD), "{plan}");
     let output = lab.expect(7, &format!("run x.toml {options}"));
     assert!(
         output.contains("exit code 9") && !output.contains(PASSWORD),
@@ -146,4 +147,22 @@ fn server_decides_whether_it_starts_from_logs_without_a_snapshot() {
     assert!(lab.expect(2, up).contains("No snapshot found"));
     lab.expect(0, &format!("{up} --set snapshot.trust.empty=true"));
     assert_eq!(lab.expect(0, "cli get /app").trim(), ZNODE_DATA);
+}
+
+#[test]
+fn upgrade_switches_each_node_to_the_new_server_and_back() {
+    let lab = LabFixture::new();
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    for name in ["old", "new"] {
+        let starts = lab.dir().join("starts");
+        let script = format!("#!/bin/sh\necho {name} >>{starts:?}\nexec {zkd:?} \"$@\"\n");
+        fs::write(lab.dir().join(name), script).unwrap();
+        fs::set_permissions(lab.dir().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    lab.expect(0, "up -n1 --server ./old --upgrade-to ./new");
+    lab.expect(0, "restart n1 --server upgrade");
+    lab.expect(0, "restart n1 --server original");
+    let starts = fs::read_to_string(lab.dir().join("starts")).unwrap();
+    assert_eq!(starts, "old\nnew\nold\n");
 }

@@ -20,7 +20,8 @@ use super::process::FailureMode;
 use super::syntax::{PARTITION_VERBS, path_to_word};
 use super::{ClientScope, LinkChange, PartitionStyle, Request};
 use crate::clock_skew::format_signed;
-use crate::node::{ServerKind, SettingChanges, VotingRole};
+use crate::node::secrets::conceal_action;
+use crate::node::{ServerChoice, ServerKind, SettingChanges, VotingRole};
 
 /// Builder of an action's text.
 struct ActionText(String);
@@ -95,7 +96,7 @@ pub fn action_of(request: &Request) -> Option<String> {
             .flag("rolling", *rolling)
             .flag("hard", *hard)
             .setting_changes(changes)
-            .option("server", server.as_ref().map(server_argument)),
+            .option("server", server.as_ref().map(choice_argument)),
         Request::Kill {
             nodes,
             signal,
@@ -131,7 +132,10 @@ pub fn action_of(request: &Request) -> Option<String> {
 /// Returns the description of the fault that a request has injected on these nodes or applications.
 #[must_use]
 pub fn describe(request: &Request, hit: &[impl ToString]) -> String {
-    with_targets(&action_of(request).unwrap_or_default(), hit)
+    with_targets(
+        &conceal_action(&action_of(request).unwrap_or_default()),
+        hit,
+    )
 }
 
 /// Appends the targets of a fault to its action, unless they are the action's only arguments.
@@ -146,6 +150,14 @@ pub(super) fn with_targets(action: &str, hit: &[impl ToString]) -> String {
         return action.to_owned();
     }
     format!("{action} ({})", hit.join(" "))
+}
+
+fn choice_argument(choice: &ServerChoice) -> String {
+    match choice {
+        ServerChoice::Original => "original".to_owned(),
+        ServerChoice::Upgrade => "upgrade".to_owned(),
+        ServerChoice::Program(server) => server_argument(server),
+    }
 }
 
 /// Returns the value of `--server` that selects this server.

@@ -47,7 +47,7 @@ pub fn is_add_step(action: &str) -> bool {
 fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseError> {
     let mut words = words.to_vec();
     let server = if words[0] == "add" {
-        take_server(&mut words)?
+        take_server(&mut words, |word| ServerKind::find(Some(word)))?
     } else {
         None
     };

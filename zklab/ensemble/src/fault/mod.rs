@@ -49,7 +49,7 @@ use crate::ensemble::target::Target;
 use crate::error::LabError;
 use crate::event::FaultKind;
 use crate::id::NodeId;
-use crate::node::ServerKind;
+use crate::node::ServerChoice;
 use crate::node::SettingChanges;
 
 #[doc(hidden)]
@@ -133,7 +133,7 @@ pub enum Request {
         /// Stop the nodes with SIGKILL.
         hard: bool,
         /// Switch the nodes to this server program.
-        server: Option<ServerKind>,
+        server: Option<ServerChoice>,
         /// Change these settings of the nodes.
         #[serde(default, skip_serializing_if = "SettingChanges::is_empty")]
         changes: SettingChanges,

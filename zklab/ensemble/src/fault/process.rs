@@ -31,7 +31,7 @@ use crate::ensemble::{Ensemble, select};
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
-use crate::node::SettingChanges;
+use crate::node::{ServerChoice, SettingChanges};
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_process::*;
@@ -373,7 +373,9 @@ fn parse_step(
     let mut rest = rest.to_vec();
     let is_restart = verb == "restart";
     let (server, signal) = match verb {
-        "restart" if !options.has_app("server") => (take_server(&mut rest)?, None),
+        "restart" if !options.has_app("server") => {
+            (take_server(&mut rest, ServerChoice::find)?, None)
+        }
         "kill" if !options.has_app("signal") => (None, take_last_value(&mut rest, "signal")),
         _ => (None, None),
     };

@@ -15,7 +15,7 @@ use super::step_parser::{ParsedStep, StepParseError, missing_value, us_to_ms_cei
 use super::{Request, partition};
 use crate::ensemble::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
 use crate::error::{LabError, closest_match};
-use crate::node::{ServerKind, SettingChanges};
+use crate::node::SettingChanges;
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as
 /// `zklab leader` must not cut a link.
@@ -331,9 +331,12 @@ fn invalid_option(verb: &str, word: &str, known: &[(&str, bool)]) -> StepParseEr
 }
 
 /// Removes `server VALUE` from the end of a step, and locates that server.
-pub(super) fn take_server(words: &mut Vec<&str>) -> Result<Option<ServerKind>, StepParseError> {
+pub(super) fn take_server<T>(
+    words: &mut Vec<&str>,
+    find: impl Fn(&str) -> Result<T, LabError>,
+) -> Result<Option<T>, StepParseError> {
     let wanted = take_last_value(words, "server");
-    let server = wanted.map(|wanted| ServerKind::find(Some(&word_to_path(wanted))));
+    let server = wanted.map(|wanted| find(&word_to_path(wanted)));
     server.transpose().map_err(StepParseError::from_lab_error)
 }
 

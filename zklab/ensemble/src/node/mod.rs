@@ -10,6 +10,7 @@ mod maven;
 pub mod private_files;
 pub mod process;
 pub mod secrets;
+mod server_choice;
 mod setting_changes;
 pub mod setting_values;
 pub mod settings;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::effective_config::EffectiveConfig;
 pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
+pub use self::server_choice::ServerChoice;
 pub use self::setting_changes::SettingChanges;
 pub use self::settings::Settings;
 use crate::id::NodeId;

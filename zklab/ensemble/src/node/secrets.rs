@@ -48,6 +48,12 @@ pub fn conceal(text: &str) -> String {
     shown + rest
 }
 
+/// Returns the action of a step or a command without the values of the secrets that it sets.
+#[must_use]
+pub fn conceal_action(action: &str) -> String {
+    Vec::from_iter(action.split(' ').map(conceal)).join(" ")
+}
+
 /// Returns zklab's own arguments without the values of their secrets.
 #[must_use]
 pub fn conceal_arguments(arguments: &[OsString]) -> Vec<OsString> {

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Settings;
 use super::settings::{is_member_list_key, parse_setting};
+use crate::error::LabError;
 
 /// The options `--set` and `--unset` of a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,21 @@ impl SettingChanges {
         let unset = removed.collect();
         set.retain(|entry| !before.contains(entry));
         Self { set, unset }
+    }
+
+    /// Makes the paths of existing files absolute, because a server has another working directory.
+    ///
+    /// # Errors
+    /// Fails like [`Settings::make_paths_absolute`].
+    pub fn with_absolute_paths(self) -> Result<Self, LabError> {
+        let mut settings = Settings {
+            config: self.set,
+            ..Settings::default()
+        };
+        settings.make_paths_absolute()?;
+
+        let set = settings.config;
+        Ok(Self { set, ..self })
     }
 
     /// Returns true if nothing is set or unset.

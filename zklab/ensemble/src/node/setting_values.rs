@@ -23,8 +23,8 @@ pub fn names_file(key: &str) -> bool {
 }
 
 impl Settings {
-    /// Replaces the value of each `zoo.cfg` entry, variable and `-D` flag. `replace` gets the key
-    /// and the value, and returns `None` to keep the value.
+    /// Replaces the value of each `zoo.cfg` entry, variable, `-D` flag and credential. `replace` gets
+    /// the key and the value, and returns `None` to keep the value.
     ///
     /// # Errors
     /// Fails if `replace` does, or returns a value that a flag cannot have.
@@ -36,6 +36,17 @@ impl Settings {
             if let Some(new) = replace(key, value)? {
                 *value = new;
             }
+        }
+
+        for identity in &mut self.auth {
+            if let Some(new) = replace("--auth password", identity)? {
+                *identity = new;
+            }
+        }
+        if let Some(file) = &mut self.jaas
+            && let Some(new) = replace("jaas.location", &file.to_string_lossy())?
+        {
+            *file = new.into();
         }
 
         let variables = self.env.iter_mut().map(|(_, value)| value);

@@ -205,7 +205,7 @@ impl Settings {
                     format!("{key}{}: {}", value.unwrap_or_default(), problem.what)
                 });
                 Err(LabError::usage(problems.collect::<Vec<_>>().join("; "))
-                    .hint("zkd rejects this --set value; nothing was changed"))
+                    .hint("zkd rejects this setting; nothing was changed"))
             }
         }
     }

@@ -17,6 +17,7 @@ use crate::fault::label::replace_names;
 use crate::fault::owner::OwnerReport;
 use crate::id::NodeId;
 use crate::node::EffectiveConfig;
+use crate::node::secrets::conceal_action;
 use crate::relay::spec::is_glob_match;
 
 /// Maximum number of actions in the log. Later ones are only counted.
@@ -139,7 +140,7 @@ impl Lab {
 /// Log of a lab's actions.
 #[derive(Debug)]
 pub(super) struct CommandLog {
-    up: UpRequest,
+    pub(super) up: UpRequest,
     entries: Mutex<LogEntries>,
 }
 
@@ -190,7 +191,8 @@ impl CommandLog {
         request: Fault,
         work: impl Future<Output = Result<T, LabError>>,
     ) -> Result<T, LabError> {
-        let Some(scope) = action_of(&request).map(ActionScope::new) else {
+        let shown = action_of(&request).map(|action| conceal_action(&action));
+        let Some(scope) = shown.map(ActionScope::new) else {
             return work.await;
         };
 

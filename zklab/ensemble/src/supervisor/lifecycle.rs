@@ -27,7 +27,7 @@ use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
 use crate::net::NamespacePaths;
 use crate::net::programs::ProgramTable;
-use crate::node::{ServerKind, SettingChanges, descendants};
+use crate::node::{ServerChoice, ServerKind, SettingChanges, descendants};
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lifecycle::*;
@@ -40,14 +40,27 @@ pub struct RestartOptions {
     /// Stop the nodes with SIGKILL.
     pub hard: bool,
     /// Switch the nodes to this server program.
-    pub server: Option<ServerKind>,
+    pub server: Option<ServerChoice>,
     /// Change these settings of the nodes.
     pub changes: SettingChanges,
 }
 
 impl RestartOptions {
+    /// Returns the program to which a node switches, if it does.
+    fn new_server(&self, lab: &Lab, id: NodeId) -> Result<Option<ServerKind>, LabError> {
+        let locate = |choice: &ServerChoice| match (choice, &lab.commands.up.upgrade_to) {
+            (ServerChoice::Original, _) => Ok(lab.ensemble.node(id).server),
+            (ServerChoice::Upgrade, None) => ServerKind::find(None),
+            (ServerChoice::Upgrade, Some(server)) | (ServerChoice::Program(server), _) => {
+                Ok(server.clone())
+            }
+        };
+        self.server.as_ref().map(locate).transpose()
+    }
+
     /// Validates the settings that the nodes would have, and returns the warnings about the changes.
-    fn validate(&self, lab: &Ensemble, nodes: &[NodeId]) -> Result<BTreeSet<String>, LabError> {
+    fn validate(&self, owner: &Lab, nodes: &[NodeId]) -> Result<BTreeSet<String>, LabError> {
+        let lab = &owner.ensemble;
         let current = Vec::from_iter(nodes.iter().map(|id| lab.edited_settings(&lab.node(*id))));
         let mut keys = current.iter().flat_map(|settings| &settings.config);
         let keys = BTreeSet::from_iter(keys.by_ref().map(|(key, _)| key.as_str()));
@@ -67,7 +80,8 @@ impl RestartOptions {
             self.changes.apply(&mut after);
 
             let old_server = lab.server_program(*id);
-            let new_server = self.server.as_ref().unwrap_or(&old_server);
+            let new_server = self.new_server(owner, *id)?;
+            let new_server = new_server.as_ref().unwrap_or(&old_server);
             let known = before.warnings_for(old_server.has_feed(), lab.spec.tick_ms);
             let known = known.unwrap_or_default();
             let found = after.warnings_for(new_server.has_feed(), lab.spec.tick_ms)?;
@@ -86,11 +100,11 @@ impl RestartOptions {
     }
 
     /// Sets the program and the settings with which a node starts next.
-    fn apply(&self, lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
-        if let Some(server) = &self.server {
-            lab.set_server_program(id, server.clone());
+    fn apply(&self, lab: &Lab, id: NodeId) -> Result<(), LabError> {
+        if let Some(server) = self.new_server(lab, id)? {
+            lab.ensemble.set_server_program(id, server);
         }
-        lab.change_settings(id, &self.changes)
+        lab.ensemble.change_settings(id, &self.changes)
     }
 }
 
@@ -263,11 +277,11 @@ pub async fn restart(
 ) -> Result<ActionReport, LabError> {
     let lab = &owner.ensemble;
     let (mut nodes, status) = select_nodes(lab, selectors).await?;
-    let warnings = Vec::from_iter(options.validate(lab, &nodes)?);
+    let warnings = Vec::from_iter(options.validate(owner, &nodes)?);
 
     if !options.rolling {
         for id in &nodes {
-            options.apply(lab, *id)?;
+            options.apply(owner, *id)?;
         }
 
         let begin = now_us();
@@ -312,7 +326,7 @@ async fn rolling_restart(
     let mut actions = Vec::new();
     for id in nodes {
         // Switch each node only in its turn, so that a failure leaves the remaining ones unchanged.
-        options.apply(lab, *id)?;
+        options.apply(owner, *id)?;
         actions.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
     }
 

@@ -176,6 +176,9 @@ pub struct UpRequest {
     /// Overrides of the server program for individual nodes.
     #[serde(default)]
     pub version_of: Vec<(NodeId, ServerKind)>,
+    /// The server program that a restart with `--server upgrade` switches to, unless that is zkd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade_to: Option<ServerKind>,
     /// The servers' `tickTime`, in milliseconds.
     pub tick_ms: u64,
     /// The kind of network.
@@ -249,6 +252,7 @@ impl UpRequest {
             observers: 0,
             server,
             version_of: Vec::new(),
+            upgrade_to: None,
             tick_ms: 2000,
             net: NetKind::Loopback,
             data: DataLocation::Tmpfs,

@@ -140,6 +140,7 @@ fn describe_lab(report: &CommandsReport) -> LabDescription {
             forces_relay: up.relay,
             leader: None,
             from: up.from.clone(),
+            upgrade_to: up.upgrade_to.as_ref().map(server_argument),
             import_notes: Vec::new(),
             publish: None,
             no_wire: up.no_wire,

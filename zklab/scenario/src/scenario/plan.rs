@@ -30,6 +30,8 @@ use crate::load::ClientKind;
 use crate::load::canaries::CanaryConfig;
 use crate::net::NetKind;
 use crate::net::link::LinkFaults;
+use crate::node::secrets::conceal_action;
+use crate::scenario::spec::private;
 use crate::supervisor::protocol::HexSeed;
 
 #[doc(hidden)]
@@ -137,7 +139,8 @@ impl PlannedStep {
         if self.exec_command().is_some() || is_wait {
             return Ok(None);
         }
-        let parsed = words::parse(&self.do_, &self.options, nodes);
+        let action = private::change_in_action(&self.do_, private::resolve)?;
+        let parsed = words::parse(&action, &self.options, nodes);
         parsed.map(Some).map_err(|wrong| LabError {
             hint: wrong.hint,
             ..LabError::usage(format!("step {:?}: {}", self.id, wrong.cause))
@@ -154,10 +157,10 @@ impl PlannedStep {
         action
     }
 
-    /// Returns the action and its options in command-line syntax.
+    /// Returns the action and its options in command-line syntax, without the values of secrets.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut text = self.do_.clone();
+        let mut text = conceal_action(&self.do_);
         let mut add = |word: &str, value: Option<String>| {
             if let Some(value) = value {
                 text.push_str(&format!(" {word} {value}"));
@@ -173,6 +176,17 @@ impl PlannedStep {
 }
 
 impl Plan {
+    /// Returns the plan as it may be printed, which cannot run if it had secrets.
+    #[must_use]
+    pub fn without_secrets(&self) -> Self {
+        let mut plan = self.clone();
+        private::conceal(&mut plan.own.settings).expect("a hidden value has no blank");
+        for step in &mut plan.steps {
+            step.do_ = conceal_action(&step.do_);
+        }
+        plan
+    }
+
     /// Resolves a scenario with a seed.
     ///
     /// # Errors

@@ -69,6 +69,7 @@ fn draw_values(id: &str, dir: &Path, prng: &mut Prng) -> Vec<String> {
             .pick(&["tmpfs".to_owned(), "disk".to_owned(), path("kept")])
             .clone(),
         "profile" => prng.pick(&["wan3".to_owned(), path("links.toml")]).clone(),
+        "upgrade_to" => "/bin/sh".to_owned(),
         "from" => path("snapshots"),
         "from_logs" => path("logs"),
         "jaas" => path("client.jaas"),
@@ -166,6 +167,7 @@ fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
 /// Creates the files that the generated options name, and returns a scenario without a lab.
 fn create_project(dir: &Path) -> PathBuf {
     write(dir, "links.toml", PROFILE);
+    write(dir, "client.jaas", "Client {};");
     write(dir, "snapshots/version-2/snapshot.0", "snapshot");
     write(dir, "logs/version-2/log.1", "log");
     write(dir, "empty.toml", "name = 'x'")
@@ -175,6 +177,14 @@ fn create_project(dir: &Path) -> PathBuf {
 fn with_contents(mut lab: LabDescription) -> LabDescription {
     if let Some(file) = lab.profile.as_mut().filter(|name| name.contains('/')) {
         *file = fs::read_to_string(&file).unwrap();
+    }
+    if let Some(file) = &mut lab.setup.settings.jaas {
+        *file = fs::read_to_string(&file).unwrap().into();
+    }
+    for identity in &mut lab.setup.settings.auth {
+        if let Some(word) = identity.strip_prefix("secret-file:") {
+            *identity = fs::read_to_string(word_to_path(word)).unwrap();
+        }
     }
     if let Some(from) = &mut lab.setup.from {
         let read = |dir: &Path, name| fs::read_to_string(dir.join("version-2").join(name)).ok();
@@ -221,7 +231,8 @@ fn generated_lab_is_the_same_from_the_command_line_a_file_and_a_moved_run() {
         assert_eq!(with_contents(from_file.lab()), expected, "seed {seed}");
 
         let repeated = parse_lab_args("run clean", &written.arguments).arguments(&[]);
-        assert_eq!(plan_of(&empty, &repeated), plan, "seed {seed}");
+        let concealed = plan.without_secrets();
+        assert_eq!(plan_of(&empty, &repeated), concealed, "seed {seed}");
 
         let (moved, _dir) = save_and_move(&plan, dir.path());
         assert_eq!(with_contents(moved.lab()), expected, "seed {seed}");

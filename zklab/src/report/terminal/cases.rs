@@ -369,6 +369,7 @@ pub fn comparison(out: &Printer, folders: &[RunData], page: &Path) {
 
 /// Prints the plan that a seed produces from a scenario.
 pub fn plan(out: &Printer, plan: &Plan) {
+    let plan = plan.without_secrets();
     out.json(&json!({
         "v": 1,
         "kind": "plan",

@@ -29,7 +29,7 @@ fn nothing_of_the_original_host_reaches_the_settings_and_all_of_it_is_named() {
         "clientPortAddress=prod1",
         "secureClientPortAddress=prod1",
         "admin.serverAddress=prod1",
-        "metricsProvider.httpHost=prod1",
+        "peerType=prod",
         "dataLogDir=/srv/prod-zk/logs",
         "ssl.quorum.crl.location=/prod/crl",
         "DigestAuthenticationProvider.superDigest=super:prod",

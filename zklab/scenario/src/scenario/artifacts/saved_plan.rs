@@ -29,7 +29,10 @@ impl RunDir {
         let mut saved = plan.clone();
         let setup = &mut saved.own;
         let versions = setup.version_of.iter_mut().map(|(_, server)| server);
-        for server in versions.chain(&mut setup.server) {
+        for server in versions
+            .chain(&mut setup.server)
+            .chain(&mut setup.upgrade_to)
+        {
             *server = map_server_path(server, absolute_if_present);
         }
         if is_directory(&plan.data) {
@@ -42,7 +45,7 @@ impl RunDir {
             from.save_to(&self.path().join(&dir))?;
             *from = ImportSource { dir, logs: None };
         }
-        private::save(&mut setup.settings, self.path())?;
+        private::save(&mut setup.settings, "lab", self.path())?;
         if let Some(profile) = saved
             .profile
             .as_mut()
@@ -85,6 +88,10 @@ impl RunDir {
     fn save_step_files(&self, plan: &mut Plan) -> Result<(), LabError> {
         let mut copies = BTreeMap::<String, String>::new();
         for step in &mut plan.steps {
+            let owner = format!("step-{}", step.id);
+            let save = |settings: &mut _| private::save(settings, &owner, self.path());
+            step.do_ = private::change_in_action(&step.do_, save)?;
+
             step.do_ = map_step_files(&step.do_, |option, path| {
                 // A server is not copied, and an application can have the name of an option.
                 if option == "server" || !Path::new(path).is_file() {

@@ -7,6 +7,7 @@ use super::{Case, ServerSelection, relay};
 use crate::error::LabError;
 use crate::fault::{LinkProfile, Request};
 use crate::id::NodeId;
+use crate::node::ServerKind;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::condition::WhenCondition;
 use crate::scenario::spec::lab::LabDescription;
@@ -26,7 +27,7 @@ impl LabDescription {
     /// its `server` and `version_of`.
     ///
     /// # Errors
-    /// Fails if the link profile or a saved secret cannot be read.
+    /// Fails if the link profile, a saved secret or the server of an upgrade is not found.
     pub fn request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
         let Self {
             nodes,
@@ -45,6 +46,7 @@ impl LabDescription {
             leader: _,
             // The validation of the plan reports them.
             import_notes: _,
+            upgrade_to,
             mut settings,
             apps,
             restart_apps_us,
@@ -55,6 +57,7 @@ impl LabDescription {
             disks,
         } = setup;
         let profile = profile.as_deref().map(LinkProfile::open).transpose()?;
+        let upgrade_to = upgrade_to.map(|word| ServerKind::find(Some(&word)));
         private::resolve(&mut settings)?;
         if let Some(from) = &from {
             private::check_is_present(&from.dir.to_string_lossy())?;
@@ -63,6 +66,7 @@ impl LabDescription {
         let mut request = UpRequest {
             observers,
             version_of: servers.of_single_nodes(nodes.saturating_add(observers)),
+            upgrade_to: upgrade_to.transpose()?,
             tick_ms: (tick_us / 1000).max(1),
             net,
             data: Self::data_location(&data),

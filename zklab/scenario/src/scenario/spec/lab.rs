@@ -17,7 +17,7 @@ use crate::fault::amount::{AmountDistribution, Unit};
 use crate::net::NetKind;
 
 /// Keys of the `lab` table.
-pub(super) const KEYS: [&str; 24] = [
+pub(super) const KEYS: [&str; 25] = [
     "nodes",
     "observers",
     "tick",
@@ -26,6 +26,7 @@ pub(super) const KEYS: [&str; 24] = [
     "profile",
     "server",
     "version_of",
+    "upgrade_to",
     "set",
     "env",
     "jvm",

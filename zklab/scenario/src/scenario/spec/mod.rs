@@ -21,7 +21,7 @@ pub(crate) mod limit_table;
 pub(crate) mod limits;
 pub mod matrix;
 pub(crate) mod paths;
-pub mod private;
+pub(crate) mod private;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;

@@ -44,7 +44,7 @@ pub(super) fn locate_server(scenario: &str, server: &str) -> String {
 /// Returns a `--server` value with its path replaced, if it has one.
 pub(crate) fn map_server_path(server: &str, replace: impl Fn(&str) -> String) -> String {
     match (server, server.strip_prefix("apache:")) {
-        ("zkd" | "apache" | "mixed", _) => server.to_owned(),
+        ("zkd" | "apache" | "mixed" | "original" | "upgrade", _) => server.to_owned(),
         (_, Some(dir)) => format!("apache:{}", replace(dir)),
         (path, None) => replace(path),
     }

@@ -1,8 +1,9 @@
 //! Keeps the secrets and the key files of a saved plan apart from the rest of its run directory.
 //!
 //! Invariant: `scenario.toml` has no secret, so a run can be published without [`PRIVATE_DIR`]. In
-//! place of a secret, it has a reference to a file there, which is read when a lab starts.
+//! place of a secret, it has a reference to a file there, which is read when a server needs it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -14,35 +15,37 @@ use crate::node::setting_values::names_file;
 use crate::node::{Settings, private_files};
 
 /// Directory in a run directory that has imported data, keys and passwords.
-pub const PRIVATE_DIR: &str = "lab-files/private";
+pub(crate) const PRIVATE_DIR: &str = "lab-files/private";
 
 /// Start of a reference. The path of the secret's file follows.
 const REFERENCE_PREFIX: &str = "secret-file:";
 
 /// Copies the secrets and the named files into a run directory, and makes the settings name the
-/// copies.
-pub(crate) fn save(settings: &mut Settings, run_dir: &Path) -> Result<(), LabError> {
-    let mut count = 0;
+/// copies. These are named after `owner` and their keys, so they keep their names in a shrunk plan.
+pub(crate) fn save(settings: &mut Settings, owner: &str, run_dir: &Path) -> Result<(), LabError> {
+    let mut taken = BTreeSet::new();
     settings.replace_values(|key, value| {
         let original = Path::new(value);
-        let is_file = names_file(key) && original.is_file();
-        let (prefix, contents, name) = match original.file_name() {
+        let mut name = format!("{owner}-{key}").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        while !taken.insert(name.clone()) {
+            name.push('+');
+        }
+
+        let (prefix, contents) = if names_file(key) && original.is_file() {
             // The extension can determine the type of a store.
-            Some(name) if is_file => {
-                let contents = fs::read(original).doing(|| format!("cannot read {value}"))?;
-                let extension = Path::new(name).extension().unwrap_or_default();
-                ("", contents, Path::new("file").with_extension(extension))
-            }
-            _ if is_secret(key) => (
-                REFERENCE_PREFIX,
-                reveal(key, value)?.into(),
-                "secret".into(),
-            ),
-            _ => return Ok(None),
+            let extension = original.extension().unwrap_or("file".as_ref());
+            name = format!("{name}.{}", extension.display());
+            (
+                "",
+                fs::read(original).doing(|| format!("cannot read {value}"))?,
+            )
+        } else if is_secret(key) {
+            (REFERENCE_PREFIX, reveal(key, value)?.into_bytes())
+        } else {
+            return Ok(None);
         };
 
-        count += 1;
-        let copy = format!("{PRIVATE_DIR}/{count}-{}", name.display());
+        let copy = format!("{PRIVATE_DIR}/{name}");
         private_files::create_dir(&run_dir.join(PRIVATE_DIR))
             .and_then(|()| private_files::write(&run_dir.join(&copy), contents))
             .doing(|| format!("cannot write {copy} in {}", run_dir.display()))?;
@@ -72,6 +75,32 @@ pub(crate) fn resolve(settings: &mut Settings) -> Result<(), LabError> {
     settings.make_paths_absolute()
 }
 
+/// Hides the values of the secrets.
+pub(crate) fn conceal(settings: &mut Settings) -> Result<(), LabError> {
+    settings.replace_values(|key, _| Ok(is_secret(key).then(|| HIDDEN.to_owned())))
+}
+
+/// Applies `change` to the settings that a step's action sets, and returns the new action.
+pub(crate) fn change_in_action(
+    action: &str,
+    mut change: impl FnMut(&mut Settings) -> Result<(), LabError>,
+) -> Result<String, LabError> {
+    let mut words = Vec::from_iter(action.split(' ').map(str::to_owned));
+    for index in 1..words.len() {
+        let is_setting = words[0] == "restart" && words[index - 1] == "set";
+        let entry = word_to_path(&words[index]);
+        let Some((key, value)) = entry.split_once('=').filter(|_| is_setting) else {
+            continue;
+        };
+
+        let mut settings = Settings::default();
+        settings.config.push((key.to_owned(), value.to_owned()));
+        change(&mut settings)?;
+        words[index] = path_to_word(&format!("{key}={}", settings.config[0].1));
+    }
+    Ok(words.join(" "))
+}
+
 /// Fails if `path` is in a run's private directory, and the run was published without it.
 pub(crate) fn check_is_present(path: &str) -> Result<(), LabError> {
     if !path.contains(PRIVATE_DIR) || Path::new(path).exists() {
@@ -84,7 +113,7 @@ pub(crate) fn check_is_present(path: &str) -> Result<(), LabError> {
 
 fn reveal(key: &str, value: &str) -> Result<String, LabError> {
     if value == HIDDEN {
-        let cause = format!("the value of {key} was hidden when this command was printed");
+        let cause = format!("the value of {key} was hidden when it was printed");
         return Err(LabError::usage(cause).hint(format!("replace {HIDDEN} by the secret")));
     }
     let Some(word) = value.strip_prefix(REFERENCE_PREFIX) else {

@@ -83,7 +83,7 @@ pub fn schema() -> Value {
 
     let lab = table(
         json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "restart_apps": time, "jvm": words, "auth": words, "jaas": text, "relay": flag, "leader": text,
-            "server": text, "version_of": any_table(), "from": words, "tls": flag, "from_logs": text, "publish": { "type": "integer" },
+            "server": text, "upgrade_to": text, "version_of": any_table(), "from": words, "tls": flag, "from_logs": text, "publish": { "type": "integer" },
             "no_wire": flag, "disk_faults": flag, "disk_writes": flag }),
     );
 

@@ -23,6 +23,8 @@ pub struct LabSetup {
     pub server: Option<String>,
     /// The nodes that run another server, each with its `--server` value.
     pub version_of: Vec<(NodeId, String)>,
+    /// The `--upgrade-to` value. The default is zkd.
+    pub upgrade_to: Option<String>,
     /// Additional settings for all servers.
     pub settings: Settings,
     /// Applications to run in the lab.
@@ -56,10 +58,10 @@ impl LabSetup {
         import: LabImport,
     ) -> Result<Self, LabError> {
         let flag = |key| lab.get(key).map_or(Ok(false), |value| value.boolean());
-        let server = lab.get("server").map(|value| {
+        let locate_server = |value: Value<'_>| {
             let word = value.text()?;
             Ok::<_, LabError>(paths::locate_server(value.file(), &word))
-        });
+        };
         let jvm = lab.get("jvm").map(|options| options.texts());
         let auth = lab.get("auth").map(|identities| identities.texts());
         let jaas = (lab.get("jaas"))
@@ -70,7 +72,8 @@ impl LabSetup {
             .map(|value| value.amount(Unit::Time));
 
         let mut setup = Self {
-            server: server.transpose()?,
+            server: lab.get("server").map(locate_server).transpose()?,
+            upgrade_to: lab.get("upgrade_to").map(locate_server).transpose()?,
             version_of: parse_versions(lab)?,
             settings: Settings {
                 config: parse_pairs(lab, "set", parse_setting)?,
@@ -94,7 +97,10 @@ impl LabSetup {
             },
         };
 
-        if let Some(value) = ["set", "jvm", "env"].iter().find_map(|key| lab.get(key)) {
+        if let Some(value) = ["set", "jvm", "env", "auth"]
+            .iter()
+            .find_map(|key| lab.get(key))
+        {
             private::locate(&mut setup.settings, value.file())?;
         }
         if flag("tls")? {
@@ -117,6 +123,7 @@ impl LabSetup {
         self.settings != Settings::default()
             || self.server.is_some()
             || !self.version_of.is_empty()
+            || self.upgrade_to.is_some()
             || self.from.is_some()
             || self.publish.is_some()
     }
@@ -126,6 +133,7 @@ impl LabSetup {
         let Self {
             server,
             version_of,
+            upgrade_to,
             settings:
                 Settings {
                     config,
@@ -157,6 +165,7 @@ impl LabSetup {
         let entries = [
             ("server", server.as_deref().map(quoted)),
             ("version_of", render_pairs(&Vec::from_iter(versions))),
+            ("upgrade_to", upgrade_to.as_deref().map(quoted)),
             ("set", render_pairs(config)),
             ("env", render_pairs(env)),
             ("apps", render_pairs(&Vec::from_iter(apps))),

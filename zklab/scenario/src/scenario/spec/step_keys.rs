@@ -2,6 +2,7 @@
 //!
 //! Invariant: a key either has an effect on every action that the step may run, or is rejected.
 
+use super::private;
 use super::reader::{Section, SourceFile, Value};
 use super::{UnresolvedStep, action, error_at, paths};
 use crate::error::LabError;
@@ -40,6 +41,7 @@ pub(super) fn normalize_action(
 ) -> Result<Option<(u64, u64)>, LabError> {
     *text = to_step(text, apps).map_err(|wrong| error_at(item, wrong))?;
     *text = paths::locate_in_step(item.file(), text);
+    *text = private::change_in_action(text, |settings| private::locate(settings, item.file()))?;
     let mut repetition = None;
     if let ("kill-leader", options) = text.split_once(' ').unwrap_or((text, "")) {
         let kills = action::expand_kill_leader(options).map_err(|why| item.error(why))?;
