@@ -1,4 +1,12 @@
-"""The cases of the certificate and key store matrix, with the result that each server must give."""
+"""The cases of the certificate and key store matrix, with the result that each server must give.
+
+    scripts/interop --server all matrix_of                        # zkd and Apache ZooKeeper 3.9.6
+    APACHE=/opt/apache-zookeeper-bin scripts/interop matrix_of    # zkd and that release
+
+`scripts/interop newest/` compares generated combinations of the stores with Apache ZooKeeper 3.10.0.
+It also reads the TLS, SASL and ACL settings from that release's jar, and fails if zkd ignores one
+that is not listed as harmless.
+"""
 
 from dataclasses import dataclass, replace
 from enum import Enum
