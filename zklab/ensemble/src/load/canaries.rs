@@ -174,7 +174,7 @@ impl Canaries {
         let since_stop = context.workload.deadline().elapsed();
         let end_us = now_us().saturating_sub(since_stop.as_micros() as u64);
         let logs = self.tasks.join_all().await;
-        let mut client = subtree_client(&context);
+        let mut client = subtree_client(context);
         let mut lost_writes = None;
         if client.sync(&self.parent).await.is_some()
             && let Some((_, found)) = client.list_children(&self.parent).await

@@ -134,7 +134,7 @@ impl ClusterTarget {
         let expect = [Some(&plan.expect), plan.expect.apache.as_deref()];
         for limit in LIMITS.iter().filter(|limit| limit.is_about_owners()) {
             if expect.iter().flatten().any(|expect| limit.is_set(expect)) {
-                return Err(unsupported(&format!("{} works only in a lab", limit.key)));
+                return Err(unsupported(format!("{} works only in a lab", limit.key)));
             }
         }
         if plan.own.from.is_some() {
