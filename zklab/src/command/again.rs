@@ -109,6 +109,13 @@ fn compare_attempts(
 
         if original.is_repeated_by(&attempt) {
             same += 1;
+        } else if original.has_same_place(&attempt) {
+            same += 1;
+            out.line(&format!(
+                "attempt {} fails at the same place, with another message:",
+                index + 1
+            ));
+            out.line(&original.describe_difference(&attempt));
         } else if original.is_failure() && attempt.is_failure() {
             out.line(&format!("attempt {} has a different failure:", index + 1));
             out.line(&original.describe_difference(&attempt));

@@ -168,3 +168,16 @@ fn replay_and_shrink_distinguish_two_errors_of_one_step() {
     assert!(output.contains("in 0 of 1 attempts"), "{output}");
     assert_has_all(&fixture.expect(4, "shrink runs/last --tries 1"), &both);
 }
+
+#[test]
+fn message_that_varies_in_the_unchanged_case_does_not_decide() {
+    let fixture = LabFixture::new();
+    fixture.file("failing.toml", &FAILING.replace("false", "sh check.sh"));
+    let script = r"echo Error: lost $(echo $$ | tr 0-9 a-j); echo '  at A.a(A.java:7)'; exit 1";
+    fixture.file("check.sh", script);
+    fixture.expect(7, "run failing.toml");
+
+    let output = fixture.expect(7, "replay runs/last --runs again");
+    assert_has_all(&output, &["with another message", "in 1 of 1 attempts"]);
+    assert_has_all(&fixture.expect(0, "shrink runs/last"), &["2 steps → 1"]);
+}

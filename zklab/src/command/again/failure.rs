@@ -89,6 +89,17 @@ impl FailureIdentity {
         }
     }
 
+    /// Returns true if the same exception has ended the program of `attempt` at the same place. Its
+    /// message may name a random participant, but may also show another cause, so this is the same
+    /// failure only in an unchanged case.
+    pub(super) fn has_same_place(&self, attempt: &Self) -> bool {
+        let (Some(original), Some(program)) = (&self.program, &attempt.program) else {
+            return false;
+        };
+        [self.verdict, attempt.verdict] == [Verdict::Failed; 2]
+            && program.has_failed_at(&attempt.dir, original, &self.dir)
+    }
+
     /// Returns the verdict, with the rule or the program's error if there is one.
     pub(super) fn headline(&self) -> String {
         let program = self.program.as_ref();

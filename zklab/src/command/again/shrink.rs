@@ -35,6 +35,8 @@ struct Shrinker<'a> {
     args: &'a ShrinkArgs,
     original: SavedRun,
     failure: FailureIdentity,
+    /// Whether the unchanged case has shown that the message of its exception varies.
+    has_varying_message: bool,
     /// The original failure and the first different one of an attempt, if there was one.
     first_difference: Option<String>,
     /// Number of attempts that had a different failure.
@@ -112,6 +114,7 @@ impl<'a> Shrinker<'a> {
             context,
             args,
             failure: FailureIdentity::of(&original, &args.run),
+            has_varying_message: false,
             first_difference: None,
             different_count: 0,
             begun: Instant::now(),
@@ -167,7 +170,7 @@ impl<'a> Shrinker<'a> {
             self.has_conclusive_attempt |= record.as_ref().is_some_and(|record| {
                 !matches!(record.verdict, Verdict::Inconclusive | Verdict::Environment)
             });
-            if let Some(record) = record.filter(|record| self.compare(record, &dir)) {
+            if let Some(record) = record.filter(|record| self.compare(plan, record, &dir)) {
                 return self.save(&dir, record, plan).map(|()| Some(true));
             }
             // Leftover files are harmless.
@@ -201,9 +204,16 @@ impl<'a> Shrinker<'a> {
 
     /// Returns true if the attempt in `dir` has failed like the original, and counts it if it has
     /// another failure.
-    fn compare(&mut self, record: &RunRecord, dir: &Path) -> bool {
+    fn compare(&mut self, plan: &Plan, record: &RunRecord, dir: &Path) -> bool {
         let attempt = FailureIdentity::of(record, dir);
         if self.failure.is_repeated_by(&attempt) {
+            return true;
+        }
+
+        // The best plan so far has already failed like the original.
+        let is_unchanged = *plan == self.best.0;
+        if (is_unchanged || self.has_varying_message) && self.failure.has_same_place(&attempt) {
+            self.has_varying_message = true;
             return true;
         }
 

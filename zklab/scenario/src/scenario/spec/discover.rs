@@ -57,6 +57,15 @@ impl ScenarioOrigin {
         }
     }
 
+    /// Returns the path from `dir` to the directory of the scenario's file, if it is below `dir`.
+    fn subdirectory_below(&self, dir: &Path) -> PathBuf {
+        let Self::File(file) = self else {
+            return PathBuf::new();
+        };
+        let relative = file.strip_prefix(dir).ok().and_then(Path::parent);
+        relative.map(Path::to_owned).unwrap_or_default()
+    }
+
     /// Reads the scenario's contents.
     fn read(&self) -> Result<Vec<u8>, LabError> {
         let mut text = Vec::new();
@@ -114,6 +123,8 @@ struct SelectedOrigin<'a> {
     origin: ScenarioOrigin,
     /// The text after the argument's `@`.
     variants: Option<&'a str>,
+    /// The subdirectory of the argument that has the file, or an empty path.
+    subdirectory: PathBuf,
     /// Whether the argument is `all`.
     is_one_of_all: bool,
 }
@@ -204,6 +215,7 @@ impl ScenarioSelection {
         };
 
         // A scenario without a matrix is its own only variant.
+        let first_index = self.scenarios.len();
         let variants = selected.variants;
         let variants = variants.filter(|names| count.is_some() || *names != matrix::ALL);
         let tables = if let Some(names) = variants {
@@ -219,6 +231,13 @@ impl ScenarioSelection {
         for (table, model) in tables.iter().zip(models.into_inner()) {
             let lab = WrittenLab::new(&source, table, model);
             self.written.push((lab, selected.is_one_of_all));
+        }
+
+        // Reports identify a case by its name, which files in two subdirectories can share.
+        if !selected.subdirectory.as_os_str().is_empty() {
+            for scenario in &mut self.scenarios[first_index..] {
+                scenario.name = format!("{}/{}", selected.subdirectory.display(), scenario.name);
+            }
         }
 
         if let (None, Some(count @ 2..)) = (variants, count) {
@@ -259,6 +278,7 @@ impl ScenarioSelection {
             };
 
             found.extend(origins.into_iter().map(|origin| SelectedOrigin {
+                subdirectory: origin.subdirectory_below(&path),
                 origin,
                 variants,
                 is_one_of_all: is_all,

@@ -20,6 +20,15 @@ const FINAL_MESSAGES: usize = 3;
 static VARYING_DIRECTORY: LazyLock<Regex> =
     LazyLock::new(|| any_of(&[r"\S*/scratch", r"/tmp/[^/\s]+"]));
 
+/// A frame of a stack trace: Python's, that of Java or Node.js, or pytest's location of a failure.
+static FRAME: LazyLock<Regex> = LazyLock::new(|| {
+    any_of(&[
+        r#"^\s+File ".*", line [0-9]"#,
+        r"^\s+at \S",
+        r"^\S+:[0-9]+: \w*$",
+    ])
+});
+
 impl ProgramResult {
     /// Returns the error with which the program has exited, if its output in `run_dir` shows one.
     #[must_use]
@@ -31,16 +40,29 @@ impl ProgramResult {
     }
 
     /// Returns true if this program, whose run is in `run_dir`, has failed like the `original`: it
-    /// has ended in the same way, and with the same error apart from numbers.
+    /// has ended in the same way, and with the same error apart from numbers and the order of words.
     #[must_use]
     pub fn has_failed_like(&self, run_dir: &Path, original: &Self, original_dir: &Path) -> bool {
+        let output = self.error_output(run_dir);
+        self.has_ended_like(original)
+            && has_same_error(&output, &original.error_output(original_dir))
+    }
+
+    /// Like [`Self::has_failed_like`], but compares the type and the stack trace of the final
+    /// exception instead of its message.
+    #[must_use]
+    pub fn has_failed_at(&self, run_dir: &Path, original: &Self, original_dir: &Path) -> bool {
+        let place = exception_place(&self.error_output(run_dir));
+        self.has_ended_like(original)
+            && place.is_some()
+            && place == exception_place(&original.error_output(original_dir))
+    }
+
+    fn has_ended_like(&self, original: &Self) -> bool {
         // The replica that fails can vary between runs.
         let is_same_program =
             self.command == original.command || self.is_application() && original.is_application();
-        let output = self.error_output(run_dir);
-        is_same_program
-            && self.end == original.end
-            && has_same_error(&output, &original.error_output(original_dir))
+        is_same_program && self.end == original.end
     }
 
     /// Returns true if the program is an application of the lab, and not a step.
@@ -95,6 +117,23 @@ fn has_same_error(output: &str, original: &str) -> bool {
     messages.all(|message| known.contains(&generalize(message.last_line())))
 }
 
+/// Returns the type of the exception at the end of an output, and the lines of its stack trace.
+fn exception_place(output: &str) -> Option<(String, Vec<String>)> {
+    let lines = Vec::from_iter(output.lines());
+    let last_frame = lines.iter().rposition(|line| FRAME.is_match(line))?;
+    // An earlier exception has only been logged.
+    if chains(&lines[last_frame + 1..]).len() > FINAL_MESSAGES {
+        return None;
+    }
+
+    let error = *error_lines(&lines).last()?;
+    let kind = error.split([':', ' ']).next().unwrap_or_default();
+    let trace = lines[..=last_frame].iter().rev();
+    let trace = trace.take_while(|line| FRAME.is_match(line) || line.starts_with([' ', '\t']));
+    let trace = trace.map(|line| VARYING_DIRECTORY.replace_all(line, "*").into_owned());
+    Some((kind.to_owned(), trace.collect()))
+}
+
 /// Returns the lines of the final errors and of their causes.
 fn error_lines<'l>(lines: &[&'l str]) -> Vec<&'l str> {
     let errors = final_errors(lines, &UsualOutput::default());
@@ -105,9 +144,14 @@ fn generalize_all(lines: &[&str]) -> BTreeSet<String> {
     lines.iter().map(|line| generalize(line)).collect()
 }
 
-/// Removes the parts of a line that differ between runs.
+/// Returns the sorted words of a line, without those that differ between runs. The order of a printed
+/// set differs too.
 fn generalize(line: &str) -> String {
-    without_numbers(&VARYING_DIRECTORY.replace_all(line.trim(), "*"))
+    let line = without_numbers(&VARYING_DIRECTORY.replace_all(line, "*"));
+    let words = line.split(|character: char| !character.is_alphanumeric());
+    let mut words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    words.sort_unstable();
+    words.join(" ")
 }
 
 #[cfg(test)]
@@ -139,6 +183,29 @@ mod tests {
             );
             assert!(!has_same_error("", &original), "{style}");
         }
+    }
+
+    #[test]
+    fn order_of_a_set_does_not_decide() {
+        assert!(has_same_error("lost {'a', 'b'}", "lost {'b', 'a'}"));
+        assert!(!has_same_error("lost {'a', 'b'}", "lost {'c', 'a'}"));
+    }
+
+    #[test]
+    fn place_of_an_exception_has_its_line_but_not_its_message() {
+        let pytest = "E   AssertionError: {}\n\ntest_a.py:#: AssertionError\n=== 1 failed ===";
+        for style in [
+            STYLES[2],
+            "Error: {}\n\tat A.b(A.java:#)\n\tat A.a(A.java:1)",
+            pytest,
+        ] {
+            let output = |error, line| style.replace("{}", error).replace('#', line);
+            let place = exception_place(&output("alpha", "7"));
+            assert!(place.is_some(), "{style}");
+            assert_eq!(exception_place(&output("beta", "7")), place);
+            assert_ne!(exception_place(&output("alpha", "8")), place);
+        }
+        assert_eq!(exception_place("stale cache"), None);
     }
 
     #[test]

@@ -71,6 +71,25 @@ fn every_file_and_variant_of_a_directory_is_selected_or_named() {
 }
 
 #[test]
+fn file_with_only_scenario_keys_or_a_mistyped_one_is_not_left_out() {
+    let dir = directory(&[("a.toml", PLAIN), ("b.json", r#"{"duration": "1s"}"#)]);
+    assert_eq!(select(&dir, "", &|_| ()).0, "a.toml b.json");
+
+    for typo in [("b.toml", "[[steps]]"), ("b.json", r#"{"steps": []}"#)] {
+        let dir = directory(&[("a.toml", PLAIN), typo]);
+        let error = scenarios(&[dir.path().to_owned()], None).unwrap_err();
+        assert!(error.cause.contains("did you mean step?"), "{error:?}");
+    }
+}
+
+#[test]
+fn name_starts_with_the_subdirectory() {
+    let dir = directory(&[("x.toml", PLAIN), ("a/b/x.toml", PLAIN)]);
+    let found = scenarios(&[dir.path().join("@all")], None).unwrap();
+    assert_eq!([&*found[0].name, &*found[1].name], ["x", "a/b/x"]);
+}
+
+#[test]
 fn directory_with_only_nested_scenarios_suggests_all() {
     let dir = directory(&[("nightly/a.toml", PLAIN)]);
     let error = scenarios(&[dir.path().to_owned()], None).unwrap_err();
