@@ -43,10 +43,10 @@ jobs:
       # Customize: the command after -- runs your tests, which find the ensemble in ZK_HOSTS. Exit code 7 means that they
       # failed, 1 a consistency violation, and 5 that the ensemble did not start (`zklab test --help` lists all codes).
       - name: Test with faults
-        run: exec zklab test --timeout 10m -- pytest -q
+        run: exec zklab test --keep all --timeout 10m -- pytest -q
 
       - name: Tests while the leader is cut off
-        run: exec zklab test --timeout 10m --scenario isolated-leader -- pytest -q
+        run: exec zklab test --keep all --timeout 10m --scenario isolated-leader -- pytest -q
 
       - name: Publish the job summary
         if: ${{ always() }}

@@ -191,6 +191,24 @@ fn reports_have_the_notes_and_the_last_output_of_a_failed_program() {
 }
 
 #[test]
+fn terminal_and_markdown_have_the_same_totals_with_every_mapping() {
+    let lab = LabFixture::new();
+    small_case(
+        &lab,
+        "a.toml",
+        "step = [{ do = 'kill n1' }, { do = 'kill n1' }]",
+    );
+    for (mapping, code) in [("pass", 0), ("fail", 3)] {
+        let text = lab.expect(code, &format!("run a.toml --inconclusive-as {mapping}"));
+        let totals = format!("**{}**", text.lines().last().unwrap());
+        assert_has_all(
+            &lab.expect(0, "report runs/last --md"),
+            &[&totals, "1 of these"],
+        );
+    }
+}
+
+#[test]
 fn case_that_the_host_has_spoiled_is_repeated_and_every_report_counts_the_attempts() {
     let lab = LabFixture::new();
     let lines = format!(

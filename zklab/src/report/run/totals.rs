@@ -37,6 +37,10 @@ impl Totals {
                 self.counted_inconclusive += usize::from(!run.is_unsupported);
             }
             RunOutcome::Inconclusive if run.is_unsupported => self.skipped += 1,
+            RunOutcome::Inconclusive if mapping == InconclusiveMapping::Passed => {
+                self.passed += 1;
+                self.counted_inconclusive += 1;
+            }
             RunOutcome::Inconclusive => self.inconclusive += 1,
             _ => self.failed += 1,
         }

@@ -409,7 +409,7 @@ fn check_requests(run: &RunEvidence) -> Checked<Judgment> {
         }
         _ if facts.setup.has_exclusive_lab() && facts.setup.has_applications => {
             Omission::inapplicable(
-                "its znodes could disturb the applications",
+                "the final series of requests creates znodes, which the applications might see",
                 "run without them",
             )
         }

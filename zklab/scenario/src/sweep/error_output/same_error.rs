@@ -98,9 +98,16 @@ impl ProgramResult {
     }
 }
 
-/// Returns true if both outputs end with the same errors. Unless one of these is a failed
-/// assertion, it may be a general remark, so the messages before it must not be new either.
+/// Returns true if both outputs end with the same errors, at the same place. Unless one of these is
+/// a failed assertion, it may be a general remark, so the messages before it must not be new either.
 fn has_same_error(output: &str, original: &str) -> bool {
+    // Two assertions can have the same message, or none.
+    if let (Some(place), Some(original)) = (exception_place(output), exception_place(original))
+        && place != original
+    {
+        return false;
+    }
+
     let lines = Vec::from_iter(output.lines());
     let original_lines = Vec::from_iter(original.lines());
 
@@ -117,7 +124,7 @@ fn has_same_error(output: &str, original: &str) -> bool {
     messages.all(|message| known.contains(&generalize(message.last_line())))
 }
 
-/// Returns the type of the exception at the end of an output, and the lines of its stack trace.
+/// Returns the type of the exception at the end of an output, and the frames of its stack trace.
 fn exception_place(output: &str) -> Option<(String, Vec<String>)> {
     let lines = Vec::from_iter(output.lines());
     let last_frame = lines.iter().rposition(|line| FRAME.is_match(line))?;
@@ -130,8 +137,14 @@ fn exception_place(output: &str) -> Option<(String, Vec<String>)> {
     let kind = error.split([':', ' ']).next().unwrap_or_default();
     let trace = lines[..=last_frame].iter().rev();
     let trace = trace.take_while(|line| FRAME.is_match(line) || line.starts_with([' ', '\t']));
-    let trace = trace.map(|line| VARYING_DIRECTORY.replace_all(line, "*").into_owned());
-    Some((kind.to_owned(), trace.collect()))
+    let frames = trace.filter(|line| FRAME.is_match(line));
+
+    // The project may have been moved since the original run.
+    let without_directory = |frame: &&str| frame.rsplit('/').next().map(str::to_owned);
+    Some((
+        kind.to_owned(),
+        frames.filter_map(without_directory).collect(),
+    ))
 }
 
 /// Returns the lines of the final errors and of their causes.
@@ -162,8 +175,8 @@ mod tests {
     const STYLES: [&str; 6] = [
         "{} after # ms",
         "step #\n{}\ncheck failed\ncleaning up /tmp/tmp.a#/x",
-        "Traceback (most recent call last):\n  File \"a.py\", line #\n    main()\nKeyError: {}",
-        "Exception in thread \"main\" Error: failed\n\tat A.a(A.java:#)\nCaused by: {}\n\t... # more",
+        "Traceback (most recent call last):\n  File \"a.py\", line 3\n    main()\nKeyError: {} #",
+        "Exception in thread \"main\" Error: failed\n\tat A.a(A.java:3)\nCaused by: {}\n\t... # more",
         "___ test_a ___\nE   AssertionError: {}\n=== 1 failed in 0.#s ===",
         "/work/runs/T#/scratch/state: {}",
     ];
@@ -194,8 +207,10 @@ mod tests {
     #[test]
     fn place_of_an_exception_has_its_line_but_not_its_message() {
         let pytest = "E   AssertionError: {}\n\ntest_a.py:#: AssertionError\n=== 1 failed ===";
+        let python =
+            "Traceback (most recent call last):\n  File \"a.py\", line #\n    f()\nError: {}";
         for style in [
-            STYLES[2],
+            python,
             "Error: {}\n\tat A.b(A.java:#)\n\tat A.a(A.java:1)",
             pytest,
         ] {
@@ -204,6 +219,10 @@ mod tests {
             assert!(place.is_some(), "{style}");
             assert_eq!(exception_place(&output("beta", "7")), place);
             assert_ne!(exception_place(&output("alpha", "8")), place);
+            assert!(!has_same_error(
+                &output("alpha", "8"),
+                &output("alpha", "7")
+            ));
         }
         assert_eq!(exception_place("stale cache"), None);
     }

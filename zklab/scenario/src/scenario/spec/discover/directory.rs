@@ -95,10 +95,10 @@ fn is_record(bytes: &[u8]) -> bool {
     value["v"].is_u64() && value["ms"].is_number()
 }
 
-/// Returns true if a file is probably a scenario, and not results or settings. A TOML file needs one
-/// key that is or resembles a scenario's. A JSON file needs only such keys, or mostly scenario keys
-/// with a `name`, `step` or `fault`. A file that cannot be parsed counts, so that its error is
-/// reported.
+/// Returns true if a file is probably a scenario, and not results or settings. That is so if all of
+/// its keys resemble a scenario's. Otherwise a TOML file needs one scenario key, and a JSON file
+/// mostly such keys, among them a `name`, `step` or `fault`. A file that cannot be parsed counts, so
+/// that its error is reported.
 fn looks_like_scenario(path: &Path) -> bool {
     let Ok(bytes) = fs::read(path) else {
         return true;
@@ -108,17 +108,19 @@ fn looks_like_scenario(path: &Path) -> bool {
         return true;
     };
 
-    let resembles_key = |key: &String| closest_match(key, KEYS).is_some();
-    if has_extension(path, "toml") {
-        return table.is_empty() || table.keys().any(resembles_key);
-    }
-    if !table.is_empty() && table.keys().all(resembles_key) {
-        return true;
+    let is_toml = has_extension(path, "toml");
+    if table.keys().all(|key| closest_match(key, KEYS).is_some()) {
+        return is_toml || !table.is_empty();
     }
 
     let known_keys = table.keys().filter(|key| KEYS.contains(&key.as_str()));
+    let known_count = known_keys.count();
+    if is_toml {
+        return known_count > 0;
+    }
+
     let is_named =
         matches!(table.get("name"), Some((_, node)) if matches!(node.kind, ValueKind::Text(_)));
     let has_actions = table.contains_key("step") || table.contains_key("fault");
-    (is_named || has_actions) && known_keys.count() * 2 > table.len()
+    (is_named || has_actions) && known_count * 2 > table.len()
 }

@@ -42,19 +42,19 @@ fn every_file_and_variant_of_a_directory_is_selected_or_named() {
         ("far.toml", "within = { delay = '50ms' }"),
         ("nightly/deep/c.toml", MATRIX),
         ("scripts/check.sh", ""),
+        ("scripts/Cargo.toml", "[package]\n[lib]"),
         (".git/d.toml", PLAIN),
         ("runs/1/summary.json", r#"{"v": 1, "ms": 0.0}"#),
         ("runs/1/a/scenario.toml", PLAIN),
     ]);
     std::os::unix::fs::symlink("..", dir.path().join("nightly/deep/up")).unwrap();
-    let other = "left out DIR/far.toml: not a scenario";
 
     let (files, notes) = select(&dir, "", &|_| ());
     assert_eq!(files, "a.toml b.TOML");
     assert_eq!(
         notes,
         [
-            other,
+            "left out DIR/far.toml: not a scenario",
             "left out the scenarios in DIR/nightly; DIR@all selects them",
             "left out 1 of the 2 variants of DIR/b.TOML; DIR/b.TOML@all selects them",
         ]
@@ -66,7 +66,10 @@ fn every_file_and_variant_of_a_directory_is_selected_or_named() {
             files,
             "a.toml b.TOML@three b.TOML@five nightly/deep/c.toml@three nightly/deep/c.toml@five"
         );
-        assert_eq!(notes, [other]);
+        assert_eq!(
+            notes,
+            ["left out DIR/far.toml, DIR/scripts/Cargo.toml: not a scenario"]
+        );
     }
 }
 
