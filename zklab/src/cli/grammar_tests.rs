@@ -9,7 +9,7 @@ use regex::Regex;
 use zkd_proto::prng::Prng;
 
 use super::command_with_grouped_help;
-use super::guide::{EXAMPLES, OPTION_SYNONYMS};
+use super::guide::{EXAMPLES, OPTION_EXAMPLES, OPTION_SYNONYMS};
 use super::parse::{Invocation, ParseError, parse};
 use crate::ensemble::select::ROLES;
 use crate::fault::description::action_of;
@@ -288,6 +288,9 @@ fn usage_errors_lead_to_a_working_command() {
         ("toxic add -t bandwidth n1", "zklab throttle"),
         ("network connect n1", "zklab heal"),
         ("wait --healthy", "found\n\nExamples"),
+        ("step-down", "zklab restart leader"),
+        ("wipe n1", "zklab disk n2 --wipe"),
+        ("cut n1 n2 --one-way", "zklab one-way"),
         ("xyzzy", "zklab --help"),
     ] {
         let text = error_of(line);
@@ -295,6 +298,19 @@ fn usage_errors_lead_to_a_working_command() {
             text.contains(expected) && !text.contains("-- -"),
             "{line}: {text}"
         );
+    }
+}
+
+#[test]
+fn missing_option_leads_to_its_replacement_and_to_no_similar_option() {
+    for (command, options, example) in OPTION_EXAMPLES {
+        assert!(parse_line(example).is_ok(), "{example}");
+
+        for option in options.split(' ') {
+            let dashes = if option.len() == 1 { "-" } else { "--" };
+            let text = error_of(&format!("{command} {dashes}{option} x"));
+            assert!(text.contains(example) && !text.contains("tip:"), "{text}");
+        }
     }
 }
 

@@ -21,7 +21,8 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("env port ports hosts endpoints address", &["env"]),
     ("add scale grow join add-node", &["add", "add --observer"]),
     ("rm remove remove-node", &["rm n3", "cli delete /a"]),
-    ("kill-leader failover elect election reelect step-down", &["kill-leader", "kill-leader --times 5 --every 1s"]),
+    ("kill-leader failover elect election reelect", &["kill-leader", "kill-leader --times 5 --every 1s"]),
+    ("step-down transfer", &["restart leader", "stop leader"]),
     ("kill crash kill-node kill-follower", &["kill n2", "kill any-follower --restart-after 5s"]),
     ("power power-loss power-cut power-off", &["kill leader --lose-unsynced", "kill all --lose-unsynced --restart-after 1s"]),
     ("stop terminate", &["stop n2", "down"]),
@@ -100,6 +101,14 @@ pub(super) const OPTION_SYNONYMS: [(&str, &str); 8] = [
     ("json", "format output o"),
 ];
 
+/// Commands, options that they lack, and an example that does what those options suggest.
+#[rustfmt::skip]
+pub(super) const OPTION_EXAMPLES: [(&str, &str, &str); 3] = [
+    ("up", "apache java", "up --server apache"),
+    ("report", "o out output", "report --html report.html"),
+    ("partition", "one-way oneway asymmetric", "one-way 'n1>n2'"),
+];
+
 fn row(word: &str) -> Option<&'static (&'static str, &'static [&'static str])> {
     let mut rows = EXAMPLES.iter();
     rows.find(|(words, _)| words.split(' ').any(|one| one == word))
@@ -165,10 +174,9 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
             ContextValue::String(format!("--{option}")),
         );
     }
-    if error
-        .get(ContextKind::SuggestedArg)
-        .is_some_and(|option| option.to_string() == "--help")
-    {
+    let replacement = command.and_then(|command| find_example_for_option(&error, command));
+    let suggested = error.get(ContextKind::SuggestedArg);
+    if replacement.is_some() || suggested.is_some_and(|option| option.to_string() == "--help") {
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
     }
@@ -180,7 +188,10 @@ pub(crate) fn explain(mut error: clap::Error, root: &Command, words: &[&str]) ->
     }
 
     let text = error.to_string();
-    let mut examples = format_examples(&topic);
+    let mut examples = match replacement {
+        Some(example) => format!("Examples:\n  zklab {example}"),
+        None => format_examples(&topic),
+    };
     // Other tools name the action later, as in `toxic add -t bandwidth` or `node pause n1`.
     let is_other_action = |word: &&&str| {
         let first = row(word).map(|(_, examples)| examples[0]);
@@ -239,13 +250,28 @@ fn further_advice(root: &Command, command: &Command, words: &[&str]) -> String {
     advice
 }
 
-/// Returns the command's name for the unknown option in an error.
-fn find_option(error: &clap::Error, command: &Command) -> Option<&'static str> {
+/// Returns the unknown option in an error, without its dashes.
+fn unknown_option(error: &clap::Error) -> Option<String> {
     let invalid = error
         .get(ContextKind::InvalidArg)
         .filter(|_| error.kind() == ErrorKind::UnknownArgument)?
         .to_string();
-    let invalid = invalid.strip_prefix('-')?.trim_start_matches('-');
+    let name = invalid.strip_prefix('-')?.trim_start_matches('-');
+    Some(name.to_owned())
+}
+
+/// Returns an example that does what the unknown option in an error suggests.
+fn find_example_for_option(error: &clap::Error, command: &Command) -> Option<&'static str> {
+    let invalid = unknown_option(error)?;
+    let (_, _, example) = OPTION_EXAMPLES.iter().find(|(name, options, _)| {
+        *name == command.get_name() && options.split(' ').any(|option| option == invalid)
+    })?;
+    Some(example)
+}
+
+/// Returns the command's name for the unknown option in an error.
+fn find_option(error: &clap::Error, command: &Command) -> Option<&'static str> {
+    let invalid = unknown_option(error)?;
     let commands = command.get_subcommands().chain([command]);
     let names = commands
         .flat_map(Command::get_arguments)

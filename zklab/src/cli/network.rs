@@ -174,7 +174,7 @@ pub struct HealArgs {
     /// Heal only these nodes and the links between them
     #[arg(long, value_delimiter = ',', num_args = 1.., value_name = "NODES")]
     pub core: Vec<String>,
-    /// Wait until every voter is serving
+    /// Wait until every voter is serving and has caught up
     #[arg(long)]
     pub wait: bool,
 }
