@@ -1,13 +1,13 @@
 //! `bench tree`: measures a large data tree's memory use, its restart time after SIGKILL, and
 //! client latency during snapshots.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::target::{BenchTarget, start, version_2_dir};
 use super::{run_rounds, warm_up};
@@ -29,6 +29,10 @@ const DEFAULT_SNAPSHOT_LOAD_OPS: u32 = 2000;
 const SNAP_COUNTS_PER_MEASUREMENT: f64 = 4.0;
 /// A `snapCount` that no benchmark reaches.
 const UNREACHABLE_SNAP_COUNT: u64 = 1 << 30;
+/// Time without a change after which the snapshot files count as complete.
+const SNAPSHOT_QUIET_PERIOD: Duration = Duration::from_millis(500);
+/// Time for which the last snapshot may still be written after the workload has ended.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Unit of `st_blocks` in bytes.
 const BLOCK_BYTES: u64 = 512;
 
@@ -272,8 +276,12 @@ fn measure_snapshots(
         .hint("increase --for"));
     }
 
-    let newest = after.iter().max_by_key(|path| modified(path));
-    let size = newest.and_then(|path| fs::metadata(path).ok());
+    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
+    let size = await_newest_snapshot_bytes(&dirs, || {
+        thread::sleep(SNAPSHOT_QUIET_PERIOD);
+        Instant::now() < deadline
+    });
+
     round.put("snapshots", taken as f64);
     round.put("pause", outcome.latency.max_us);
     round.put(
@@ -282,13 +290,32 @@ fn measure_snapshots(
     );
     round.put("pause_p99", outcome.latency.p99_us);
     round.put("memory_peak", peak as f64);
-    round.put("snapshot_size", size.map(|size| size.len() as f64));
+    round.put("snapshot_size", size.map(|bytes| bytes as f64));
     round.outcome = Some(outcome);
     Ok(())
 }
 
-fn modified(path: &Path) -> i64 {
-    fs::metadata(path).map_or(0, |metadata| metadata.mtime())
+/// Returns the size of the newest snapshot once it is complete, or `None` if `wait` returns false
+/// first. zkd writes a snapshot under a temporary name, and Apache ZooKeeper under its final one.
+fn await_newest_snapshot_bytes(dirs: &[PathBuf], mut wait: impl FnMut() -> bool) -> Option<u64> {
+    let list = || {
+        BTreeMap::from_iter(snapshots(dirs).into_iter().filter_map(|path| {
+            let metadata = fs::metadata(&path).ok()?;
+            Some(((metadata.modified().ok()?, path), metadata.len()))
+        }))
+    };
+
+    let mut previous = list();
+    while wait() {
+        let files = list();
+        let ((_, newest), bytes) = files.last_key_value()?;
+        let is_temporary = newest.extension().is_some_and(|suffix| suffix == "tmp");
+        if files == previous && !is_temporary {
+            return Some(*bytes);
+        }
+        previous = files;
+    }
+    None
 }
 
 /// Lists the snapshot files, including those that are still being written.
@@ -311,4 +338,37 @@ fn txn_log_disk_bytes(dir: &Path) -> Result<u64, LabError> {
     });
     let sizes = logs.filter_map(|file| file.metadata().ok());
     Ok(sizes.map(|metadata| metadata.blocks() * BLOCK_BYTES).sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_is_measured_only_when_it_is_complete() {
+        // The file's name and size after each wait, for zkd and for Apache ZooKeeper.
+        let temporary = "snapshot.9.background.tmp";
+        let renamed = [(temporary, 10), (temporary, 10), ("snapshot.9", 30)];
+        let in_place = [("snapshot.9", 10), ("snapshot.9", 20), ("snapshot.9", 30)];
+
+        for states in [renamed, in_place] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut path = dir.path().join(states[0].0);
+            fs::write(&path, [0; 5]).unwrap();
+
+            let mut states = states.into_iter();
+            let write_more = || {
+                if let Some((name, bytes)) = states.next() {
+                    fs::remove_file(&path).unwrap();
+                    path.set_file_name(name);
+                    fs::write(&path, vec![0; bytes]).unwrap();
+                }
+                true
+            };
+
+            let dirs = [dir.path().to_owned()];
+            assert_eq!(await_newest_snapshot_bytes(&dirs, write_more), Some(30));
+            assert_eq!(await_newest_snapshot_bytes(&dirs, || false), None);
+        }
+    }
 }
