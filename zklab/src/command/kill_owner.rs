@@ -97,6 +97,14 @@ fn kill_once(
         return Err(LabError::usage(cause).hint("start each with `zklab up --app NAME=COMMAND`"));
     }
 
+    if let Err(error) = context.find_owner(pattern)?.application(false)
+        && error.exit == Exit::Missed
+    {
+        let limit = format_ms(args.timeout.as_secs_f64() * 1e3);
+        let cause = error.cause;
+        (context.out).line(&format!("{cause}; waiting up to {limit} for a new owner"));
+    }
+
     let waiting = format!("waiting for an owner of {pattern}");
     let before = poll(
         context,

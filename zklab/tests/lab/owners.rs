@@ -70,8 +70,14 @@ fn kill_leader_times_the_takeover_on_every_network() {
                 let events = lab.expect(0, "events --kind owner");
                 let ended = format!("{path}: the session of {} ended", names[0]);
                 assert!(events.contains(&ended), "{events}");
+                let text = lab.expect(0, "--json sessions");
+                assert!(text.contains(&format!(r#""app":"{}""#, names[1])), "{text}");
                 let text = lab.expect(0, &format!("pause --owner {path}"));
                 assert!(text.contains(&format!("{} paused", names[1])), "{text}");
+
+                lab.expect(0, &format!("kill {}", names[1]));
+                let text = lab.expect(3, &format!("kill-leader --owner {path} --timeout 1ms"));
+                assert!(text.contains("; waiting up to 1.0 ms"), "{text}");
             });
         }
     });

@@ -1,5 +1,6 @@
 //! Connects the client relay to an ensemble: its ports, addresses and fault registry.
 
+use std::cell::LazyCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -79,6 +80,11 @@ impl RelayHost for RelayHostAdapter {
         self.app_name(slots.find(|slot| lab.net.guest(*slot).is_some_and(|own| own == address))?)
     }
 
+    fn app_of_connection(&self, node: NodeId, source: SocketAddr) -> Option<String> {
+        let lab = self.0.upgrade().filter(|lab| lab.has_node(node))?;
+        lab.app_of_connection(node, source)
+    }
+
     fn app_pid(&self, app: &str) -> Option<u32> {
         Some(self.0.upgrade()?.app(app)?.state_snapshot().process?.pid())
     }
@@ -104,6 +110,21 @@ impl RelayHost for RelayHostAdapter {
 }
 
 impl Ensemble {
+    /// Returns the application that has the source address of a connection to `node`, or else the
+    /// connection's socket.
+    pub(crate) fn app_of_connection(&self, node: NodeId, source: SocketAddr) -> Option<String> {
+        let server = (self.net.address(node), self.net.client_port()).into();
+        let holder = LazyCell::new(|| self.net.programs()?.endpoint_of_socket([source, server]));
+        let app = self
+            .apps
+            .iter()
+            .find(|app| match self.net.guest(app.place) {
+                Some(address) => source.ip() == address,
+                None => *holder == Some(app.place),
+            });
+        app.map(|app| app.request.name.clone())
+    }
+
     /// Returns the relay. It has no ports unless [`Self::enable_relay`] was called.
     pub(crate) fn relay(self: &Arc<Self>) -> &Arc<Relay> {
         let host = || Box::new(RelayHostAdapter(Arc::downgrade(self)));

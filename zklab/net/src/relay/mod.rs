@@ -95,6 +95,9 @@ pub trait RelayHost: Send + Sync + std::fmt::Debug {
     /// Returns the name of the application that has this address.
     fn app_at(&self, address: IpAddr) -> Option<String>;
 
+    /// Returns the name of the application that is connected to `node` from this address.
+    fn app_of_connection(&self, node: NodeId, source: SocketAddr) -> Option<String>;
+
     /// Returns the process id of a running application of the lab.
     fn app_pid(&self, app: &str) -> Option<u32>;
 

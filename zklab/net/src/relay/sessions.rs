@@ -33,7 +33,8 @@ const TAKEOVER_SESSION_TIMEOUT: Duration = Duration::from_millis(10_000);
 pub struct SessionStatus {
     /// The session id.
     pub id: HexSessionId,
-    /// Name of the application, or `None` if the session does not use the relay.
+    /// Name of the application, if it is known. In a lab with a relay, it is known exactly for the
+    /// sessions that use the relay.
     pub app: Option<String>,
     /// The server that the client is connected to.
     pub server: Option<NodeId>,
@@ -92,6 +93,11 @@ impl Relay {
                 let status = entry(&mut sessions, connection.session);
                 status.server = Some(*node);
                 status.timeout_ms = connection.timeout_ms;
+                if self.trace_path().is_none()
+                    && let Some(source) = connection.address
+                {
+                    status.app = self.host.app_of_connection(*node, source);
+                }
             }
         }
 
