@@ -25,6 +25,7 @@ use super::executor::Executor;
 use super::program::{ProgramRunner, signal_group};
 use super::service::UnreachedFaults;
 use super::test_options::TestOptions;
+use crate::account::format_ms;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, Exit, LabError};
 use crate::node::process::ExitReason;
@@ -309,7 +310,7 @@ impl UserCommand {
             _ if is_terminated => "stopped".to_owned(),
             (None, ..) if is_stopped => "did not exit on SIGTERM".to_owned(),
             (Some(status), ..) => ExitReason::from(status).to_string(),
-            (None, false, Some(within)) => format!("timed out after {within:?}"),
+            (None, false, Some(within)) => describe_timeout(within),
             _ => "interrupted".to_owned(),
         };
 
@@ -509,4 +510,20 @@ fn is_ignored(signal: Signal) -> bool {
         .find_map(|line| line.strip_prefix("SigIgn:"))
         .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
+}
+
+/// Describes the end of a program that was stopped at its time limit.
+pub(super) fn describe_timeout(limit: Duration) -> String {
+    format!("timed out after {}", format_ms(limit.as_secs_f64() * 1e3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn computed_time_limit_is_rounded() {
+        let limit = Duration::from_nanos(667_813_937);
+        assert_eq!(describe_timeout(limit), "timed out after 668 ms");
+    }
 }
