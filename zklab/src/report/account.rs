@@ -247,7 +247,7 @@ impl FailureAccount {
         let (mut intro, mut steps) = match failure_period(run, account) {
             Some(period) => steps_near(account, &period),
             None => {
-                let intro = "the failure has no time of its own; the worst incidents and the last";
+                let intro = "the failure concerns the whole run; these are its worst incidents and the last one";
                 (intro.to_owned(), worst_steps(account))
             }
         };
@@ -417,7 +417,7 @@ mod tests {
             (program(41_000_000), "in this incident", "4"),
             (program(41_000_001), "after this incident", "4"),
             (program(9_999_999), "no fault", ""),
-            (missed("ops_min"), "no time of its own", "35"),
+            (missed("ops_min"), "concerns the whole run", "35"),
         ] {
             let text = failure(run);
             let shown = text.split("s  fault ").skip(1).map(|rest| &rest[..1]);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::background_load::BackgroundLoad;
-use crate::fixture::LabFixture;
+use crate::fixture::{LabFixture, wait_until};
 
 fn ids(report: &Value, list: &str) -> Vec<String> {
     let nodes = report[list].as_array().unwrap().iter();
@@ -233,4 +233,33 @@ fn membership_changes_use_reconfig_by_default() {
     }
     lab.await_equal_digests(3);
     lab.expect(0, "down");
+}
+
+#[test]
+fn account_has_the_removal_the_init_limit_and_the_warning_of_an_outage() {
+    let lab = LabFixture::new();
+    lab.json("up --nodes 3 --set initLimit=77 --tick 1s");
+    lab.json("rm leader");
+    lab.json("kill followers");
+
+    let steps = || {
+        let report = lab.json("report");
+        let incidents = report["account"]["incidents"].as_array().unwrap().iter();
+        let steps = incidents.flat_map(|incident| incident["steps"].as_array().unwrap());
+        Vec::from_iter(steps.cloned())
+    };
+    let has_warning = |step: &Value| step["outages"][0]["warning"]["text"].is_string();
+    wait_until("a warning", || steps().iter().any(has_warning));
+
+    let removal = &steps()[0];
+    let removed = removal["what"].as_str().unwrap().strip_prefix("remove ");
+    let catch_ups = removal["catch_ups"].as_array().unwrap();
+    assert!(removed.is_some(), "{removal}");
+    assert!(
+        catch_ups
+            .iter()
+            .all(|catch_up| catch_up["node"].as_str() != removed),
+        "{removal}"
+    );
+    assert_eq!(removal["joins"][0]["init_limit_us"], 77_000_000);
 }

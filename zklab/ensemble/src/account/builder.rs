@@ -280,7 +280,7 @@ impl AccountBuilder {
             return;
         }
 
-        let step = self.list.add(t_us, fault.fault.clone());
+        let step = self.list.add(t_us, describe_fault(fault));
         self.list.steps[step].fault = Some(fault.id.clone());
         self.list.steps[step].is_active = true;
         self.last_fault_step = Some(step);
@@ -794,6 +794,18 @@ impl AccountBuilder {
         let relevant = (notes.into_iter()).filter(|(applies, _)| *applies && has_incidents);
         let relevant = relevant.map(|(_, note)| note.to_owned());
         relevant.chain(self.hidden_writes_note.clone()).collect()
+    }
+}
+
+/// Returns the description of a fault's step. The event of a restart that another command needs,
+/// such as `rm` without reconfiguration, has the text of that command.
+fn describe_fault(fault: &FaultDetails) -> String {
+    match (fault.what, &fault.nodes[..]) {
+        (FaultKind::Restart, [node]) if !fault.fault.starts_with("restart") => {
+            let command = fault.fault.trim_end_matches(&format!(" ({node})"));
+            format!("restart {node} for `{command}`")
+        }
+        _ => fault.fault.clone(),
     }
 }
 

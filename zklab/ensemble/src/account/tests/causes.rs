@@ -478,3 +478,17 @@ fn election_between_two_polls_is_listed_under_the_fault_of_the_old_leader() {
         assert_eq!(account.elections().len(), 1);
     }
 }
+
+#[test]
+fn restart_for_another_command_is_called_a_restart() {
+    for (text, what) in [
+        ("rm leader (n1)", "restart n1 for `rm leader`"),
+        ("restart all (n1)", "restart all (n1)"),
+    ] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        let fault = json!({"id": "r1", "fault": text, "what": "restart", "nodes": ["n1"],
+            "effective_us": 0});
+        lab.add(1000, 1, "fault", "fault.on", fault);
+        assert_eq!(lab.account().incidents[0].steps[0].what, what);
+    }
+}
