@@ -260,7 +260,7 @@ pub struct RestartArgs {
     /// Change a setting in each node's zoo.cfg, in that node's turn (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
-    /// Return a setting to its default (repeatable)
+    /// Return a setting to the servers' default (repeatable)
     #[arg(long, value_name = "KEY")]
     pub(crate) unset: Vec<String>,
 }

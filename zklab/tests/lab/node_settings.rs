@@ -34,7 +34,7 @@ fn changes_and_edits_stay_with_their_nodes_and_reach_a_new_one() {
     lab.expect(0, "add");
     for (line, nodes) in [
         ("maxClientCnxns=200", [true, false, false, true]),
-        ("maxClientCnxns=0", [false, true, true, false]),
+        ("maxClientCnxns=60", [false, true, false, false]),
         ("snapCount=500", [true, false, true, true]),
         ("preAllocSize=1024", [false, false, true, false]),
     ] {
@@ -64,6 +64,9 @@ fn invalid_change_restarts_nothing_and_an_unknown_key_is_named() {
 
     let text = lab.expect(0, "restart all --set snapCont=7");
     assert!(text.contains("unknown key"), "{text}");
+    lab.expect(0, "restart all --set initLimit=7");
+    let text = lab.expect(0, "restart all --unset initLimit");
+    assert!(text.contains("its own value"), "{text}");
     lab.expect(0, "down");
 }
 

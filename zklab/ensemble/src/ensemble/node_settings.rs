@@ -102,6 +102,19 @@ impl Ensemble {
         self.settings_of(node.id)
     }
 
+    /// Returns true if the lab writes this key to the node's `zoo.cfg` even without a setting.
+    pub(crate) fn is_set_by_lab(&self, id: NodeId, key: &str) -> bool {
+        let common = config::CommonConfig {
+            nodes: &self.nodes(),
+            tick_ms: self.spec.tick_ms,
+            net: &*self.net,
+            settings: &Settings::default(),
+            is_dynamic: false,
+        };
+        let zoo_cfg = config::zoo_cfg(&self.node(id), common);
+        (zoo_cfg.lines()).any(|line| line.split('=').next() == Some(key))
+    }
+
     fn write_zoo_cfg(&self, node: &NodeSpec, settings: Settings) -> Result<(), LabError> {
         let common = config::CommonConfig {
             nodes: &self.nodes(),

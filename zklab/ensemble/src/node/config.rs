@@ -21,6 +21,14 @@ pub(super) const INIT_LIMIT: u32 = 10;
 /// The `syncLimit` of a lab, unless the user sets one.
 pub(super) const SYNC_LIMIT: u32 = 5;
 
+/// The defaults of the servers for the keys to which a lab otherwise gives another value.
+pub(crate) const SERVER_DEFAULTS: [(&str, &str); 4] = [
+    ("maxClientCnxns", "60"),
+    ("autopurge.purgeInterval", "0"),
+    ("reconfigEnabled", "false"),
+    ("maxSessionTimeout", "-1"),
+];
+
 /// Name of the copy of `zoo.cfg` that a server may rewrite.
 const WRITABLE_CONFIG_FILE: &str = "zoo.cfg.live";
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
+use super::config::SERVER_DEFAULTS;
 use super::settings::{is_member_list_key, parse_setting};
 use crate::error::LabError;
 
@@ -71,12 +72,42 @@ impl SettingChanges {
         self.set.is_empty() && self.unset.is_empty()
     }
 
-    /// Changes `settings`.
+    /// Changes `settings`. A JVM option for a changed key is removed, because it could take
+    /// precedence. An unset key gets the servers' default, as if its line were removed in production.
     pub(crate) fn apply(&self, settings: &mut Settings) {
-        let is_set = |key: &String| self.set.iter().any(|(other, _)| other == key);
-        (settings.config).retain(|(key, _)| !is_set(key) && !self.unset.contains(key));
+        let is_changed = |key: &str| {
+            let mut keys = self.set.iter().map(|(key, _)| key).chain(&self.unset);
+            keys.any(|changed| changed == key)
+        };
+        settings.config.retain(|(key, _)| !is_changed(key));
+        for options in &mut settings.jvm {
+            let mut flags = Vec::from_iter(options.split_whitespace());
+            flags.retain(|flag| !key_of_flag(flag).is_some_and(is_changed));
+            *options = flags.join(" ");
+        }
+
         settings.config.extend_from_slice(&self.set);
+        for (key, value) in SERVER_DEFAULTS {
+            if self.unset.iter().any(|unset| unset == key) {
+                settings.config.push((key.to_owned(), value.to_owned()));
+            }
+        }
     }
+}
+
+impl Settings {
+    /// Returns the keys that the `zoo.cfg` entries and the JVM options set.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        let flags = (self.jvm.iter()).flat_map(|options| options.split_whitespace());
+        let entries = self.config.iter().map(|(key, _)| key.as_str());
+        entries.chain(flags.filter_map(key_of_flag))
+    }
+}
+
+/// Returns the key of `zoo.cfg` that a `-D` flag stands for.
+fn key_of_flag(flag: &str) -> Option<&str> {
+    let name = flag.strip_prefix("-D")?.split('=').next()?;
+    Some(name.strip_prefix("zookeeper.").unwrap_or(name))
 }
 
 /// Returns the entries of a `zoo.cfg`, apart from its member list. A key has its last value.
@@ -92,6 +123,23 @@ fn entries(zoo_cfg: &str) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn change_replaces_a_flag_and_unset_means_the_default_of_the_servers() {
+        let mut settings = Settings {
+            config: vec![("maxClientCnxns".to_owned(), "100".to_owned())],
+            jvm: vec!["-Xmx1g -Dzookeeper.skipACL=yes -Djute.maxbuffer=2000 -Djute.x=1".to_owned()],
+            ..Settings::default()
+        };
+        let unset = ["skipACL".to_owned(), "maxClientCnxns".to_owned()];
+        let changes = SettingChanges::parse(&["jute.maxbuffer=9".to_owned()], &unset).unwrap();
+        changes.apply(&mut settings);
+
+        assert_eq!(
+            settings.describe_changes(2000),
+            ["jute.maxbuffer=9", "maxClientCnxns=60", "-Xmx1g -Djute.x=1"]
+        );
+    }
 
     #[test]
     fn edits_are_found_however_the_file_was_saved() {

@@ -19,6 +19,7 @@ pub use self::shape::EnsembleShape;
 use super::import::ImportSource;
 use crate::error::LabError;
 use crate::node::Settings;
+use crate::node::config::SERVER_DEFAULTS;
 use crate::node::setting_values::names_file;
 use crate::node::settings::parse_setting;
 use crate::node::tls::SECURE_CLIENT_PORT;
@@ -47,14 +48,6 @@ const CERTIFICATE_KEYS: [&str; 7] = [
     "context.supplier.class",
     "crl",
     "ocsp",
-];
-
-/// ZooKeeper's defaults of the keys for which a lab has others.
-const SERVER_DEFAULTS: [(&str, &str); 4] = [
-    ("maxClientCnxns", "60"),
-    ("autopurge.purgeInterval", "0"),
-    ("reconfigEnabled", "false"),
-    ("maxSessionTimeout", "-1"),
 ];
 
 /// What the values of `--from` give a lab.

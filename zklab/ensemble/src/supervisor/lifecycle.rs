@@ -27,7 +27,7 @@ use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
 use crate::net::NamespacePaths;
 use crate::net::programs::ProgramTable;
-use crate::node::{ServerChoice, ServerKind, SettingChanges, descendants};
+use crate::node::{ServerChoice, ServerKind, SettingChanges, Settings, descendants};
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lifecycle::*;
@@ -62,12 +62,12 @@ impl RestartOptions {
     fn validate(&self, owner: &Lab, nodes: &[NodeId]) -> Result<BTreeSet<String>, LabError> {
         let lab = &owner.ensemble;
         let current = Vec::from_iter(nodes.iter().map(|id| lab.edited_settings(&lab.node(*id))));
-        let mut keys = current.iter().flat_map(|settings| &settings.config);
-        let keys = BTreeSet::from_iter(keys.by_ref().map(|(key, _)| key.as_str()));
+        let keys = BTreeSet::from_iter(current.iter().flat_map(Settings::keys));
         if let Some(key) = (self.changes.unset.iter()).find(|key| !keys.contains(key.as_str())) {
             let guess = closest_match(key, keys).map(|near| format!("; did you mean {near}?"));
             let guess = guess.unwrap_or_default();
-            let cause = format!("cannot unset {key}: it was not set for these nodes{guess}");
+            let cause =
+                format!("cannot unset {key}: no --set or --jvm has set it for these nodes{guess}");
             return Err(LabError::usage(cause).hint("nothing was changed"));
         }
 
@@ -86,6 +86,13 @@ impl RestartOptions {
             let known = known.unwrap_or_default();
             let found = after.warnings_for(new_server.has_feed(), lab.spec.tick_ms)?;
             warnings.extend(found.into_iter().filter(|warning| !known.contains(warning)));
+
+            for key in &self.changes.unset {
+                let is_default = after.keys().any(|other| other == key);
+                if !is_default && lab.is_set_by_lab(*id, key) {
+                    warnings.insert(format!("the lab needs {key}, and now uses its own value"));
+                }
+            }
 
             let offered = lab.spec.settings.opened_ports();
             let mut added = after.opened_ports();
