@@ -69,7 +69,7 @@ pub(crate) fn rows_of<'a>(
     let mut groups: Vec<(&IncidentStep, String, Vec<Finding>)> = Vec::new();
     for step in steps {
         let heading = step.heading_with(|us| style.format_time(us));
-        let findings = step.timed_findings(account.end_us, style.is_complete);
+        let findings = account.findings_of(step, style.is_complete);
         match groups.last_mut() {
             Some((first, headings, known)) if is_of_same_command(first, known, step) => {
                 *headings += &format!("; {heading}");
@@ -136,7 +136,7 @@ pub(crate) fn screen_rows(
 }
 
 /// Returns the steps with the longest outage, write pause, catch-up and time without an owner, the
-/// first crash, the first loss of history, and the last step.
+/// first crash, the first loss of history, the last outage and election, and the last step.
 fn worst_steps(account: &Account) -> Vec<&IncidentStep> {
     let steps = Vec::from_iter(account.steps());
     let end_us = account.end_us;
@@ -167,6 +167,8 @@ fn worst_steps(account: &Account) -> Vec<&IncidentStep> {
                 .iter()
                 .any(|election| election.lost_history.is_some())
         }),
+        steps.iter().rposition(|step| !step.outages.is_empty()),
+        steps.iter().rposition(|step| !step.elections.is_empty()),
         steps.len().checked_sub(1),
     ];
     let chosen: BTreeSet<usize> = chosen.into_iter().flatten().collect();
@@ -218,11 +220,20 @@ pub(crate) fn print_steps(out: &Printer, account: &Account, style: RowStyle) {
 
 /// Prints the outages, elections and catch-ups of an account, without the steps.
 pub(crate) fn print_findings(out: &Printer, account: &Account) {
-    for step in account.steps() {
-        for line in step.findings(account.end_us) {
-            out.line(&out.wrap(&format!("  {line}"), 4));
-        }
+    for finding in final_findings(account) {
+        out.line(&out.wrap(&format!("  {}", finding.text), 4));
     }
+}
+
+/// Returns the findings of all steps in time order, without the interrupted catch-ups.
+fn final_findings(account: &Account) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for mut step in account.steps().cloned() {
+        step.catch_ups.retain(|catch_up| !catch_up.is_interrupted);
+        findings.extend(account.findings_of(&step, false));
+    }
+    findings.sort_by_key(|finding| finding.at_us);
+    findings
 }
 
 /// The part of its account with which the report of a failed run starts.
@@ -323,7 +334,10 @@ fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
             let outage = outage.map(|outage| outage.during(end_us));
             account.unexplained_pause_us.clone().or(outage)
         }
-        "converge_within" | "all serve" => Some(account.healed_us?..end_us),
+        "converge_within" | "all serve" => {
+            let healed_us = account.healed_us?;
+            Some(healed_us..account.convergence_us.map_or(end_us, |us| healed_us + us))
+        }
         _ => run.program_failed_us.map(|us| us..us),
     }
 }
@@ -431,9 +445,45 @@ mod tests {
     }
 
     #[test]
+    fn failure_shows_the_wait_that_its_limit_has_read() {
+        let missed = json!({"verdict": "missed", "expects": [{"what": "quorum_regained_within"}]});
+        let mut run = run_with(2, missed);
+        let account = run.account.as_mut().unwrap();
+        account.incidents[1].steps[0].write_pause_us = Some(20_000_000..20_900_000);
+        account.unexplained_pause_us = Some(20_000_000..20_720_000);
+
+        let lines = FailureAccount::of(&run)
+            .unwrap()
+            .lines(|text, _| text.to_owned());
+        assert!(lines.join("").contains("no write for 720 ms"), "{lines:?}");
+    }
+
+    #[test]
+    fn findings_of_a_command_are_in_time_order_and_final() {
+        let catch_up = |to_us: u64, is_interrupted| {
+            json!({"node": "n1", "after": "heal", "from_us": 0, "to_us": to_us,
+                "is_interrupted": is_interrupted, "has_rejoined": false})
+        };
+        let steps = json!([{"catch_ups": [catch_up(900, false)]},
+            {"catch_ups": [catch_up(100, true)], "outages": [{"from_us": 100, "to_us": 800}]}]);
+        let account = json!({"incidents": [{"from_us": 0, "steps": steps}]});
+
+        let findings = final_findings(&serde_json::from_value(account).unwrap());
+        let texts = Vec::from_iter(findings.iter().map(|finding| &finding.text));
+        assert_eq!(
+            texts,
+            ["no quorum for 0.7 ms", "n1 caught up 0.9 ms after the heal"]
+        );
+    }
+
+    #[test]
     fn long_account_is_reduced_to_its_worst_steps() {
-        let account = run_with(500, json!({})).account.unwrap();
+        let mut account = run_with(500, json!({})).account.unwrap();
+        account.incidents[499].steps[0].outages.clear();
         let worst = worst_steps(&account).into_iter().map(|step| &step.what);
-        assert_eq!(Vec::from_iter(worst), ["fault 3", "fault 496", "fault 500"]);
+        assert_eq!(
+            Vec::from_iter(worst),
+            ["fault 3", "fault 496", "fault 499", "fault 500"]
+        );
     }
 }

@@ -25,8 +25,8 @@ const UNRECORDED_LINKS_NOTE: &str =
 const UNSEEN_SILENCE_NOTE: &str = "the packets were not observed, so an outage behind a link fault \
                                    is found only if a server gives up, and may have been shorter";
 
-const UNSEEN_WAITS_NOTE: &str = "the write pauses do not include the time in which your own clients \
-                                 wait for a connection or a quorum";
+const UNSEEN_WAITS_NOTE: &str = "your own clients may have waited longer: the lab does not see them \
+                                 wait for a connection, a follower or a quorum";
 
 /// Time by which the followers can report a leader's exit before the lab does, in microseconds.
 const EXIT_DELAY_MAX_US: u64 = 500_000;

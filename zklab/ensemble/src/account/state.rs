@@ -459,6 +459,12 @@ impl EnsembleState {
         (needed_us != u64::MAX).then_some(needed_us)
     }
 
+    /// Returns true if the leader's quorum depends on a follower whose link is silent, and a
+    /// tolerable delay does not explain that.
+    pub(crate) fn has_lost_contact(&self) -> bool {
+        self.contact_lost_us().is_some() && !self.has_delayed_follower()
+    }
+
     /// Returns the followers whose links to the leader are silent.
     pub(super) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
         let servers = self.servers.keys().copied();

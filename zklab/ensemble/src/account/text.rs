@@ -1,6 +1,7 @@
 //! The sentences of the account, which all views share.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use zkd_proto::event::SyncMode;
 
@@ -142,14 +143,31 @@ impl Account {
             );
         }
         if let Some(pause) = &self.unexplained_pause_us {
-            let length = format_span(length_us(pause));
-            text += &format!("; no write for {length} while a majority was connected");
+            text += &format!("; {}", describe_unexplained_pause(pause));
         }
         if (elections.iter()).any(|election| election.lost_history.is_some()) {
             text += "; history was lost";
         }
         text
     }
+
+    /// Like [`IncidentStep::timed_findings`], but with the wait that `quorum_regained_within` reads,
+    /// if that is a part of the step's write pause.
+    pub fn findings_of(&self, step: &IncidentStep, is_complete: bool) -> Vec<Finding> {
+        let mut findings = step.timed_findings(self.end_us, is_complete);
+        if let Some(pause) = &self.unexplained_pause_us
+            && (step.write_pause_us.as_ref()).is_some_and(|own| own.contains(&pause.start))
+        {
+            findings.push(Finding::new(pause.start, describe_unexplained_pause(pause)));
+            findings.sort_by_key(|finding| finding.at_us);
+        }
+        findings
+    }
+}
+
+fn describe_unexplained_pause(pause: &Range<u64>) -> String {
+    let length = format_span(length_us(pause));
+    format!("no write for {length} while a majority was connected")
 }
 
 impl Election {
@@ -450,7 +468,7 @@ fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
     };
     let text = match (first.to_us, first.is_interrupted, group.len()) {
         (None, ..) => format!("{names} still catching up, {longest} after {origin}"),
-        (_, true, _) => format!("{names} had not caught up {longest} after {origin}"),
+        (_, true, _) => format!("the catch-up of {names} was interrupted {longest} after {origin}"),
         (.., 1) if first.after == CatchUpCause::Start => format!("{names} caught up in {longest}"),
         (.., 1) => format!("{names} caught up {longest} after {origin}"),
         _ => format!("{names} caught up within {longest} of {origin}"),
