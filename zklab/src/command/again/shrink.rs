@@ -3,6 +3,7 @@
 //! Invariant: that directory always holds the smallest run that has failed so far, so an
 //! interruption loses nothing.
 
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -318,7 +319,14 @@ impl<'a> Shrinker<'a> {
 /// Copies a run directory, without its command's summary and the files that `shrink` has created.
 fn copy_run(from: &Path, to: &Path) -> std::io::Result<()> {
     let entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
-    fs::create_dir_all(to)?;
+
+    // The copy of `lab-files/private` must stay private.
+    let mode = fs::metadata(from)?.mode() | 0o700;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(mode)
+        .create(to)?;
+
     for entry in entries {
         let (name, kind) = (
             entry.file_name().to_string_lossy().into_owned(),

@@ -17,6 +17,7 @@ use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::user_command::describe_timeout;
 use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, LabError};
 use crate::node::descendants;
@@ -112,7 +113,7 @@ impl ProgramRunner {
         let (end, succeeded) = match self.spawn_shell(text, &log) {
             Ok(child) => match wait_or_kill(child, within).await {
                 Some(status) => (ExitReason::from(status).to_string(), status.success()),
-                None => (format!("timed out after {within:?}"), false),
+                None => (describe_timeout(within), false),
             },
             Err(error) => (format!("failed to start: {error}"), false),
         };

@@ -62,7 +62,11 @@ impl ProgramResult {
         // The replica that fails can vary between runs.
         let is_same_program =
             self.command == original.command || self.is_application() && original.is_application();
-        is_same_program && self.end == original.end
+
+        // Releases format the limit differently.
+        let has_timed_out = |program: &Self| program.end.starts_with("timed out");
+        is_same_program
+            && (self.end == original.end || has_timed_out(self) && has_timed_out(original))
     }
 
     /// Returns true if the program is an application of the lab, and not a step.
@@ -246,7 +250,7 @@ mod tests {
         let timeout = "timed out after 1s";
         assert!(is_same(
             program(timeout, "reading"),
-            program(timeout, "writing")
+            program("timed out after 1000 ms", "writing")
         ));
         assert!(is_same(
             program("exit code 1", "a"),
