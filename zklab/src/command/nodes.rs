@@ -10,7 +10,7 @@ use crate::error::{Exit, LabError};
 use crate::event::FaultDetails;
 use crate::fault::syntax::fatal_signal;
 use crate::fault::syntax::word_to_path;
-use crate::node::ServerChoice;
+use crate::node::NamedServer;
 use crate::node::SettingChanges;
 use crate::report::terminal::ensemble;
 use crate::report::terminal::progress::Progress;
@@ -114,7 +114,8 @@ pub(super) fn pause(context: &Context, args: PauseArgs) -> Result<Exit, LabError
 }
 
 pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, LabError> {
-    let server = args.server.as_deref().map(ServerChoice::find).transpose()?;
+    let server = args.server.as_deref().map(NamedServer::or_program);
+    let (named_server, server) = server.transpose()?.unwrap_or_default();
     let set = Vec::from_iter(args.set.iter().map(|entry| word_to_path(entry)));
     let changes = SettingChanges::parse(&set, &args.unset).map_err(LabError::usage)?;
 
@@ -123,6 +124,7 @@ pub(super) fn restart(context: &Context, args: RestartArgs) -> Result<Exit, LabE
         rolling: args.rolling,
         hard: args.hard,
         server,
+        named_server,
         changes: changes.with_absolute_paths()?,
     });
     execute(context, &request)

@@ -21,7 +21,7 @@ use super::syntax::{PARTITION_VERBS, path_to_word};
 use super::{ClientScope, LinkChange, PartitionStyle, Request};
 use crate::clock_skew::format_signed;
 use crate::node::secrets::conceal_action;
-use crate::node::{ServerChoice, ServerKind, SettingChanges, VotingRole};
+use crate::node::{NamedServer, ServerKind, SettingChanges, VotingRole};
 
 /// Builder of an action's text.
 struct ActionText(String);
@@ -91,12 +91,14 @@ pub fn action_of(request: &Request) -> Option<String> {
             rolling,
             hard,
             server,
+            named_server,
             changes,
         } => ActionText::new("restart", nodes)
             .flag("rolling", *rolling)
             .flag("hard", *hard)
             .setting_changes(changes)
-            .option("server", server.as_ref().map(choice_argument)),
+            .option("server", server.as_ref().map(server_argument))
+            .option("server", named_server.map(NamedServer::word)),
         Request::Kill {
             nodes,
             signal,
@@ -150,14 +152,6 @@ pub(super) fn with_targets(action: &str, hit: &[impl ToString]) -> String {
         return action.to_owned();
     }
     format!("{action} ({})", hit.join(" "))
-}
-
-fn choice_argument(choice: &ServerChoice) -> String {
-    match choice {
-        ServerChoice::Original => "original".to_owned(),
-        ServerChoice::Upgrade => "upgrade".to_owned(),
-        ServerChoice::Program(server) => server_argument(server),
-    }
 }
 
 /// Returns the value of `--server` that selects this server.

@@ -49,8 +49,8 @@ use crate::ensemble::target::Target;
 use crate::error::LabError;
 use crate::event::FaultKind;
 use crate::id::NodeId;
-use crate::node::ServerChoice;
 use crate::node::SettingChanges;
+use crate::node::{NamedServer, ServerKind};
 
 #[doc(hidden)]
 pub use crate::compat::in_fault::*;
@@ -133,7 +133,10 @@ pub enum Request {
         /// Stop the nodes with SIGKILL.
         hard: bool,
         /// Switch the nodes to this server program.
-        server: Option<ServerChoice>,
+        server: Option<ServerKind>,
+        /// Switch the nodes to this server instead.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        named_server: Option<NamedServer>,
         /// Change these settings of the nodes.
         #[serde(default, skip_serializing_if = "SettingChanges::is_empty")]
         changes: SettingChanges,

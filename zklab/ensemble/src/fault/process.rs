@@ -31,7 +31,7 @@ use crate::ensemble::{Ensemble, select};
 use crate::error::{Exit, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
-use crate::node::{ServerChoice, SettingChanges};
+use crate::node::{NamedServer, SettingChanges};
 
 #[doc(hidden)]
 pub use crate::compat::in_fault_process::*;
@@ -374,11 +374,12 @@ fn parse_step(
     let is_restart = verb == "restart";
     let (server, signal) = match verb {
         "restart" if !options.has_app("server") => {
-            (take_server(&mut rest, ServerChoice::find)?, None)
+            (take_server(&mut rest, NamedServer::or_program)?, None)
         }
         "kill" if !options.has_app("signal") => (None, take_last_value(&mut rest, "signal")),
         _ => (None, None),
     };
+    let (named_server, server) = server.unwrap_or_default();
     let changes = match is_restart && !options.has_app("set") && !options.has_app("unset") {
         true => take_setting_changes(&mut rest)?,
         false => SettingChanges::default(),
@@ -422,6 +423,7 @@ fn parse_step(
             rolling,
             hard,
             server,
+            named_server,
             changes,
         },
     };

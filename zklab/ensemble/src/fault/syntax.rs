@@ -494,6 +494,10 @@ pub fn check_portable(request: &Request) -> Result<(), String> {
         Request::Kill { signal, .. } if *signal != Signal::SIGKILL as i32 => "signal",
         Request::Restart {
             server: Some(_), ..
+        }
+        | Request::Restart {
+            named_server: Some(_),
+            ..
         } => "server",
         Request::Restart { changes, .. } if !changes.set.is_empty() => "set",
         Request::Restart { changes, .. } if !changes.unset.is_empty() => "unset",

@@ -166,6 +166,10 @@ fn operation_for(request: &Fault) -> Result<RequestedOperation, LabError> {
         }),
         Fault::Restart {
             server: Some(_), ..
+        }
+        | Fault::Restart {
+            named_server: Some(_),
+            ..
         } => servers_only("--server"),
         Fault::Restart { changes, .. } if !changes.is_empty() => servers_only("--set or --unset"),
         Fault::Restart { rolling: true, .. } => servers_only("--rolling"),

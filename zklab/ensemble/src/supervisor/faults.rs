@@ -70,12 +70,14 @@ async fn execute(
             rolling,
             hard,
             server,
+            named_server,
             changes,
         } => {
             let options = lifecycle::RestartOptions {
                 rolling,
                 hard,
                 server,
+                named_server,
                 changes,
             };
             lifecycle::restart(lab, &nodes, &options, progress).await

@@ -27,7 +27,7 @@ use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
 use crate::net::NamespacePaths;
 use crate::net::programs::ProgramTable;
-use crate::node::{ServerChoice, ServerKind, SettingChanges, Settings, descendants};
+use crate::node::{NamedServer, ServerKind, SettingChanges, Settings, descendants};
 
 #[doc(hidden)]
 pub use crate::compat::in_supervisor_lifecycle::*;
@@ -40,7 +40,9 @@ pub struct RestartOptions {
     /// Stop the nodes with SIGKILL.
     pub hard: bool,
     /// Switch the nodes to this server program.
-    pub server: Option<ServerChoice>,
+    pub server: Option<ServerKind>,
+    /// Switch the nodes to this server instead.
+    pub named_server: Option<NamedServer>,
     /// Change these settings of the nodes.
     pub changes: SettingChanges,
 }
@@ -48,14 +50,12 @@ pub struct RestartOptions {
 impl RestartOptions {
     /// Returns the program to which a node switches, if it does.
     fn new_server(&self, lab: &Lab, id: NodeId) -> Result<Option<ServerKind>, LabError> {
-        let locate = |choice: &ServerChoice| match (choice, &lab.commands.up.upgrade_to) {
-            (ServerChoice::Original, _) => Ok(lab.ensemble.node(id).server),
-            (ServerChoice::Upgrade, None) => ServerKind::find(None),
-            (ServerChoice::Upgrade, Some(server)) | (ServerChoice::Program(server), _) => {
-                Ok(server.clone())
-            }
-        };
-        self.server.as_ref().map(locate).transpose()
+        match (self.named_server, &lab.commands.up.upgrade_to) {
+            (None, _) => Ok(self.server.clone()),
+            (Some(NamedServer::Original), _) => Ok(Some(lab.ensemble.node(id).server)),
+            (Some(NamedServer::Upgrade), Some(server)) => Ok(Some(server.clone())),
+            (Some(NamedServer::Upgrade), None) => ServerKind::find(None).map(Some),
+        }
     }
 
     /// Validates the settings that the nodes would have, and returns the warnings about the changes.
@@ -72,7 +72,7 @@ impl RestartOptions {
         }
 
         let mut warnings = BTreeSet::new();
-        if self.changes.is_empty() && self.server.is_none() {
+        if self.changes.is_empty() && self.server.is_none() && self.named_server.is_none() {
             return Ok(warnings);
         }
         for (id, before) in nodes.iter().zip(current) {

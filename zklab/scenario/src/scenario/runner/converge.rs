@@ -144,6 +144,7 @@ impl Executor {
             rolling: false,
             hard: true,
             server: None,
+            named_server: None,
             changes: SettingChanges::default(),
         };
         self.run_final_action(RELOAD_ACTION, Request::Fault(restart))
