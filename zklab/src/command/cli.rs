@@ -16,8 +16,9 @@ use super::{Context, delete_all};
 use crate::cli::{CliArgs, ClientCli, ClientCommand, guide};
 use crate::ensemble::select;
 use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::node::ServerKind;
+use crate::node::{ServerKind, private_files};
 use crate::scenario::shell_path;
+use crate::supervisor::lab_dir::RuntimeDir;
 use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Timeout for opening the session, and separately for the command.
@@ -38,10 +39,12 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
     let node = has_node.then(|| arguments.remove(0));
 
     if arguments.is_empty() {
-        let error = zkd_cli(&find_servers(context, node)?.1)?.exec();
+        let error = zkd_cli(context, &find_servers(context, node)?.1)?.exec();
         return Err(error).doing(|| "failed to run `zkd cli`".to_owned());
     }
     let inner = match ClientCli::try_parse_from(&arguments) {
+        // The third-party client cannot authenticate with SASL.
+        Ok(_) if sasl_user(context).is_some() => return forward(context, node, &arguments),
         Ok(inner) => inner,
         Err(help) if !help.use_stderr() && arguments[0] != "help" => help.exit(),
         Err(_) => return forward(context, node, &arguments),
@@ -100,7 +103,7 @@ fn find_servers(context: &Context, node: Option<String>) -> Result<(LabInfo, Str
     Ok((info, cluster))
 }
 
-fn zkd_cli(cluster: &str) -> Result<Command, LabError> {
+fn zkd_cli(context: &Context, cluster: &str) -> Result<Command, LabError> {
     let Ok(ServerKind::Zkd(zkd)) = ServerKind::find(None) else {
         return Err(LabError::usage(
             "the shell and the commands of zkCli need zkd, next to zklab or on the PATH",
@@ -111,8 +114,42 @@ fn zkd_cli(cluster: &str) -> Result<Command, LabError> {
     command.arg("cli");
     if !cluster.is_empty() {
         command.args(["-server", cluster]);
+        add_sasl_login(context, &mut command)?;
     }
     Ok(command)
+}
+
+/// Returns the user name and password of the lab's own clients, if the servers require SASL.
+fn sasl_user(context: &Context) -> Option<(String, String)> {
+    super::lab_login(&context.lab).ok()?.credentials().sasl
+}
+
+/// Makes `zkd cli` log in as [`sasl_user`]. The user's own `-jaas` and flags take precedence.
+fn add_sasl_login(context: &Context, command: &mut Command) -> Result<(), LabError> {
+    let Some((user, password)) = sasl_user(context) else {
+        return Ok(());
+    };
+
+    let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
+    let text = format!(
+        "Client {{ org.apache.zookeeper.server.auth.DigestLoginModule required \
+         username=\"{}\" password=\"{}\"; }};\n",
+        escape(&user),
+        escape(&password)
+    );
+
+    // Another `zklab cli` may be reading the file.
+    let socket = RuntimeDir::open()?.lab_dir(&context.lab)?.socket();
+    let file = socket.with_file_name("cli.jaas");
+    let tmp = file.with_extension(std::process::id().to_string());
+    private_files::write(&tmp, text)
+        .and_then(|()| std::fs::rename(&tmp, &file))
+        .doing(|| format!("cannot write {}", file.display()))?;
+
+    let own = std::env::var("CLIENT_JVMFLAGS").unwrap_or_default();
+    let flags = format!("-Djava.security.auth.login.config={} {own}", file.display());
+    command.env("CLIENT_JVMFLAGS", flags);
+    Ok(())
 }
 
 /// Returns `zkd cli` for the TLS ports, with the lab's files unless `arguments` name others. Without
@@ -127,7 +164,7 @@ fn secure_zkd_cli(
     let addresses = chosen
         .iter()
         .map(|node| node.secure_addr.as_ref().unwrap_or(&node.addr));
-    let mut command = zkd_cli(&Vec::from_iter(addresses.cloned()).join(","))?;
+    let mut command = zkd_cli(context, &Vec::from_iter(addresses.cloned()).join(","))?;
 
     let files = info.tls_files.iter();
     for (name, file) in files.flat_map(|files| [("ca", &files.ca), ("cert", &files.cert)]) {
@@ -154,9 +191,9 @@ fn forward(
     let mut options = arguments.iter().map(|word| word.trim_start_matches('-'));
     let has_tls = arguments[0].starts_with('-') && options.any(|word| TLS_OPTIONS.contains(&word));
     let mut command = match node {
-        None if has_server || is_help => zkd_cli("")?,
+        None if has_server || is_help => zkd_cli(context, "")?,
         node if has_tls => secure_zkd_cli(context, node, arguments)?,
-        node => zkd_cli(&find_servers(context, node)?.1)?,
+        node => zkd_cli(context, &find_servers(context, node)?.1)?,
     };
 
     let out = &context.out;

@@ -9,7 +9,7 @@ use crate::fixture::LabFixture;
 const PASSWORD: &str = "store-pw-4711";
 const ZNODE_DATA: &str = "private-payload";
 
-/// Writes `production/zoo.cfg` of three servers with TLS, and their data beside it.
+/// Writes `production/zoo.cfg` of three servers with TLS and SASL, and their data beside it.
 fn create_production(lab: &LabFixture) {
     lab.expect(0, "up --nodes 1 --data ./production");
     lab.expect(0, &format!("cli create /app {ZNODE_DATA}"));
@@ -21,7 +21,18 @@ fn create_production(lab: &LabFixture) {
          sslQuorum=true\nssl.keyStore.location=/srv/zk.p12\nssl.keyStore.password={PASSWORD}\n{}",
         String::from_iter(members)
     );
-    fs::write(lab.dir().join("production/zoo.cfg"), config).unwrap();
+    let sasl = "sessionRequireClientSASLAuth=true\nauthProvider.1=\
+                org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n";
+    let jaas = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required \
+                user_app=\"a\\\"b\"; };";
+    let script = "SERVER_JVMFLAGS=-Djava.security.auth.login.config=/etc/zk/jaas.conf";
+    for (name, text) in [
+        ("zoo.cfg", &*(config + sasl)),
+        ("jaas.conf", jaas),
+        ("java.env", script),
+    ] {
+        fs::write(lab.dir().join("production").join(name), text).unwrap();
+    }
 }
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {
@@ -45,6 +56,7 @@ fn lab_has_the_shape_settings_and_data_of_a_zoo_cfg_and_its_own_certificates() {
     assert!(output.contains("3 voters, tickTime 300 ms"), "{output}");
     assert!(output.contains("ssl.keyStore.*") && !output.contains(PASSWORD));
     assert_eq!(lab.expect(0, "cli n2 -tls get /app").trim(), ZNODE_DATA);
+    assert_eq!(lab.expect(0, "cli get /app").trim(), ZNODE_DATA);
 
     let env = lab.json("env");
     let config = fs::read_to_string(env["nodes"][2]["config"].as_str().unwrap()).unwrap();

@@ -70,6 +70,29 @@ impl ServerKind {
         matches!(self, Self::Apache(class_path) if class_path.contains("/zookeeper-3.4."))
     }
 
+    /// Returns false for the releases of Apache ZooKeeper before 3.5.5, which ignore the settings of
+    /// quorum TLS and read no PEM files.
+    pub(super) fn has_tls(&self) -> bool {
+        let Self::Apache(class_path) = self else {
+            return true;
+        };
+        // An unpacked release has its version in the name of a jar in its directory.
+        let dirs = class_path
+            .split(':')
+            .filter_map(|entry| entry.strip_suffix("/*"));
+        let files = dirs.flat_map(std::fs::read_dir).flatten().flatten();
+        let mut jars = files
+            .map(|file| file.path())
+            .chain(class_path.split(':').map(PathBuf::from));
+
+        let version = jars.find_map(|jar| {
+            let name = jar.file_stem()?.to_str()?.strip_prefix("zookeeper-")?;
+            let numbers = name.split(['.', '-']).take(3).map(str::parse);
+            numbers.collect::<Result<Vec<u32>, _>>().ok()
+        });
+        version.is_none_or(|version| version >= vec![3, 5, 5])
+    }
+
     /// Checks that the proxy network can redirect this server's connections.
     pub fn check_proxy_support(&self) -> Result<(), LabError> {
         let Self::Zkd(path) = self else {
@@ -271,6 +294,25 @@ mod tests {
     fn only_an_old_static_server_cannot_be_redirected() {
         assert!(can_redirect(b"#!/bin/sh") && can_redirect(&std::fs::read("/bin/sh").unwrap()));
         assert!(can_redirect(b"\x7fELF ZKLAB_PROXY_PORT") && !can_redirect(b"\x7fELF"));
+    }
+
+    #[test]
+    fn apache_has_tls_from_3_5_5_on() {
+        let dir = tempfile::tempdir().unwrap();
+        for (version, has_tls) in [
+            ("3.4.14", false),
+            ("3.5.4-beta", false),
+            ("3.5.5", true),
+            ("3.10.0", true),
+        ] {
+            let jar = dir.path().join(format!("zookeeper-{version}.jar"));
+            std::fs::write(&jar, "").unwrap();
+            for entry in [jar.clone(), dir.path().join("*")] {
+                let server = ServerKind::Apache(format!("/zookeeper-jute.jar:{}", entry.display()));
+                assert_eq!(server.has_tls(), has_tls, "{server:?}");
+            }
+            std::fs::remove_file(jar).unwrap();
+        }
     }
 
     #[test]

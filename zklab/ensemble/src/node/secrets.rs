@@ -8,13 +8,18 @@ use std::ffi::OsString;
 pub const HIDDEN: &str = "…";
 
 /// Parts of a key, in lower case, that show that its value is a secret.
-const SECRET_WORDS: [&str; 6] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "secret",
-    "superdigest",
-    "access_token",
+const SECRET_WORDS: [&str; 5] = ["password", "passwd", "passphrase", "secret", "superdigest"];
+
+/// Further words that show this at the end of a name, as in `API_TOKEN`. Elsewhere they are common
+/// in the names of harmless settings.
+const SECRET_ENDINGS: [&str; 7] = [
+    "token",
+    "key",
+    "pass",
+    "pw",
+    "credential",
+    "credentials",
+    "auth",
 ];
 
 /// The options whose whole value is a secret.
@@ -24,7 +29,13 @@ const SECRET_OPTIONS: [&str; 1] = ["--auth"];
 #[must_use]
 pub fn is_secret(key: &str) -> bool {
     let key = key.to_lowercase();
-    SECRET_WORDS.iter().any(|word| key.contains(word)) && !key.ends_with("passwordpath")
+    let last_word = key
+        .trim_end()
+        .rsplit(['_', '.', '=', ' '])
+        .next()
+        .unwrap_or_default();
+    let has_word = SECRET_WORDS.iter().any(|word| key.contains(word));
+    has_word && !key.ends_with("passwordpath") || SECRET_ENDINGS.contains(&last_word)
 }
 
 /// Returns a `KEY=VALUE` entry, or a list of JVM flags, without the values of its secrets.
@@ -93,6 +104,12 @@ mod tests {
             (
                 "ssl.keyStore.passwordPath=/a",
                 "ssl.keyStore.passwordPath=/a",
+            ),
+            ("API_TOKEN=a", "API_TOKEN=…"),
+            ("ssl.clientAuth=need", "ssl.clientAuth=need"),
+            (
+                "connection_throttle_tokens=1",
+                "connection_throttle_tokens=1",
             ),
             ("a=/secret/b -Dc=1", "a=/secret/b -Dc=1"),
         ] {

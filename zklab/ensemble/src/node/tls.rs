@@ -17,7 +17,7 @@ use zkd_config::config::{Secret, StoreFile};
 use zkd_runtime::runtime::trusted_certificates;
 
 use self::authority::{Authority, CA_FILE, CLIENT_FILE, KeyAlgorithm};
-use super::{NodeSpec, Settings};
+use super::{NodeSpec, ServerKind, Settings};
 use crate::error::{ErrorContext, LabError};
 
 /// The `secureClientPort` of `--tls`, and of an imported configuration.
@@ -91,6 +91,20 @@ impl Settings {
         self.add_unless_set("sslQuorum", "true");
     }
 
+    /// Fails if the settings turn on TLS for a server that would ignore them.
+    pub(crate) fn check_tls_support(&self, server: &ServerKind) -> Result<(), LabError> {
+        let mut lines = self.config.clone();
+        let entries = NodeEntries::new(&mut lines, "");
+        let Some((key, _)) = SWITCHES.iter().find(|(key, _)| entries.is_on(key)) else {
+            return Ok(());
+        };
+        if server.has_tls() {
+            return Ok(());
+        }
+        let cause = format!("{key} needs Apache ZooKeeper 3.5.5 or later");
+        Err(LabError::usage(cause).hint("choose a later release with --server"))
+    }
+
     /// Adds a `zoo.cfg` entry, unless there is one with this key.
     pub(crate) fn add_unless_set(&mut self, key: &str, value: &str) {
         if self.config.iter().all(|(other, _)| other != key) {
@@ -154,16 +168,12 @@ impl<'a> NodeEntries<'a> {
     }
 
     fn prefixes_without_key_store(&self) -> Vec<&'static str> {
-        let is_on = |key: &str| {
-            let value = self.get(key);
-            value.is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
-        };
         let has_own_keys = |prefix: &str| {
             let sources = ["keyStore.location", "context.supplier.class"];
             (sources.iter()).any(|key| self.get(&format!("{prefix}{key}")).is_some())
         };
 
-        let used = SWITCHES.iter().filter(|(key, _)| is_on(key));
+        let used = SWITCHES.iter().filter(|(key, _)| self.is_on(key));
         let mut prefixes = Vec::from_iter(used.map(|(_, prefix)| *prefix));
         prefixes.dedup();
         prefixes.retain(|prefix| !has_own_keys(prefix));
@@ -203,6 +213,11 @@ impl<'a> NodeEntries<'a> {
         if prefix == CLIENTS && self.get("serverCnxnFactory").is_none() {
             self.put("serverCnxnFactory", NETTY_FACTORY);
         }
+    }
+
+    fn is_on(&self, key: &str) -> bool {
+        let value = self.get(key);
+        value.is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 
     /// Returns a value, unless it is empty.

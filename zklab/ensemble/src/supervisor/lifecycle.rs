@@ -82,6 +82,7 @@ impl RestartOptions {
             let old_server = lab.server_program(*id);
             let new_server = self.new_server(owner, *id)?;
             let new_server = new_server.as_ref().unwrap_or(&old_server);
+            after.check_tls_support(new_server)?;
             let known = before.warnings_for(old_server.has_feed(), lab.spec.tick_ms);
             let known = known.unwrap_or_default();
             let found = after.warnings_for(new_server.has_feed(), lab.spec.tick_ms)?;

@@ -22,6 +22,7 @@ impl UpRequest {
         self.check_nodes()?;
         credentials::for_nodes(std::slice::from_ref(&self.settings))?;
         self.check_network()?;
+        (self.servers()).try_for_each(|server| self.settings.check_tls_support(server))?;
 
         apps::check(&self.apps)?;
         if self.restart_apps_ms.is_some() && self.apps.is_empty() {

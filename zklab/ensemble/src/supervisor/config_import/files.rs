@@ -1,7 +1,7 @@
 //! Finds the files and the data that a configuration names, which was often copied from its host.
 //!
 //! An absolute path that exists applies. Otherwise the longest end of the path applies that exists
-//! in the configuration's directory or in its parent: for `/var/lib/zookeeper/data`, that is
+//! in the configuration's directory, or beside it if it is named `conf`: for `/var/lib/zookeeper/data`, that is
 //! `var/lib/zookeeper/data`, then `lib/zookeeper/data`, and last `data`.
 
 use std::fs;
@@ -33,7 +33,9 @@ impl ConfigDir {
 
         // An absolute path replaces the directory.
         let mut candidates = vec![self.0.join(path)];
-        for dir in [self.0.clone(), self.0.join("..")] {
+        let is_conf = (self.0.canonicalize()).is_ok_and(|dir| dir.ends_with("conf"));
+        let installation = is_conf.then(|| self.0.join(".."));
+        for dir in [self.0.clone()].into_iter().chain(installation) {
             let ends = (0..names.len()).map(|start| PathBuf::from_iter(&names[start..]));
             candidates.extend(ends.map(|end| dir.join(end)));
         }
