@@ -71,13 +71,16 @@ fn invalid_change_restarts_nothing_and_an_unknown_key_is_named() {
 }
 
 #[test]
-fn jvm_options_reach_zkd() {
+fn jvm_options_reach_zkd_and_yield_to_a_setting() {
     let lab = LabFixture::new();
-    lab.expect(0, "up --nodes 1 --net loopback --jvm -Djute.maxbuffer=8192");
-    for (len, is_accepted) in [(100, true), (9000, false)] {
-        let create = format!("cli create /a{len} {}", "x".repeat(len));
+    for (setting, is_accepted) in [("", false), ("--set jute.maxbuffer=20000", true)] {
+        let flag = "--jvm -Djute.maxbuffer=8192";
+        lab.expect(0, &format!("up --nodes 1 --net loopback {flag} {setting}"));
+        lab.expect(0, "cli create /small x");
+
+        let create = format!("cli create /large {}", "x".repeat(9000));
         let output = lab.command(&create).output().unwrap();
-        assert_eq!(output.status.success(), is_accepted, "{len}");
+        assert_eq!(output.status.success(), is_accepted, "{setting}");
+        lab.expect(0, "down");
     }
-    lab.expect(0, "down");
 }

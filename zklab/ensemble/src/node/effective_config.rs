@@ -77,8 +77,7 @@ impl EffectiveConfig {
         let flags = [
             variable("JAVA_TOOL_OPTIONS"),
             variable("JDK_JAVA_OPTIONS"),
-            variable(SERVER_JVMFLAGS),
-            settings.jvm.join(" "),
+            settings.flags_for_zkd().unwrap_or_default(),
             script_flags,
             variable("_JAVA_OPTIONS"),
         ];

@@ -345,10 +345,17 @@ impl Settings {
         })
     }
 
-    /// Returns the value of [`SERVER_JVMFLAGS`] for zkd, which includes the JVM options.
+    /// Returns the value of [`SERVER_JVMFLAGS`] for zkd, which includes the JVM options. A flag
+    /// yields to an entry that replaces it on Apache ZooKeeper.
     pub(super) fn flags_for_zkd(&self) -> Option<String> {
-        let flags = Vec::from_iter(self.jvm_flags().into_iter().chain(self.jvm.clone()));
-        (!flags.is_empty()).then(|| flags.join(" "))
+        let texts = Vec::from_iter(self.jvm_flags().into_iter().chain(self.jvm.clone()));
+        let is_replaced = |flag: &str| {
+            (self.jvm_properties()).any(|(key, _)| flag.starts_with(&format!("-D{key}=")))
+        };
+
+        let mut flags = Vec::from_iter(texts.iter().flat_map(|text| text.split_whitespace()));
+        flags.retain(|flag| !is_replaced(flag));
+        (!texts.is_empty()).then(|| flags.join(" "))
     }
 
     /// Returns [`SERVER_JVMFLAGS`] from these settings, or else from this process's environment.

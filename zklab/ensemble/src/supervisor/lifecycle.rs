@@ -95,7 +95,7 @@ impl RestartOptions {
                 }
             }
 
-            let offered = lab.spec.settings.opened_ports();
+            let offered = [lab.spec.settings.opened_ports(), before.opened_ports()].concat();
             let mut added = after.opened_ports();
             added.retain(|port| !offered.contains(port) && lab.net.port_forwarder().is_some());
             warnings.extend(added.into_iter().map(|(name, port)| {
