@@ -84,6 +84,13 @@ const PORT_AND_ADDRESS_KEYS: [(&str, &str); 4] = [
     ("secureClientPort", "secureClientPortAddress"),
 ];
 
+/// Returns true if Apache ZooKeeper reads a key only as a system property.
+pub(crate) fn is_jvm_property(key: &str) -> bool {
+    JVM_PROPERTY_PREFIXES
+        .iter()
+        .any(|start| key.starts_with(start))
+}
+
 /// Parses a `zoo.cfg` entry such as `jute.maxbuffer=4194304`.
 ///
 /// # Errors
@@ -325,9 +332,7 @@ impl Settings {
 
     /// Returns the entries that Apache ZooKeeper must get as system properties.
     pub(super) fn jvm_properties(&self) -> impl Iterator<Item = &(String, String)> {
-        let is_jvm_property =
-            |key: &str| (JVM_PROPERTY_PREFIXES.iter()).any(|prefix| key.starts_with(prefix));
-        (self.config.iter()).filter(move |(key, _)| is_jvm_property(key))
+        self.config.iter().filter(|(key, _)| is_jvm_property(key))
     }
 
     /// Returns the system properties that Apache ZooKeeper has with these settings.

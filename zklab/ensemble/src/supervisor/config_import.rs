@@ -21,7 +21,7 @@ use crate::error::LabError;
 use crate::node::Settings;
 use crate::node::config::SERVER_DEFAULTS;
 use crate::node::setting_values::names_file;
-use crate::node::settings::parse_setting;
+use crate::node::settings::{is_jvm_property, parse_setting};
 use crate::node::tls::SECURE_CLIENT_PORT;
 
 /// Starts of the keys that say where a server listens, and who its peers are.
@@ -153,10 +153,10 @@ impl LabImport {
             Some(data) => Some(data),
             None => dir.find_data(&entries, logs)?,
         };
-        if data.is_none() {
-            let note = "no data: its dataDir has none on this host; add --from DIR for a copy";
-            config.notes.push(note.to_owned());
-        }
+        config.notes.push(match &data {
+            Some(data) => data.find()?.describe(),
+            None => "no data: its dataDir has none on this host; add --from DIR for a copy".into(),
+        });
 
         let config = Some(config);
         Ok(Self { config, data })
@@ -200,6 +200,7 @@ impl ImportedConfig {
         config.notes.push(heading);
         config.notes.extend(shape_note);
         config.notes.extend(describe_replacements(replaced));
+        config.notes.extend(config.describe_jvm_properties());
 
         if shape::has_secure_port(entries, dir) {
             let port = SECURE_CLIENT_PORT.to_string();
@@ -230,6 +231,16 @@ impl ImportedConfig {
         }
         self.kept.push(entry.clone());
         Ok(())
+    }
+
+    /// Names the lines that change more in a lab than they do on an Apache server elsewhere.
+    fn describe_jvm_properties(&self) -> Option<String> {
+        let keys = self.settings.config.iter().map(|(key, _)| key.as_str());
+        let keys = Vec::from_iter(keys.filter(|key| is_jvm_property(key)));
+        (!keys.is_empty()).then(|| {
+            let keys = keys.join(", ");
+            format!("applied by zkd and in a lab, but Apache ignores them in zoo.cfg: {keys}")
+        })
     }
 
     /// Adds the imported settings, so that those which `settings` already has take precedence.

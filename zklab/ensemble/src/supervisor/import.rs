@@ -91,6 +91,23 @@ impl ImportSource {
 }
 
 impl ImportFiles {
+    /// Describes how many files of each kind there are, and where.
+    pub(super) fn describe(&self) -> String {
+        let count = |prefix: &str| {
+            let files = self.files.iter();
+            files
+                .filter(|file| file_name(file).starts_with(prefix))
+                .count()
+        };
+        format!(
+            "snapshots: {} from {}; transaction logs: {} from {}",
+            count("snapshot."),
+            self.snapshots.display(),
+            count("log."),
+            self.logs.display()
+        )
+    }
+
     /// Copies the files into each of the data directories `dirs`. Also returns the reason for which
     /// zkd would not start from them by default, if there is one.
     ///
@@ -250,9 +267,9 @@ fn version_dir(dir: &Path) -> Result<PathBuf, LabError> {
     }))
 }
 
-/// Returns true if `dir` or its `version-2` subdirectory has snapshots or transaction logs.
-pub(super) fn is_data_dir(dir: &Path) -> bool {
-    holds_data(dir) || holds_data(&dir.join(VERSION_DIR))
+/// Returns true if `dir` or its `version-2` subdirectory has a data file with this prefix.
+pub(super) fn has_data_file(dir: &Path, prefix: &str) -> bool {
+    has_file(dir, prefix) || has_file(&dir.join(VERSION_DIR), prefix)
 }
 
 fn holds_data(dir: &Path) -> bool {

@@ -1,8 +1,8 @@
 //! Finds the files and the data that a configuration names, which was often copied from its host.
 //!
-//! An absolute path that exists applies. Otherwise the longest end of the path applies that exists
-//! in the configuration's directory, or beside it if it is named `conf`: for `/var/lib/zookeeper/data`, that is
-//! `var/lib/zookeeper/data`, then `lib/zookeeper/data`, and last `data`.
+//! A copy in the configuration's directory comes first, under the longest end of the path: for
+//! `/var/lib/zookeeper/data`, that is `var/lib/zookeeper/data`, then `lib/zookeeper/data`, and last
+//! `data`. The path itself follows, and then the same ends beside a directory named `conf`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::entries::{self, Entry};
 use crate::error::LabError;
-use crate::supervisor::import::{ImportSource, is_data_dir};
+use crate::supervisor::import::{ImportSource, has_data_file};
 
 /// The directory of a configuration file.
 pub(super) struct ConfigDir(PathBuf);
@@ -31,15 +31,17 @@ impl ConfigDir {
         let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
         let names = Vec::from_iter(path.components().filter(is_name));
 
-        // An absolute path replaces the directory.
-        let mut candidates = vec![self.0.join(path)];
-        let is_conf = (self.0.canonicalize()).is_ok_and(|dir| dir.ends_with("conf"));
-        let installation = is_conf.then(|| self.0.join(".."));
-        for dir in [self.0.clone()].into_iter().chain(installation) {
+        let ends_in = |dir: PathBuf| {
             let ends = (0..names.len()).map(|start| PathBuf::from_iter(&names[start..]));
-            candidates.extend(ends.map(|end| dir.join(end)));
+            ends.map(move |end| dir.join(end))
+        };
+
+        // An absolute path replaces the directory to which it is joined.
+        let mut candidates = Vec::from_iter(ends_in(self.0.clone()));
+        candidates.extend([self.0.join(path), path.to_owned()]);
+        if (self.0.canonicalize()).is_ok_and(|dir| dir.ends_with("conf")) {
+            candidates.extend(ends_in(self.0.join("..")));
         }
-        candidates.push(path.to_owned());
         candidates
     }
 
@@ -65,10 +67,11 @@ impl ConfigDir {
         logs: Option<&Path>,
     ) -> Result<Option<ImportSource>, LabError> {
         let find = |key| entries::find(entries, key).filter(|entry| !entry.value.is_empty());
-        let snapshots = find("dataDir").and_then(|entry| self.find_data_dir(entry));
+        let snapshots =
+            find("dataDir").and_then(|entry| self.find_data_dir(entry, &["snapshot.", "log."]));
         let log_entry = find("dataLogDir").filter(|_| logs.is_none());
         let logs = logs.map(Path::to_owned);
-        let logs = logs.or_else(|| self.find_data_dir(log_entry?));
+        let logs = logs.or_else(|| self.find_data_dir(log_entry?, &["log."]));
 
         // Without its transaction logs, the copy would silently lack the latest writes.
         if let (Some(snapshots), Some(entry), None) = (&snapshots, log_entry, &logs) {
@@ -84,13 +87,14 @@ impl ConfigDir {
         Ok(dir.map(|dir| ImportSource { dir, logs }))
     }
 
-    /// Returns the first candidate that has data, or that is unreadable, which the import reports.
-    fn find_data_dir(&self, entry: &Entry) -> Option<PathBuf> {
+    /// Returns the first candidate that has a file of one of these `kinds`, or that is unreadable,
+    /// which the import reports.
+    fn find_data_dir(&self, entry: &Entry, kinds: &[&str]) -> Option<PathBuf> {
         let is_denied = |dir: &Path| {
             let entries = fs::read_dir(dir.join("version-2"));
             entries.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) && dir.exists()
         };
         let mut candidates = self.candidates(&entry.value).into_iter();
-        candidates.find(|dir| is_data_dir(dir) || is_denied(dir))
+        candidates.find(|dir| kinds.iter().any(|kind| has_data_file(dir, kind)) || is_denied(dir))
     }
 }

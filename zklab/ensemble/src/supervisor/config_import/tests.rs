@@ -120,6 +120,7 @@ fn what_a_lab_cannot_copy_is_rejected_with_its_line() {
         ("group.1=1\ngroup.2=2", "majority"),
         ("dynamicConfigFile=/prod/list", "was not found"),
         ("dataLogDir=/prod/logs", "no transaction log"),
+        ("dataLogDir=/prod/data", "no transaction log"),
         ("oraclePath=/prod/oracle", "was not found"),
         ("a=\\u12", "invalid escape"),
     ] {
@@ -151,4 +152,24 @@ fn commands_of_a_script_are_named_and_not_run() {
             .unwrap()
             .ends_with("java.env:1 sets jute.maxbuffer")
     );
+}
+
+#[test]
+fn copy_of_the_data_precedes_the_original_and_is_named() {
+    let original = tempfile::tempdir().unwrap();
+    let data = original.path().join("data");
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("snapshot.0"), "").unwrap();
+    let text = format!("dataDir={}\njute.maxbuffer=9", data.display());
+
+    let (alone, _dir) = import(&[("conf/zoo.cfg", &text)]);
+    assert_eq!(alone.unwrap().data.unwrap().dir, data);
+
+    let (copied, dir) = import(&[("conf/zoo.cfg", &text), ("conf/data/snapshot.5", "")]);
+    let notes = copied.unwrap().config.unwrap().notes.join("\n");
+    assert!(notes.contains(&format!(
+        "snapshots: 1 from {}/conf/data;",
+        dir.path().display()
+    )));
+    assert!(notes.contains("Apache ignores them in zoo.cfg: jute.maxbuffer"));
 }
