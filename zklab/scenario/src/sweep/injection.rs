@@ -32,7 +32,7 @@ pub enum RequestFault {
     Disconnect,
     /// The connection closes before the request reaches the server.
     DropRequest,
-    /// Every response to a kind of `getChildren` lists the children in reverse order.
+    /// Every `getChildren` of a path, with or without a watch, returns its list in reverse order.
     ReorderChildren,
     /// After the response, all servers are down for longer than the session timeout.
     Outage,
@@ -116,14 +116,18 @@ impl Injection {
             RequestFault::Disconnect => (ClientAction::Disconnect, RECONNECT_BLOCKED_MS),
             RequestFault::ReorderChildren => (ClientAction::ReorderChildren, 0),
         };
-        // A server keeps its order, so a program may compare two of its lists.
-        let times = (self.fault != RequestFault::ReorderChildren).then_some(1);
-        ClientFault {
+        let mut rule = ClientFault {
             nth: self.nth,
-            times,
             outage_ms,
             ..self.kind.to_relay_rule(action)
+        };
+
+        // A server keeps its order, so a program may compare any two lists of one znode.
+        if self.fault == RequestFault::ReorderChildren {
+            rule.times = None;
+            rule.watch = None;
         }
+        rule
     }
 
     /// Returns for how long the fault keeps a client with this session timeout from the servers.
@@ -263,6 +267,19 @@ mod tests {
             "pause-client:setData /a (versioned)",
         ] {
             assert_eq!(text.parse::<Injection>().unwrap().to_string(), text);
+        }
+    }
+
+    #[test]
+    fn every_list_of_a_path_has_the_same_order() {
+        for flags in ["", " (watch)"] {
+            let injection: Injection = format!("reorder-children:getChildren /a{flags}")
+                .parse()
+                .unwrap();
+            assert_eq!(
+                injection.to_relay_rule().to_string(),
+                "reorder-children getChildren /a unversioned app clients times all"
+            );
         }
     }
 

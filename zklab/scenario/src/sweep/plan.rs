@@ -316,6 +316,12 @@ pub(super) fn cases_from_baseline(
         }
     }
 
+    // Another order applies to the requests with a watch and to those without one.
+    let mut reordered_paths = HashSet::new();
+    chosen.retain(|(_, fault, kind, _)| {
+        *fault != RequestFault::ReorderChildren || reordered_paths.insert(&kind.path)
+    });
+
     let has_case = |chosen: &[(_, RequestFault, _, _)], fault| {
         chosen.iter().any(|(_, other, ..)| *other == fault)
     };
@@ -475,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_list_with_several_children_is_reordered_once() {
+    fn each_path_with_several_children_is_reordered_once() {
         for count in 0..4 {
             let mut trace = TestTrace::default();
             for (session, path, count) in [
@@ -487,6 +493,8 @@ mod tests {
                 trace.push_successful_request(session, &format!("getChildren {path} watch"));
                 trace.records.last_mut().unwrap().children = Some(count);
             }
+            trace.push_successful_request(1, "getChildren /a");
+            trace.records.last_mut().unwrap().children = Some(count);
 
             let filter = CaseFilter {
                 faults: vec![RequestFault::ReorderChildren],
