@@ -34,8 +34,12 @@ pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, L
         }
         ScenarioCommand::New { file, .. } => save_template(context, &file),
         ScenarioCommand::Check { files } => {
-            for scenario in scenarios(&files, None)? {
-                check(context, &scenario)?;
+            let selection = discover::ScenarioSelection::load(&files, None, &|_| ())?;
+            for note in selection.notes() {
+                context.out.stderr_line(&format!("note: {note}"));
+            }
+            for scenario in &selection.scenarios {
+                check(context, scenario)?;
             }
             Ok(Exit::Ok)
         }
