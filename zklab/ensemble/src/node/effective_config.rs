@@ -67,7 +67,10 @@ pub struct EffectiveConfig {
 impl EffectiveConfig {
     /// Reads the node's `zoo.cfg` and the flags that its program gets.
     pub(crate) fn of_node(node: &NodeSpec, settings: &Settings) -> Option<Self> {
-        let text = std::fs::read_to_string(node.config_file()).ok()?;
+        let mut text = std::fs::read_to_string(node.config_file()).ok()?;
+        if !node.server.has_feed() {
+            text = without_prefixed_keys(&text);
+        }
 
         let variable = |name| settings.variable(name).unwrap_or_default();
         let script_flags = match node.server.has_feed() {
@@ -191,6 +194,14 @@ impl EffectiveConfig {
     }
 }
 
+/// Removes the lines that only zkd applies. Apache ZooKeeper adds the prefix to every key itself.
+fn without_prefixed_keys(zoo_cfg: &str) -> String {
+    let lines = zoo_cfg
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("zookeeper."));
+    Vec::from_iter(lines).join("\n")
+}
+
 fn parse_flags(flags: &str) -> Vec<Property> {
     jvm_flags(&|name| (name == SERVER_JVMFLAGS).then(|| flags.to_owned()))
 }
@@ -230,6 +241,15 @@ mod tests {
             (config.cnx_timeout_us, config.extra_failover_us),
             (900_000, 7000)
         );
+    }
+
+    #[test]
+    fn apache_ignores_a_key_with_a_prefix() {
+        let lines = "zookeeper.extendedTypesEnabled=true\nskipACL=yes";
+        assert!(parse(lines, "").has_ttl_znodes);
+
+        let of_apache = parse(&without_prefixed_keys(lines), "");
+        assert!(!of_apache.has_ttl_znodes && of_apache.skips_acl);
     }
 
     #[test]
