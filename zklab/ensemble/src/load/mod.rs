@@ -144,8 +144,19 @@ pub async fn run_with(
     let mut file = File::create(&plan.history).doing(write_error)?;
     let mut prng = Prng::new(plan.seed);
     let start_us = now_us();
-    let creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
-    let (root, has_persistent_watches) = creator.prepare_workload().await?;
+    let mut creator = SubtreeClient::new(&plan.addresses, access, prng.fork());
+    let prepared = creator.prepare_workload().await;
+
+    // Each close takes a round trip to the quorum, for which only the final read must wait.
+    let mut closes = JoinSet::new();
+    closes.spawn(creator.close());
+    let (root, has_persistent_watches) = match prepared {
+        Ok(prepared) => prepared,
+        Err(error) => {
+            closes.join_all().await;
+            return Err(error);
+        }
+    };
 
     let third_party = match access.uses_tls_or_auth() {
         true => 0,
@@ -176,7 +187,8 @@ pub async fn run_with(
     let mut setup_client = new_client(0, &mut prng);
     create_initial_znodes(&mut setup_client, &root).await?;
     // Close the setup session, because nothing would keep it alive during the workload.
-    setup_client.close(Instant::now() + READY_TIMEOUT).await;
+    let timeout = setup_client.negotiated_timeout();
+    closes.spawn(async move { setup_client.close(Instant::now() + READY_TIMEOUT).await });
 
     recorder.reset_stats();
     handle.start(plan.for_);
@@ -209,11 +221,11 @@ pub async fn run_with(
     let counts = recorder.take_counts();
     recorder.mark_stopped().doing(write_error)?;
 
+    closes.join_all().await;
     handle.wait_for_final_read().await;
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
     let mut final_reader = SubtreeClient::new(&plan.addresses, access, prng.fork());
-    let timeout = setup_client.negotiated_timeout();
     let end = final_reader.read_final_state(&root, timeout, |line| recorder.write(line));
     let end = end.await;
     let leftover = final_reader.leftover.take();

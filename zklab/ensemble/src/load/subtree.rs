@@ -103,17 +103,12 @@ impl SubtreeClient {
         self.client.close(Instant::now() + CONNECT_TIMEOUT).await;
     }
 
-    /// Creates the workload's root znode and closes the session. Returns that znode, and whether
-    /// the server has persistent watches.
-    pub(super) async fn prepare_workload(mut self) -> Result<(String, bool), LabError> {
-        let prepared = async {
-            let root = self.create_root().await?;
-            let is_old = self.lacks_persistent_watches(&root).await;
-            Ok((root, !is_old))
-        }
-        .await;
-        self.close().await;
-        prepared
+    /// Creates the workload's root znode. Returns that znode, and whether the server has persistent
+    /// watches.
+    pub(super) async fn prepare_workload(&mut self) -> Result<(String, bool), LabError> {
+        let root = self.create_root().await?;
+        let is_old = self.lacks_persistent_watches(&root).await;
+        Ok((root, !is_old))
     }
 
     /// Creates the workload's root znode. It is sequential, so that each workload has its own.

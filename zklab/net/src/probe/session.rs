@@ -307,6 +307,32 @@ impl Session {
         self.exchange(xid, &request(xid, op, body)).await
     }
 
+    /// Sends a request without waiting for its response. Returns the xid for [`Self::receive`].
+    ///
+    /// # Errors
+    /// Fails on a timeout or a lost connection.
+    pub async fn send(
+        &mut self,
+        op: OpCode,
+        body: impl FnOnce(&mut Writer<'_>),
+    ) -> Result<Xid, SessionError> {
+        let xid = Xid(self.next_xid);
+        self.next_xid += 1;
+
+        let frame = request(xid, op, body);
+        let written = timeout(self.request_timeout, self.stream.write_all(&frame)).await;
+        written.map_err(|_| SessionError::Silent)??;
+        Ok(xid)
+    }
+
+    /// Returns the zxid and the body of a response, and discards the messages before it.
+    ///
+    /// # Errors
+    /// Fails on a server error, a timeout or a lost connection.
+    pub async fn receive(&mut self, xid: Xid) -> Result<(Zxid, Vec<u8>), SessionError> {
+        self.exchange(xid, &[]).await
+    }
+
     /// Sends one read request for each path, without waiting in between. Returns the header and the
     /// body of each response. The request timeout applies to each response.
     ///

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::SessionId;
+use zkd_proto::ids::{SessionId, Xid};
 use zkd_proto::jute::{DecodeError, Reader};
 use zkd_proto::record::opcode::OpCode;
 
@@ -76,30 +76,40 @@ pub async fn probe_requests(address: SocketAddr, timeout: Duration, login: &Logi
     let session = login.open(address, timeout, Some(&state), timeout).await;
     let mut session = session.map_err(|error| failed("reconnect", error))?;
 
+    let ping = session.call(OpCode::Ping, |_| ()).await;
+    ping.map_err(|error| failed("ping", error))?;
+
+    // Each write takes a round trip to the quorum, so the requests are sent together.
+    let mut pending = Vec::new();
     for kind in [
+        Get,
+        Exists,
+        Children,
         Create,
         Set,
         Multi,
         Delete,
         OpKind::Sync,
-        Get,
-        Exists,
-        Children,
     ] {
-        match send(&mut session, kind).await {
+        let request = request_without_effect(kind);
+        let xid = session
+            .send(request.opcode(), |out| request.encode(0, out))
+            .await;
+        pending.push((xid.map_err(|error| failed(kind.as_str(), error))?, request));
+    }
+    for (xid, request) in pending {
+        match receive(&mut session, xid, &request).await {
             Err(SessionError::Refused(code)) if code == ErrorCode::NoNode.code() => {}
-            result => result.map_err(|error| failed(kind.as_str(), error))?,
+            result => result.map_err(|error| failed(request.kind.as_str(), error))?,
         }
     }
-    let ping = session.call(OpCode::Ping, |_| ()).await;
-    ping.map_err(|error| failed("ping", error))?;
 
     // A server may close the connection before it sends this response.
     let _ = session.close().await;
     Ok(())
 }
 
-async fn send(session: &mut Session, kind: OpKind) -> Result<(), SessionError> {
+fn request_without_effect(kind: OpKind) -> LoadRequest {
     let mut request = LoadRequest::new(kind, ABSENT_PATH);
     request.parts.push(RequestPart {
         kind: OpKind::Set,
@@ -107,9 +117,15 @@ async fn send(session: &mut Session, kind: OpKind) -> Result<(), SessionError> {
         expected: -1,
         version: -1,
     });
-    let (_, body) = session
-        .call(request.opcode(), |out| request.encode(0, out))
-        .await?;
+    request
+}
+
+async fn receive(
+    session: &mut Session,
+    xid: Xid,
+    request: &LoadRequest,
+) -> Result<(), SessionError> {
+    let (_, body) = session.receive(xid).await?;
     match request.decode_response(&mut Reader::new(&body))?.code {
         0 => Ok(()),
         code => Err(SessionError::Refused(code)),

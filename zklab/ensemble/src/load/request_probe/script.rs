@@ -104,6 +104,30 @@ impl ScriptAction {
             Close => OpCode::CloseSession,
         }
     }
+
+    /// Returns true if the client may send this action while the `pending` steps have no response.
+    pub(super) fn can_follow(self, pending: &[ScriptStep]) -> bool {
+        // A server may respond to these out of order, or they replace the connection.
+        let is_alone = |action: Self| {
+            use OpCode::{Auth, CloseSession, CreateSession, SetWatches2};
+            matches!(
+                action.opcode(),
+                Auth | OpCode::Ping
+                    | OpCode::SetWatches
+                    | SetWatches2
+                    | CreateSession
+                    | CloseSession
+            )
+        };
+        // An Apache ZooKeeper 3.8.0 leader checks a write against the ACL that a pending one replaces.
+        let is_forbidden_write =
+            matches!(self, Request(_, Some(NoAuth))) && self.opcode().is_write();
+
+        pending.iter().all(|(earlier, _)| {
+            let is_overtaken = is_forbidden_write && earlier.opcode() == OpCode::SetAcl;
+            !is_alone(self) && !is_alone(*earlier) && !is_overtaken
+        })
+    }
 }
 
 /// An action, and the watch events that must precede its response.
@@ -121,12 +145,12 @@ const fn fails(request: ScriptRequest, error: ErrorCode) -> ScriptAction {
 /// `jute.maxbuffer`.
 #[rustfmt::skip]
 pub(super) const SCRIPT: &[(Requirement, &[ScriptStep])] = &[
-    (Requirement::Nothing, FIRST_SESSION),
-    (Requirement::Nothing, &[
-        (ok(Multi(&[Create("/lock", 0), Create("/lock/e", EPHEMERAL)])), &[]),
-        (ok(Sync("/lock")), &[]),
-        (ok(Ping), &[]),
-    ]),
+    (Requirement::Nothing, BEFORE_RECONNECT),
+    (Requirement::Nothing, &[(Reconnect, &[]), (ok(Ping), &[])]),
+    (Requirement::DigestScheme, &[(ok(Authenticate(PASSWORD)), &[])]),
+    (Requirement::Identities, &[(ok(WhoAmI), &[])]),
+    (Requirement::PersistentWatches, &[(ok(RestorePersistentWatch("/w")), &[])]),
+    (Requirement::Nothing, AFTER_RECONNECT),
     (Requirement::Since(RELEASE_3_5), &[
         (ok(Create("/box", CONTAINER)), &[]),
         (ok(Create2("/box/d")), &[]),
@@ -143,42 +167,43 @@ pub(super) const SCRIPT: &[(Requirement, &[ScriptStep])] = &[
     (Requirement::Since(RELEASE_3_6), &[
         (ok(MultiRead(&[GetData("/a", false), GetData("/none", false), GetChildren("/a", false)])), &[]),
         (ok(GetEphemerals("/lock")), &[]),
-        (ok(GetEphemerals("/a")), &[]),
+        (ok(GetEphemerals("/c")), &[]),
         (ok(CountDescendants("")), &[]),
     ]),
     (Requirement::PersistentWatches, &[
         (ok(AddRecursiveWatch("/a")), &[]),
-        (ok(RestorePersistentWatch("/c")), &[]),
-        (ok(Multi(&[SetData("/c", 1, 1), Delete("/a/seen", 0)])), &[(Changed, "/c"), (Deleted, "/a/seen")]),
+        (ok(Multi(&[Create("/w", 0), Delete("/a/seen", 0)])), &[(Created, "/w"), (Deleted, "/a/seen")]),
         (ok(RemoveWatches("/a", ALL_WATCHES)), &[]),
-        (ok(Multi(&[SetData("/c", 2, 2), Delete("/a/new", 0)])), &[(Changed, "/c")]),
+        (ok(Multi(&[SetData("/w", 2, 0), Delete("/a/new", 0)])), &[(Changed, "/w")]),
     ]),
     (Requirement::DigestScheme, &[
-        (ok(Authenticate(PASSWORD)), &[]),
-        (ok(RestrictToUser("/b")), &[]),
-        (ok(GetAcl("/b")), &[]),
+        (ok(Create("/own", 0)), &[]),
+        (ok(RestrictToUser("/own")), &[]),
+        (ok(GetAcl("/own")), &[]),
     ]),
-    (Requirement::Identities, &[(ok(WhoAmI), &[])]),
 
-    // The end of a session removes its ephemeral from the parent too, and nothing else.
+    (Requirement::Nothing, &[(ok(Sync("")), &[]), (Close, &[])]),
+    (Requirement::DigestScheme, &[
+        (ok(Authenticate("wrong")), &[]),
+        (fails(GetData("/own", false), NoAuth), &[]),
+        (ok(Authenticate(PASSWORD)), &[]),
+        (ok(GetData("/own", false)), &[]),
+        (ok(Delete("/own", 0)), &[]),
+    ]),
+    // The end of a session removes its ephemerals from their parents too, and nothing else.
     (Requirement::Nothing, &[
-        (Close, &[]),
+        (fails(Exists("/e", false), NoNode), &[]),
+        (fails(Exists("/a/0000000001", false), NoNode), &[]),
+        (ok(GetData("/b", false)), &[]),
         (ok(GetChildren2("/lock", false)), &[]),
         (ok(Delete("/lock", 0)), &[]),
         (ok(GetChildren2("", false)), &[]),
     ]),
-    (Requirement::DigestScheme, &[
-        (ok(Authenticate("wrong")), &[]),
-        (fails(GetData("/b", false), NoAuth), &[]),
-        (ok(Authenticate(PASSWORD)), &[]),
-        (ok(GetData("/b", false)), &[]),
-        (ok(Delete("/b", 0)), &[]),
-    ]),
 ];
 
-/// The steps up to the end of the first session. Every release has their requests.
+/// The steps on the first connection.
 #[rustfmt::skip]
-const FIRST_SESSION: &[ScriptStep] = &[
+const BEFORE_RECONNECT: &[ScriptStep] = &[
     (ok(Create("", 0)), &[]),
     (ok(GetChildren("", true)), &[]),
     (fails(Exists("/a", true), NoNode), &[]),
@@ -221,9 +246,14 @@ const FIRST_SESSION: &[ScriptStep] = &[
     (fails(Create("/b/child", 0), NoAuth), &[]),
     (ok(GetAcl("/b")), &[]),
 
-    // The client has seen the first of these writes, and missed the second.
+    (ok(Multi(&[Create("/lock", 0), Create("/lock/e", EPHEMERAL)])), &[]),
     (ok(Multi(&[SetData("/e", 8, 1), Create("/a/seen", 0)])), &[]),
-    (Reconnect, &[]),
+];
+
+/// The steps that restore watches. The client has seen the last write before the reconnect, and
+/// pretends to have missed the first write after it.
+#[rustfmt::skip]
+const AFTER_RECONNECT: &[ScriptStep] = &[
     (ok(Multi(&[SetData("/a", 9, 2), Delete("/b", 0), Create("/c", 0)])), &[]),
     (
         SetWatches([&["/a", "/b", "/e"], &["/c", "/a/new"], &["", "/a"]]),
@@ -234,11 +264,6 @@ const FIRST_SESSION: &[ScriptStep] = &[
         &[(Changed, "/e"), (Created, "/a/new"), (Children, "/a")],
     ),
     (ok(GetChildren2("", false)), &[]),
-
-    (Close, &[]),
-    (fails(Exists("/e", false), NoNode), &[]),
-    (fails(Exists("/a/0000000001", false), NoNode), &[]),
-    (ok(GetData("/b", false)), &[]),
 ];
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ReplyHeader, SetWatches, WatcherEvent, xid};
 
 use super::model::{SubtreeModel, compare, verify_failed_multi};
-use super::script::{SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
+use super::script::{RelativePath, SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
 use super::{ProbeError, ProbeResult, ServerFeatures, probe_path};
 use crate::history::WatchEventType;
 use crate::probe::login::{Login, RequestChannel};
@@ -29,11 +29,11 @@ struct ScriptClient {
     stream: TcpStream,
     session: SessionState,
     model: SubtreeModel,
-    /// The xid of the current step.
+    /// The xid of the last request.
     xid: Xid,
     /// The last zxid that the client had seen when it reconnected.
     reconnect_zxid: Zxid,
-    /// Descriptions of the watch events of the current step.
+    /// Descriptions of the watch events that no step has taken yet.
     events: Vec<String>,
 }
 
@@ -62,20 +62,27 @@ pub async fn probe_semantics(
 
     (client.authenticate().await).map_err(|error| ("auth".to_owned(), error))?;
 
-    let parts = SCRIPT.iter().filter(|(needed, _)| features.has(*needed));
-    for step in Vec::from_iter(parts.flat_map(|(_, steps)| *steps)) {
-        let is_forbidden = matches!(step.0, ScriptAction::Request(_, Some(ErrorCode::NoAuth)));
-        if features.checks_acls() || !is_forbidden {
-            let result = client.run_step(*step).await;
-            result.map_err(|error| (client.describe(step.0), error))?;
+    // Each write takes a round trip to the quorum, so the steps are sent in batches.
+    let mut batch = Vec::new();
+    for step in steps_for(features) {
+        if !step.0.can_follow(&batch) {
+            client.run_batch(&std::mem::take(&mut batch)).await?;
         }
+        batch.push(step);
     }
+    client.run_batch(&batch).await?;
 
-    // If this request is lost, the session expires instead.
-    let _ = client
-        .call(&request(client.xid, OpCode::CloseSession, |_| ()))
-        .await;
+    // Nothing follows that depends on this request. If it is lost, the session expires instead.
+    let close = request(client.next_xid(), OpCode::CloseSession, |_| ());
+    let _ = client.write(&close).await;
     Ok(())
+}
+
+fn steps_for(features: &ServerFeatures) -> Vec<ScriptStep> {
+    let parts = SCRIPT.iter().filter(|(needed, _)| features.has(*needed));
+    let steps = parts.flat_map(|(_, steps)| *steps).copied();
+    let is_forbidden = |action| matches!(action, ScriptAction::Request(_, Some(ErrorCode::NoAuth)));
+    Vec::from_iter(steps.filter(|(action, _)| features.checks_acls() || !is_forbidden(*action)))
 }
 
 impl RequestChannel for ScriptClient {
@@ -87,7 +94,8 @@ impl RequestChannel for ScriptClient {
     ) -> Result<Vec<u8>, SessionError> {
         // The response to an `auth` request has no zxid.
         let last_zxid = self.session.last_zxid;
-        let response = self.call(&request(xid, op, |out| out.raw(&body))).await;
+        self.write(&request(xid, op, |out| out.raw(&body))).await?;
+        let response = self.receive(xid).await;
         self.session.last_zxid = last_zxid;
 
         response.map_err(|error| match error {
@@ -109,12 +117,46 @@ impl ScriptClient {
         }
     }
 
-    async fn run_step(&mut self, (action, events): ScriptStep) -> Result<(), ProbeError> {
+    fn next_xid(&mut self) -> Xid {
         self.xid.0 += 1;
-        match action {
-            ScriptAction::Request(request, error) => self.send(request, error).await?,
-            ScriptAction::Reconnect => self.reconnect().await?,
-            ScriptAction::Close => self.replace_session().await?,
+        self.xid
+    }
+
+    /// Sends the requests of these steps together, and then verifies each response.
+    async fn run_batch(&mut self, steps: &[ScriptStep]) -> ProbeResult {
+        let mut xids = Vec::new();
+        for (action, _) in steps {
+            let sent = self.send(*action).await;
+            xids.push(sent.map_err(|error| (self.describe(*action), error))?);
+        }
+
+        for (index, (action, events)) in steps.iter().enumerate() {
+            // A server may apply several writes, and send their events, before their responses.
+            let is_write = |(action, _): &ScriptStep| action.opcode().is_write();
+            let pair = steps.get(index..index + 2);
+            let may_be_early = pair.is_some_and(|pair| pair.iter().all(is_write));
+
+            let result = self.complete(*action, xids[index]).await;
+            let result = result.and_then(|()| self.take_events(events, may_be_early));
+            result.map_err(|error| (self.describe(*action), error))?;
+        }
+        Ok(())
+    }
+
+    /// Sends the request of an action, if it has one, and returns the xid.
+    async fn send(&mut self, action: ScriptAction) -> Result<Xid, ProbeError> {
+        let opcode = action.opcode();
+        let xid = match opcode {
+            OpCode::Ping => xid::PING,
+            OpCode::Auth => xid::AUTH,
+            OpCode::SetWatches | OpCode::SetWatches2 => xid::SET_WATCHES,
+            _ => self.next_xid(),
+        };
+
+        let frame = match action {
+            ScriptAction::Request(sent, _) => {
+                request(xid, opcode, |out| self.model.encode(sent, out))
+            }
             ScriptAction::SetWatches(lists) => {
                 let [data, exist, child] =
                     lists.map(|paths| paths.iter().map(|path| self.model.absolute(path)).collect());
@@ -124,36 +166,58 @@ impl ScriptClient {
                     exist,
                     child,
                 };
-                self.call(&request(xid::SET_WATCHES, OpCode::SetWatches, |out| {
-                    body.encode(out)
-                }))
-                .await?;
+                request(xid, opcode, |out| body.encode(out))
+            }
+            ScriptAction::Close => request(xid, opcode, |_| ()),
+            ScriptAction::Reconnect => return Ok(xid),
+        };
+        self.write(&frame).await?;
+        Ok(xid)
+    }
+
+    /// Verifies the response to an action's request, and does the rest of the action.
+    async fn complete(&mut self, action: ScriptAction, xid: Xid) -> Result<(), ProbeError> {
+        match action {
+            ScriptAction::Request(sent, error) => self.verify_response(xid, sent, error).await,
+            ScriptAction::SetWatches(_) => self.receive(xid).await.map(drop),
+            ScriptAction::Reconnect => self.reconnect().await,
+            ScriptAction::Close => {
+                self.receive(xid).await?;
+                self.replace_session().await
             }
         }
+    }
 
+    /// Removes a step's events from the received ones. Fails if one is missing, or if another is
+    /// left that cannot be an early event of the next step.
+    fn take_events(
+        &mut self,
+        events: &[(WatchEventType, RelativePath)],
+        may_be_early: bool,
+    ) -> Result<(), ProbeError> {
         let wanted = events
             .iter()
             .map(|(what, path)| format!("{} {}", what.as_str(), self.model.absolute(path)));
         let mut wanted = Vec::from_iter(wanted);
         wanted.sort_unstable();
-        self.events.sort_unstable();
-        compare("watch events", std::mem::take(&mut self.events), wanted)
+
+        let limit = if may_be_early {
+            wanted.len()
+        } else {
+            usize::MAX
+        };
+        let mut got = Vec::from_iter(self.events.drain(..limit.min(self.events.len())));
+        got.sort_unstable();
+        compare("watch events", got, wanted)
     }
 
-    async fn send(
+    async fn verify_response(
         &mut self,
+        xid: Xid,
         sent: ScriptRequest,
         error: Option<ErrorCode>,
     ) -> Result<(), ProbeError> {
-        let opcode = sent.target().0;
-        let xid = match opcode {
-            OpCode::Ping => xid::PING,
-            OpCode::Auth => xid::AUTH,
-            OpCode::SetWatches2 => xid::SET_WATCHES,
-            _ => self.xid,
-        };
-        let frame = request(xid, opcode, |out| self.model.encode(sent, out));
-        let body = match self.call(&frame).await {
+        let body = match self.receive(xid).await {
             Err(ProbeError::Failed(SessionError::Refused(code)))
                 if Some(code) == error.map(ErrorCode::code) =>
             {
@@ -172,13 +236,13 @@ impl ScriptClient {
         }
     }
 
-    /// Sends a request, collects the watch events before its response, and returns the body.
-    async fn call(&mut self, request: &[u8]) -> Result<Vec<u8>, ProbeError> {
-        self.stream
-            .write_all(request)
-            .await
-            .map_err(SessionError::from)?;
+    async fn write(&mut self, frame: &[u8]) -> Result<(), SessionError> {
+        Ok(self.stream.write_all(frame).await?)
+    }
 
+    /// Collects the watch events before the next response, which must have this xid, and returns
+    /// its body.
+    async fn receive(&mut self, xid: Xid) -> Result<Vec<u8>, ProbeError> {
         let deadline = tokio::time::Instant::now() + self.timeout;
         loop {
             let frame = tokio::time::timeout_at(deadline, read_frame(&mut self.stream)).await;
@@ -195,7 +259,7 @@ impl ScriptClient {
                 continue;
             }
 
-            compare("xid", header.xid.0, Reader::new(&request[4..]).int("xid")?)?;
+            compare("xid", header.xid.0, xid.0)?;
             if header.err != 0 {
                 return Err(SessionError::Refused(header.err).into());
             }
@@ -222,8 +286,6 @@ impl ScriptClient {
     }
 
     async fn replace_session(&mut self) -> Result<(), ProbeError> {
-        self.call(&request(self.xid, OpCode::CloseSession, |_| ()))
-            .await?;
         let closed = std::mem::take(&mut self.session);
         let close_zxid = closed.last_zxid;
         self.expect_refusal(closed, "a closed session").await?;
