@@ -11,7 +11,6 @@ mod log_tail;
 mod presence;
 mod table;
 
-use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -32,7 +31,7 @@ use crate::fault::owner::OwnerReport;
 use crate::id::NodeId;
 use crate::probe::four_letter;
 use crate::relay::HexSessionId;
-use crate::relay::owners::{ClientConnection, parse_clients, parse_dump};
+use crate::relay::owners::{parse_clients, parse_dump};
 
 /// Interval at which the log is read. It limits the error of a time if the leader's clock is skewed.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -315,25 +314,15 @@ async fn find_clients(
         let cons = send_word(lab, node, "cons").await.unwrap_or_default();
         for connection in parse_clients(&cons).filter(|listed| ids.remove(&listed.session)) {
             let client = SessionClient {
-                app: app_of(lab, node, &connection),
+                app: connection
+                    .address
+                    .and_then(|source| lab.app_of_connection(node, source)),
                 timeout_ms: connection.timeout_ms.unwrap_or(0),
             };
             clients.push((connection.session, client));
         }
     }
     clients
-}
-
-/// Returns the application that has the address of a connection, or else its socket.
-fn app_of(lab: &Ensemble, node: NodeId, connection: &ClientConnection) -> Option<String> {
-    let source = connection.address?;
-    let server = (lab.net.address(node), lab.net.client_port()).into();
-    let holder = LazyCell::new(|| lab.net.programs()?.endpoint_of_socket([source, server]));
-    let app = lab.apps.iter().find(|app| match lab.net.guest(app.place) {
-        Some(address) => source.ip() == address,
-        None => *holder == Some(app.place),
-    });
-    app.map(|app| app.request.name.clone())
 }
 
 async fn send_word(lab: &Ensemble, node: NodeId, word: &str) -> Option<String> {
