@@ -66,6 +66,28 @@ fn probe_path(session: SessionId) -> String {
 /// Opens and resumes a session, sends each kind of request, and closes it. Fails with the name and
 /// the error of the first request that does not get its correct response within `timeout`.
 pub async fn probe_requests(address: SocketAddr, timeout: Duration, login: &Login) -> ProbeResult {
+    let result = send_each_kind(address, timeout, login, usize::MAX).await;
+    if has_lost_connection(&result) {
+        return send_each_kind(address, timeout, login, 1).await;
+    }
+    result
+}
+
+/// Returns true if only a repetition with one request at a time can name the request that failed,
+/// because a closed connection also loses the responses to earlier ones.
+fn has_lost_connection(result: &ProbeResult) -> bool {
+    matches!(
+        result,
+        Err((_, ProbeError::Failed(SessionError::Broken(_))))
+    )
+}
+
+async fn send_each_kind(
+    address: SocketAddr,
+    timeout: Duration,
+    login: &Login,
+    batch_max: usize,
+) -> ProbeResult {
     use OpKind::{Children, Create, Delete, Exists, Get, Multi, Set};
     let failed = |request: &str, error| (request.to_owned(), ProbeError::Failed(error));
 
@@ -80,8 +102,7 @@ pub async fn probe_requests(address: SocketAddr, timeout: Duration, login: &Logi
     ping.map_err(|error| failed("ping", error))?;
 
     // Each write takes a round trip to the quorum, so the requests are sent together.
-    let mut pending = Vec::new();
-    for kind in [
+    let kinds = [
         Get,
         Exists,
         Children,
@@ -90,17 +111,21 @@ pub async fn probe_requests(address: SocketAddr, timeout: Duration, login: &Logi
         Multi,
         Delete,
         OpKind::Sync,
-    ] {
-        let request = request_without_effect(kind);
-        let xid = session
-            .send(request.opcode(), |out| request.encode(0, out))
-            .await;
-        pending.push((xid.map_err(|error| failed(kind.as_str(), error))?, request));
-    }
-    for (xid, request) in pending {
-        match receive(&mut session, xid, &request).await {
-            Err(SessionError::Refused(code)) if code == ErrorCode::NoNode.code() => {}
-            result => result.map_err(|error| failed(request.kind.as_str(), error))?,
+    ];
+    for batch in kinds.chunks(batch_max) {
+        let mut pending = Vec::new();
+        for &kind in batch {
+            let request = request_without_effect(kind);
+            let xid = session
+                .send(request.opcode(), |out| request.encode(0, out))
+                .await;
+            pending.push((xid.map_err(|error| failed(kind.as_str(), error))?, request));
+        }
+        for (xid, request) in pending {
+            match receive(&mut session, xid, &request).await {
+                Err(SessionError::Refused(code)) if code == ErrorCode::NoNode.code() => {}
+                result => result.map_err(|error| failed(request.kind.as_str(), error))?,
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use zkd_proto::record::proto::{ReplyHeader, SetWatches, WatcherEvent, xid};
 
 use super::model::{SubtreeModel, compare, verify_failed_multi};
 use super::script::{RelativePath, SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
-use super::{ProbeError, ProbeResult, ServerFeatures, probe_path};
+use super::{ProbeError, ProbeResult, ServerFeatures, has_lost_connection, probe_path};
 use crate::history::WatchEventType;
 use crate::probe::login::{Login, RequestChannel};
 use crate::probe::session::{SessionError, handshake, read_frame};
@@ -44,6 +44,19 @@ pub async fn probe_semantics(
     timeout: Duration,
     features: &ServerFeatures,
 ) -> ProbeResult {
+    let result = run_script(address, timeout, features, usize::MAX).await;
+    if has_lost_connection(&result) {
+        return run_script(address, timeout, features, 1).await;
+    }
+    result
+}
+
+async fn run_script(
+    address: SocketAddr,
+    timeout: Duration,
+    features: &ServerFeatures,
+    batch_max: usize,
+) -> ProbeResult {
     let mut session = SessionState::default();
     let opened = handshake(address, &mut session, timeout, timeout).await;
     let mut client = ScriptClient {
@@ -65,7 +78,7 @@ pub async fn probe_semantics(
     // Each write takes a round trip to the quorum, so the steps are sent in batches.
     let mut batch = Vec::new();
     for step in steps_for(features) {
-        if !step.0.can_follow(&batch) {
+        if batch.len() == batch_max || !step.0.can_follow(&batch) {
             client.run_batch(&std::mem::take(&mut batch)).await?;
         }
         batch.push(step);
