@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use serde_json::json;
@@ -63,9 +64,14 @@ pub(super) fn run(context: &Context, command: ScenarioCommand) -> Result<Exit, L
     }
 }
 
-fn create_file(file: &Path, text: &str) -> Result<(), LabError> {
+fn create_file(file: &Path, text: &str, is_private: bool) -> Result<(), LabError> {
     let name = file.display().to_string();
-    let made = std::fs::File::create_new(file);
+    let mode = if is_private { 0o600 } else { 0o666 };
+    let made = std::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(file);
     let mut made = made.map_err(|error| {
         LabError::usage(format!("cannot create {name}: {error}"))
             .hint("existing files are never overwritten")
@@ -140,14 +146,22 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
     }
 
     let text = format!("# Run with: {}\n{text}", run.replace(char::is_control, "?"));
-    Scenario::parse(&name, &text).map_err(|error| {
+    let scenario = Scenario::parse(&name, &text).map_err(|error| {
         LabError::usage(format!(
             "cannot save the lab as a TOML scenario: {}",
             error.cause
         ))
     })?;
 
-    create_file(file, &text)?;
+    let plan = Plan::from_scenario(&scenario, HexSeed(report.up.seed))?;
+    let has_secrets = plan != plan.without_secrets();
+    if has_secrets {
+        notes.push(
+            "the file contains passwords, so only you can read it; do not publish it".to_owned(),
+        );
+    }
+
+    create_file(file, &text, has_secrets)?;
     Ok(SavedLab {
         name,
         actions,
@@ -157,7 +171,7 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
 }
 
 fn save_template(context: &Context, file: &Path) -> Result<Exit, LabError> {
-    create_file(file, TEMPLATE)?;
+    create_file(file, TEMPLATE, false)?;
     let name = file.display().to_string();
     context
         .out

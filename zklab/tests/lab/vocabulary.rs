@@ -1,5 +1,6 @@
 //! Tests that commands, views and saved scenarios agree on the faults and on the quorum.
 
+use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -106,6 +107,20 @@ fn saved_scenario_repeats_a_failover_by_name_and_fails_without_it() {
     std::fs::write(lab.dir.path().join("b.toml"), harmless).unwrap();
     let output = lab.expect(3, &format!("run {dir}/b.toml --runs {dir}/runs"));
     assert!(output.contains("epoch_bumps 0"), "{output}");
+}
+
+#[test]
+fn saved_scenario_is_private_if_it_has_a_password() {
+    for (key, is_secret) in [("ssl.keyStore.password", true), ("maxClientCnxns", false)] {
+        let lab = LabFixture::new();
+        lab.expect(0, &format!("up -n 1 --net loopback --set {key}=77"));
+
+        let file = lab.dir.path().join("a.toml");
+        let text = lab.expect(0, &format!("scenario new {} --from-lab", file.display()));
+        assert_eq!(text.contains("contains passwords"), is_secret, "{text}");
+        let mode = file.metadata().unwrap().mode();
+        assert!(!is_secret || mode & 0o077 == 0, "{mode:o}");
+    }
 }
 
 #[test]
