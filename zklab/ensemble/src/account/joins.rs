@@ -1,5 +1,8 @@
-//! Follows each attempt of a learner to join its leader. `initLimit` applies to such an attempt: the
-//! connection, the agreement on the epoch, and the learner synchronization.
+//! Follows each attempt of a learner to join its leader: the connection, the agreement on the epoch,
+//! and the learner synchronization.
+//!
+//! An attempt can outlast `initLimit` while data arrives. A leader of Apache ZooKeeper gives up
+//! after that time only if its quorum needs the learner (`Leader.waitForNewLeaderAck`).
 
 use std::collections::BTreeMap;
 
@@ -49,9 +52,19 @@ impl JoinAttempt {
     }
 }
 
-/// The attempts that have not ended, each as its step and its position there.
+/// An attempt that has not ended.
+#[derive(Debug)]
+struct OpenAttempt {
+    step: usize,
+    /// Position among the attempts of the step.
+    index: usize,
+    /// The leader, if it was already established when the attempt began.
+    leader: Option<NodeId>,
+}
+
+/// The open attempt of each learner.
 #[derive(Debug, Default)]
-pub(super) struct JoinTracker(BTreeMap<NodeId, (usize, usize)>);
+pub(super) struct JoinTracker(BTreeMap<NodeId, OpenAttempt>);
 
 impl JoinTracker {
     /// Processes an event that `state` has already applied. `step` is the step under which a new
@@ -64,9 +77,9 @@ impl JoinTracker {
         steps: &mut [IncidentStep],
     ) {
         if let Some((learner, mode)) = synchronization_of(&event.kind)
-            && let Some((step, index)) = self.0.get(&learner)
+            && let Some(open) = self.0.get(&learner)
         {
-            steps[*step].joins[*index].mode = Some(mode);
+            steps[open.step].joins[open.index].mode = Some(mode);
         }
 
         // A server's own feed takes precedence over its packets.
@@ -83,16 +96,28 @@ impl JoinTracker {
         } else {
             outcome_of(event)
         };
-        if let Some(outcome) = outcome
-            && let Some((step, index)) = self.0.remove(&node)
+        if let Some(mut outcome) = outcome
+            && let Some(open) = self.0.remove(&node)
         {
-            let attempt = &mut steps[step].joins[index];
+            if let JoinOutcome::Abandoned(why) = &mut outcome
+                && let Some(leader) = open.leader
+                && state.obstacle(leader) == Some(Obstacle::Down)
+            {
+                *why = format!("the leader {leader} was down");
+            }
+
+            let attempt = &mut steps[open.step].joins[open.index];
             attempt.to_us = Some(event.t_us);
             attempt.outcome = outcome;
         }
 
         if let Some(step) = step.filter(|_| is_start(&event.kind) && !is_down) {
-            self.0.insert(node, (step, steps[step].joins.len()));
+            let open = OpenAttempt {
+                step,
+                index: steps[step].joins.len(),
+                leader: state.leader().filter(|_| state.has_quorum()),
+            };
+            self.0.insert(node, open);
             steps[step].joins.push(JoinAttempt {
                 node,
                 from_us: event.t_us,

@@ -63,8 +63,8 @@ pub struct Account {
     pub longest_write_pause_us: Option<Range<u64>>,
     /// Whether that pause had not ended at the end of the observation.
     pub is_write_pending: bool,
-    /// The longest time in which a run's writers waited although the faults permitted writes, if
-    /// the outages do not explain its length.
+    /// The longest time in which a run had no writes although its faults permitted them, if the
+    /// time to regain the quorum does not explain its length.
     pub unexplained_pause_us: Option<Range<u64>>,
     /// For a run: the time after the last heal until all servers had caught up and served requests.
     pub convergence_us: Option<u64>,

@@ -152,11 +152,14 @@ impl Account {
     }
 
     /// Like [`IncidentStep::timed_findings`], but with the wait that `quorum_regained_within` reads,
-    /// if that is a part of the step's write pause.
+    /// if that is a part of an outage or the write pause of the step.
     pub fn findings_of(&self, step: &IncidentStep, is_complete: bool) -> Vec<Finding> {
+        let outages = step.outages.iter().map(|outage| outage.during(self.end_us));
+        let mut periods = outages.chain(step.write_pause_us.clone());
+
         let mut findings = step.timed_findings(self.end_us, is_complete);
         if let Some(pause) = &self.unexplained_pause_us
-            && (step.write_pause_us.as_ref()).is_some_and(|own| own.contains(&pause.start))
+            && periods.any(|period| period.contains(&pause.start))
         {
             findings.push(Finding::new(pause.start, describe_unexplained_pause(pause)));
             findings.sort_by_key(|finding| finding.at_us);
@@ -237,6 +240,12 @@ impl JoinAttempt {
                 "{node} abandoned an attempt to join the leader{mode} after {length}{limit}; \
                  reason: {why}"
             )),
+            JoinOutcome::Joined if self.init_limit_us.is_some_and(|us| length_us > us) => {
+                Some(format!(
+                    "{node} joined the leader{mode} in {length}{limit}, after which Apache ZooKeeper \
+                 gives up if its quorum needs this server"
+                ))
+            }
             JoinOutcome::Joined if is_notable => {
                 Some(format!("{node} joined the leader{mode} in {length}{limit}"))
             }

@@ -112,3 +112,21 @@ fn open_outage_quotes_the_last_reported_warning() {
     let complete = lab.account().incidents[0].steps[0].timed_findings(0, true);
     assert!(complete.iter().any(|finding| finding.text == quote));
 }
+
+#[test]
+fn attempt_beyond_init_limit_or_without_its_leader_says_so() {
+    for (took_ms, is_beyond) in [(2000, false), (2001, true)] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        lab.leave(1000, 1);
+        lab.begin_snap(1100, 1);
+        lab.serve(1100 + took_ms, 1, "follower", 1);
+        assert_eq!(lab.join_lines()[0].contains("gives up if"), is_beyond);
+    }
+
+    let mut lab = RecordedLab::new(3, "zkd");
+    lab.leave(1000, 1);
+    lab.begin_snap(1100, 1);
+    lab.kill(9000, 3);
+    lab.leave(9001, 1);
+    assert!(lab.join_lines()[0].ends_with("reason: the leader n3 was down"));
+}
