@@ -6,7 +6,7 @@ use super::allowance::session_config;
 use super::client_experience::ClientExperience;
 use super::outages::OutageRules;
 use super::takeovers::longest_takeover_us;
-use crate::account::{Account, length_us};
+use crate::account::{Account, are_simultaneous, length_us};
 use crate::clock::ms;
 use crate::scenario::artifacts::account;
 use crate::scenario::artifacts::coverage::RecoveryCoverage;
@@ -99,6 +99,7 @@ fn longest_takeovers(facts: &RunFacts, limits: &Expectations) -> TimesByPath {
 
 /// Returns the longest wait of the writers while the faults permitted writes, if it exceeds the
 /// time to regain the quorum by more than a tick. A leader that only claims to serve has no outage.
+/// Otherwise returns such a part of an outage, if a heal that the quorum did not need hides it.
 fn find_unexplained_pause(
     facts: &RunFacts,
     account: &Account,
@@ -117,12 +118,18 @@ fn find_unexplained_pause(
         return None;
     }
 
-    let parts = pauses
-        .iter()
-        .filter_map(|pause| rules.longest_with_majority(pause));
-    let longest = parts.max_by_key(length_us)?;
-    let explained_us = account.longest_quorum_regain_us()? + session_config(facts).tick_us;
-    (length_us(&longest) > explained_us).then_some(longest)
+    let regain_us = account.longest_quorum_regain_us()?;
+    let longest_beyond = |periods: &[Range<u64>], explained_us: u64| {
+        let parts = (periods.iter()).filter_map(|period| rules.longest_with_majority(period));
+        (parts.max_by_key(length_us)).filter(|part| length_us(part) > explained_us)
+    };
+
+    let outages = account
+        .outages()
+        .map(|outage| outage.during(account.end_us));
+    let of_outages = longest_beyond(&Vec::from_iter(outages), regain_us);
+    let of_outages = of_outages.filter(|part| !are_simultaneous(length_us(part), regain_us));
+    longest_beyond(pauses, regain_us + session_config(facts).tick_us).or(of_outages)
 }
 
 fn recovery(run: &RunEvidence, account: &Account) -> Recovery {

@@ -89,6 +89,24 @@ fn each_limit_reads_the_figure_that_is_printed() {
 }
 
 #[test]
+fn heal_that_the_quorum_does_not_need_shortens_no_outage() {
+    on_both_sides(|prng, excess| {
+        let limit_ms = prng.between(800, 1500);
+        let elected_us = 10 * S + limit_ms * 1000 + excess;
+        let mut run = RunBuilder::new(3, "tickTime=2000");
+        run.fault(10 * S..20 * S, "pause", "n1");
+        run.fault(9 * S..elected_us - prng.between(1, 600_000), "clock", "n1");
+        run.elect(elected_us, 2, &[2, 3]);
+        run.elect(20 * S, 2, &[2, 1]);
+        run.events.sort_by_key(|event| event.t_us);
+        run.write_except(10 * S..elected_us);
+
+        let scenario = format!("expect.quorum_regained_within = '{limit_ms}ms'");
+        run.assert_misses(&scenario, "quorum_regained_within", excess > 0);
+    });
+}
+
+#[test]
 fn write_of_any_canary_ends_a_pause() {
     let mut run = RunBuilder::new(3, "");
     let waits = [
