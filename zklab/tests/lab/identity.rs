@@ -1,6 +1,8 @@
 //! Tests that the lab's own clients work on servers with ACLs or required authentication.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use crate::fixture::LabFixture;
 
@@ -85,7 +87,10 @@ fn clients_follow_a_rolling_change_to_required_sasl() {
     lab.expect(0, "up");
     let restarted = lab.json(&format!("restart all --rolling {sasl}"));
     assert!(restarted["writes_paused_ms"].is_number(), "{restarted}");
-    let anonymous = lab.command("cli create /anonymous").output().unwrap();
+    let address = lab.json("env")["nodes"][0]["addr"].clone();
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let create = ["cli", "-server", address.as_str().unwrap(), "create", "/a"];
+    let anonymous = Command::new(zkd).args(create).output().unwrap();
     assert!(!anonymous.status.success());
     lab.expect(0, "kill-leader --restart");
     lab.expect(0, "down");
