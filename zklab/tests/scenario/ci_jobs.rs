@@ -45,9 +45,16 @@ fn read_junit(file: &Path) -> (Counts, Vec<String>) {
         }
         let result = case.first_element_child().unwrap();
         let kind = result.tag_name().name();
+        let message = result.attribute("message").unwrap_or_default();
+        assert!(
+            kind == "error" || !message.starts_with("unfinished"),
+            "{text}"
+        );
+
         counts[match kind {
             "system-out" => 0,
             "skipped" => 2,
+            "error" if result.attribute("type") == Some("interrupted") => 2,
             _ => 1,
         }] += 1;
         cases.push(format!(

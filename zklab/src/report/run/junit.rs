@@ -132,6 +132,11 @@ impl CaseEntry {
                 "env",
                 or(&run.message, "the ensemble could not be started"),
             )),
+            // A job that reads only this file must not take a cancelled run for a green one.
+            RunOutcome::Interrupted if run.not_started == 0 => {
+                let why = or(&run.message, "the run was stopped");
+                Some(("error", "interrupted", format!("unfinished: {why}")))
+            }
             RunOutcome::Inconclusive | RunOutcome::Interrupted => {
                 let why = or(&run.message, &host_stall_text(run));
                 let kind = self.result_name();
