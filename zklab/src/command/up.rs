@@ -36,7 +36,7 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
     let request = Request::Up(request);
 
     let mut connection = Connection::launch(net)?;
-    let report: Option<UpReport> = {
+    let started: Result<Option<UpReport>, LabError> = {
         let progress = Progress::start(out, "starting the servers");
         connection.call(&request, |message| {
             match message {
@@ -50,10 +50,16 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
                 InterimMessage::News(_) | InterimMessage::Event(_) | InterimMessage::Bytes(_) => {}
             }
             true
-        })?
+        })
     };
-    if let Some(report) = report {
-        ensemble::up(out, &report);
+    match started {
+        Ok(Some(report)) => ensemble::up(out, &report),
+        Ok(None) => {}
+        Err(failure) => {
+            // The next attempt gets the same addresses, which a certificate may have to name.
+            connection.wait_for_supervisor_exit();
+            return Err(failure);
+        }
     }
 
     if is_attached {

@@ -70,6 +70,8 @@ pub fn try_network(kind: &str) -> Result<(), LabError> {
 #[derive(Debug)]
 pub struct Connection {
     reader: BufReader<UnixStream>,
+    /// The supervisor's parent, if this process has launched it.
+    reaper: Option<Pid>,
 }
 
 /// Message that the supervisor sends before its final response.
@@ -92,6 +94,7 @@ impl Connection {
         match UnixStream::connect(root.lab_dir(lab)?.socket()) {
             Ok(stream) => Ok(Self {
                 reader: BufReader::new(stream),
+                reaper: None,
             }),
             Err(_) => root.unknown_lab(lab),
         }
@@ -134,11 +137,14 @@ impl Connection {
             .stderr(Stdio::null())
             .spawn()
             .doing(context)?;
+        let reaper_pid = Pid::from_raw(reaper.id().cast_signed());
+
         // Reap the child, so that a process that creates many labs does not accumulate zombies.
         let waiter = std::thread::Builder::new().spawn(move || reaper.wait());
         waiter.doing(context)?;
         Ok(Self {
             reader: BufReader::new(ours),
+            reaper: Some(reaper_pid),
         })
     }
 
@@ -187,7 +193,7 @@ impl Connection {
             .map(SupervisorAndReaperPidfds::open);
         let mut rest = String::new();
         while matches!(self.reader.read_line(&mut rest), Ok(count) if count > 0) {}
-        if let Some(last) = processes {
+        if let Some(last) = processes.or_else(|| self.reaper.map(SupervisorAndReaperPidfds::open)) {
             last.wait();
         }
     }
