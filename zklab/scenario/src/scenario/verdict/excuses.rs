@@ -122,11 +122,14 @@ fn blame_host(
     let lost_us = delays.explain_all(findings.missed().map(|result| result.timing))?;
 
     // `StallMessage` parses the first of these reasons.
-    let stall_us = lost_us.max((record.host_stall_max_ms * 1000.0).round() as u64);
+    let longest_us = (record.host_stall_max_ms * 1000.0).round() as u64;
+    let stall_us = lost_us.max(longest_us);
     let limit_us = (record.host_stall_limit_ms * 1000.0).round() as u64;
     if stall_us > limit_us {
+        let is_sum = lost_us / 1000 > longest_us / 1000;
+        let scope = if is_sum { " in total" } else { "" };
         return Some(format!(
-            "host stall {} ms > {}",
+            "host stall {} ms{scope} > {}",
             stall_us / 1000,
             Unit::Time.render(limit_us)
         ));
