@@ -182,7 +182,7 @@ mod tests {
         "Traceback (most recent call last):\n  File \"a.py\", line 3\n    main()\nKeyError: {} #",
         "Exception in thread \"main\" Error: failed\n\tat A.a(A.java:3)\nCaused by: {}\n\t... # more",
         "___ test_a ___\nE   AssertionError: {}\n=== 1 failed in 0.#s ===",
-        "/work/runs/T#/scratch/state: {}",
+        "/home/ci/runs/T#/scratch/state: {}",
     ];
 
     #[test]
