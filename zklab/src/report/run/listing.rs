@@ -147,10 +147,13 @@ impl CaseListing {
                     note.clone_into(&mut run.accepted);
                 }
 
-                // A killed command leaves a directory that it was still writing or deleting.
+                // A killed command leaves a directory that it was still writing or deleting. An
+                // interrupted case can also write its directory after the last summary.
                 let (dir, saved) = locate(home, folder).unzip();
                 let is_complete = saved.is_some_and(|saved| {
-                    !saved.started.is_empty() && saved.is_unfinished() == run.is_unfinished()
+                    !saved.started.is_empty()
+                        && saved.is_unfinished() == run.is_unfinished()
+                        && (!run.is_unfinished() || saved.message == run.message)
                 });
                 self.cases.push(ListedCase {
                     dir: dir.filter(|_| is_complete || run.is_unfinished()),
