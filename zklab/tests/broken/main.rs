@@ -251,7 +251,7 @@ fn interrupt_keeps_a_failure() {
         );
         let junit = std::fs::read_to_string(lab.dir.path().join("j.xml")).unwrap();
         assert!(
-            junit.contains(element) && junit.contains("before 2 of its cases"),
+            junit.contains(element) && junit.matches("\"not started: ").count() == 2,
             "{junit}"
         );
     }
