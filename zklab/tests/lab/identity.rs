@@ -82,7 +82,8 @@ fn clients_follow_a_rolling_change_to_required_sasl() {
          --set sessionRequireClientSASLAuth=true",
         jaas.display()
     );
-    lab.expect(0, &format!("{} {sasl}", calm_run(&lab)));
+    let text = lab.expect(0, &format!("{} {sasl}", calm_run(&lab)));
+    assert!(text.contains("only the built-in client"), "{text}");
 
     lab.expect(0, "up");
     let restarted = lab.json(&format!("restart all --rolling {sasl}"));

@@ -12,7 +12,7 @@ use crate::net::Network;
 #[doc(hidden)]
 pub use crate::compat::in_node_config::*;
 
-/// `user:password` of the super user with which the lab sends `reconfig` and restores znodes.
+/// `user:password` of the super user as which the lab's own clients log in.
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 

@@ -83,11 +83,13 @@ impl TreeReaders {
         root: &str,
         stops_at_change: bool,
     ) -> Result<Vec<TreeCopy>, (usize, SessionError)> {
+        // Each reader holds a token until it has finished, so the channel closes when all have.
         let reading = watch::Sender::new(());
         let mut reads = JoinSet::new();
         for (index, mut session) in self.sessions.drain(..).enumerate() {
             let root = root.to_owned();
-            let (reading, token) = (reading.clone(), reading.subscribe());
+            let reading = reading.clone();
+            let token = reading.subscribe();
             reads.spawn(async move {
                 let tree = read_tree(&mut session, root, stops_at_change).await;
                 drop(token);

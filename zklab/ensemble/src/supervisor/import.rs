@@ -404,7 +404,8 @@ fn copy_all(files: &[PathBuf], data: &Path) -> Result<(), LabError> {
 /// Copies a file sparsely. Servers preallocate their transaction logs with zeros, and space on
 /// tmpfs is scarce.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let (mut source, mut target) = (File::open(from)?, private_files::create(to)?);
+    let mut source = File::open(from)?;
+    let mut target = private_files::create(to)?;
     let (mut chunk, zeros) = (vec![0; CHUNK_SIZE], vec![0; CHUNK_SIZE]);
     let mut length = 0;
     loop {

@@ -36,9 +36,8 @@ impl MissingTxns {
         let (dir, mut paths) = (&evidence.run_dir.dir, BTreeSet::new());
         let is_missing = |zxid| after < zxid && zxid < before;
         for node in &evidence.nodes {
-            let log = logs::read(node, &RunDir::saved_data_dir(dir, node), |it| {
-                is_missing(it.header.zxid)
-            });
+            let data_dir = RunDir::saved_data_dir(dir, node);
+            let log = logs::read(node, &data_dir, |txn| is_missing(txn.header.zxid));
             for txn in log.unwrap_or_default().txns {
                 paths.extend(paths_in(&txn.what).map(str::to_owned));
             }

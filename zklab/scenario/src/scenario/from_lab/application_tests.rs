@@ -119,7 +119,8 @@ fn steps_name_only_the_user_s_path_or_the_only_possible_one() {
                 .map(|path| format!("{seconds} {app} owns {path}"));
             Vec::from_iter(lines).join("; ")
         };
-        let (first, second) = (owns(1, "a"), owns(3, "b"));
+        let first = owns(1, "a");
+        let second = owns(3, "b");
         let (steps, notes) = saved(&format!("{first}; 2 kill a{option}; {second}; 4 save"));
 
         let wanted = match expected {

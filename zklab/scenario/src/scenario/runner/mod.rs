@@ -541,7 +541,13 @@ async fn execute(
 
     let mut programs = ProgramRunner::new(info, run_dir.path());
     scratch.pass_to_programs(&mut programs);
-    let facts = recording::initial_facts(case, &lab);
+
+    let mut facts = recording::initial_facts(case, &lab);
+    if case.plan.via != load::ClientKind::Own && lab.login().credentials().sasl.is_some() {
+        let note = "load.via is \"own\", because only the built-in client logs in with SASL";
+        facts.notes.push(note.to_owned());
+    }
+
     let mut executor = Executor::new(lab, case.plan.clone(), handle, programs, facts);
     executor.cpu_meter = Some(cpu_meter);
     executor.limits = case.plan.expect.for_server(case.servers.has_apache());
