@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::value::duration;
-use crate::relay::HexSessionId;
+use crate::relay::{ClientFault, HexSessionId};
 
 const SELECTOR_HELP: &str = "OP is an operation such as create, delete, setData, multi, getData, \
     exists, getChildren, addWatch, setWatches or connect; or read, write or any; or a \
@@ -144,8 +144,8 @@ pub struct ClientFaultArgs {
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     pub after: Option<Duration>,
-    /// Keep the client from reaching any server for this long
-    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    /// Keep the client from reaching any server for this long, or `until-healed`
+    #[arg(long, value_parser = parse_outage, value_name = "DURATION")]
     pub outage: Option<Duration>,
     /// The selected clients and occurrences.
     #[command(flatten)]
@@ -168,4 +168,11 @@ pub struct TraceArgs {
     /// Print the traffic so far and exit
     #[arg(long)]
     pub no_follow: bool,
+}
+
+fn parse_outage(text: &str) -> Result<Duration, String> {
+    match text {
+        "until-healed" => Ok(Duration::from_millis(ClientFault::UNTIL_HEALED_MS)),
+        _ => duration(text),
+    }
 }

@@ -109,7 +109,7 @@ async fn expires_lock_holder_with_and_without_relay() {
 async fn acts_right_after_a_response() {
     let (lab, hosts) = up("--nodes 1 --relay");
     lab.expect(3, "disconnect");
-    lab.expect(0, "disconnect create --outage 1h");
+    lab.expect(0, "disconnect create --outage until-healed");
     let mut session = open(hosts[0]).await;
     session.create_ephemeral("/a", b"").await.unwrap();
     assert!(is_lost(&session.get("/a").await));

@@ -439,6 +439,7 @@ fn set_option(fault: &mut ClientFault, key: &str, value: &str) -> Result<(), Str
         "nth" => fault.nth = value.parse().map_err(invalid)?,
         "times" => fault.times = parse_times(value)?,
         "after" => fault.after_ms = parse_ms(value)?,
+        "outage" if value == "until-healed" => fault.outage_ms = ClientFault::UNTIL_HEALED_MS,
         "outage" => fault.outage_ms = parse_ms(value)?,
         _ => set_duration(fault, parse_ms(value)?),
     }
@@ -458,6 +459,8 @@ mod tests {
             "drop-response create successful",
             "delay event 2s /config",
             "disconnect",
+            "disconnect outage 1h",
+            "disconnect outage until-healed",
             "expire getData watch unversioned after 50ms",
             "expire all",
             "pause-client expire owner /locks for 2s",

@@ -154,6 +154,9 @@ pub struct ClientFault {
 }
 
 impl ClientFault {
+    /// The longest outage, which a step writes as `outage until-healed`.
+    pub const UNTIL_HEALED_MS: u64 = DURATION_MAX_MS;
+
     /// Creates a fault for the first matching message of any client.
     #[must_use]
     pub fn new(action: ClientAction) -> Self {
@@ -385,6 +388,11 @@ impl fmt::Display for ClientFault {
 
         let times = self.times.map_or("all".to_owned(), |n| n.to_string());
         let has_times = self.times != Self::new(self.action.clone()).times;
+        let outage = match self.outage_ms {
+            0 => None,
+            Self::UNTIL_HEALED_MS => Some("until-healed".to_owned()),
+            ms => Some(time(ms)),
+        };
         let options = [
             ("mode", self.mode.clone()),
             ("larger-than", self.larger_than.map(|n| n.to_string())),
@@ -394,7 +402,7 @@ impl fmt::Display for ClientFault {
             ("nth", (self.nth != 1).then(|| self.nth.to_string())),
             ("times", has_times.then_some(times)),
             ("after", (self.after_ms > 0).then(|| time(self.after_ms))),
-            ("outage", (self.outage_ms > 0).then(|| time(self.outage_ms))),
+            ("outage", outage),
             ("for", for_ms.map(time)),
         ];
         for (key, value) in options {

@@ -8,7 +8,7 @@ use super::kind::RequestKind;
 use crate::fault::amount::Unit;
 use crate::relay::{ClientAction, ClientFault};
 use crate::scenario::runner::application_faults::{
-    ABSENCE_MAX, UNTIL_HEALED_MS, current_fault_name, outage_duration,
+    ABSENCE_MAX, current_fault_name, outage_duration,
 };
 
 /// How long a disconnected session cannot reconnect, in milliseconds.
@@ -110,7 +110,7 @@ impl Injection {
             RequestFault::DropResponse => (ClientAction::DropResponse, 0),
             RequestFault::DropRequest => (ClientAction::DropRequest, 0),
             RequestFault::Expire | RequestFault::Outage => {
-                (ClientAction::Disconnect, UNTIL_HEALED_MS)
+                (ClientAction::Disconnect, ClientFault::UNTIL_HEALED_MS)
             }
             RequestFault::PauseClient => (ClientAction::Expire, EXPIRY_UNNOTICED_MS),
             RequestFault::Disconnect => (ClientAction::Disconnect, RECONNECT_BLOCKED_MS),

@@ -47,8 +47,6 @@ const FIRST_EXPIRY_DELAY_US: u64 = 100_000;
 pub(crate) const ABSENCE_MAX: Duration = Duration::from_secs(120);
 /// Time for which a client is still kept away after its expiry, so that another can take over.
 const ABSENCE_AFTER_EXPIRY: Duration = Duration::from_millis(200);
-/// Length of a disconnection that lasts until it is healed, in milliseconds.
-pub(crate) const UNTIL_HEALED_MS: u64 = 3_600_000;
 /// Interval at which the trace is read between two faults.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Time until a killed leader restarts, in milliseconds.
@@ -676,7 +674,7 @@ impl FaultInjector {
     async fn start_expiry(&mut self, id: HexSessionId) -> bool {
         let disconnect = ClientFault {
             session: Some(id),
-            outage_ms: UNTIL_HEALED_MS,
+            outage_ms: ClientFault::UNTIL_HEALED_MS,
             ..ClientFault::new(ClientAction::Disconnect)
         };
         let name = ApplicationFault::Expire;
