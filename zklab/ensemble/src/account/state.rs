@@ -357,7 +357,7 @@ impl EnsembleState {
         servers.filter(|(_, server)| server.membership == Membership::Voter)
     }
 
-    fn quorum_size(&self) -> usize {
+    pub(crate) fn quorum_size(&self) -> usize {
         self.voters().count() / 2 + 1
     }
 

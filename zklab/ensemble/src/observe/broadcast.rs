@@ -23,14 +23,32 @@ struct Direction {
 }
 
 /// The proposals and commits of the current leader.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Pipeline {
     proposed: i64,
     committed: i64,
+    /// The last proposal that is not known to wait: it is committed, or may be.
+    settled: i64,
+    /// The last proposal that each follower has acknowledged, by the follower's index.
+    acked: BTreeMap<usize, i64>,
     /// The last commit that [`BroadcastTracker::take_last_commit`] has returned.
     reported: i64,
     /// Since when a proposal has been waiting, without any commit.
     waiting_since_us: Option<u64>,
+}
+
+impl Pipeline {
+    /// Ends the wait of the proposals up to `zxid`. Returns the write pause that this ends, if any.
+    fn settle(&mut self, at_us: u64, zxid: i64) -> Option<Range<u64>> {
+        if zxid <= self.settled {
+            return None;
+        }
+
+        self.settled = zxid;
+        let since_us = self.waiting_since_us;
+        self.waiting_since_us = (self.proposed > zxid).then_some(at_us);
+        to_pause(since_us, at_us)
+    }
 }
 
 /// State of the traffic on the quorum port.
@@ -41,9 +59,17 @@ pub(crate) struct BroadcastTracker {
     /// The index of the last elected leader, if the packets have shown one.
     leader: Option<usize>,
     pipeline: Pipeline,
+    /// Number of followers whose ACKs end a proposal's wait. Without one, only its COMMIT does.
+    sufficient_acks: Option<usize>,
 }
 
 impl BroadcastTracker {
+    /// Sets the number of followers whose ACKs end a proposal's wait. This is for links on which a
+    /// COMMIT can arrive long after the leader has answered its own clients.
+    pub(crate) fn set_sufficient_acks(&mut self, count: Option<usize>) {
+        self.sufficient_acks = count;
+    }
+
     /// Processes an observation. Returns the write pause that it has ended, if any.
     pub(crate) fn observe(&mut self, observed: &Observation) -> Option<Range<u64>> {
         if observed.election || observed.caught_by.is_some() {
@@ -53,6 +79,9 @@ impl BroadcastTracker {
         match observed.what {
             ObservationKind::Packet { kind, zxid, .. } => {
                 self.record_delivery(observed);
+                if self.leader == Some(observed.to) && kind == packet::ACK {
+                    return self.on_ack(observed.at_us, observed.from, zxid);
+                }
                 if self.leader != Some(observed.from) {
                     return None;
                 }
@@ -65,7 +94,7 @@ impl BroadcastTracker {
             // The missing bytes may have been the commit.
             ObservationKind::Missed => {
                 self.pipeline.waiting_since_us = None;
-                self.pipeline.proposed = self.pipeline.committed;
+                self.pipeline.proposed = self.pipeline.settled;
                 None
             }
             _ => None,
@@ -83,7 +112,7 @@ impl BroadcastTracker {
     fn on_leader_packet(&mut self, at_us: u64, kind: i32, zxid: i64) -> Option<Range<u64>> {
         let pipeline = &mut self.pipeline;
         match kind {
-            packet::PROPOSAL if zxid > pipeline.committed => {
+            packet::PROPOSAL if zxid > pipeline.settled => {
                 pipeline.proposed = pipeline.proposed.max(zxid);
                 pipeline.waiting_since_us.get_or_insert(at_us);
                 None
@@ -95,12 +124,20 @@ impl BroadcastTracker {
                 if zxid > pipeline.committed =>
             {
                 pipeline.committed = zxid;
-                let since_us = pipeline.waiting_since_us;
-                pipeline.waiting_since_us = (pipeline.proposed > zxid).then_some(at_us);
-                to_pause(since_us, at_us)
+                pipeline.settle(at_us, zxid)
             }
             _ => None,
         }
+    }
+
+    fn on_ack(&mut self, at_us: u64, follower: usize, zxid: i64) -> Option<Range<u64>> {
+        self.pipeline.acked.insert(follower, zxid);
+        let count = self.sufficient_acks?;
+
+        let mut acked = Vec::from_iter(self.pipeline.acked.values().copied());
+        acked.sort_unstable();
+        let zxid = acked.into_iter().nth_back(count.checked_sub(1)?)?;
+        self.pipeline.settle(at_us, zxid)
     }
 
     /// Handles an election, which commits or discards every proposal. Returns the write pause that
@@ -203,6 +240,31 @@ mod tests {
         let pause = tracker.on_elected(2_000_000, NodeId(2));
         assert_eq!(pause, Some(950_000..2_000_000));
         assert_eq!(tracker.waiting_since_us(), None);
+    }
+
+    #[test]
+    fn commit_that_waits_in_a_link_does_not_lengthen_the_pause() {
+        for sufficient_acks in [None, Some(1), Some(2), Some(3)] {
+            let mut tracker = BroadcastTracker::default();
+            tracker.on_elected(0, NodeId(1));
+            tracker.set_sufficient_acks(sufficient_acks);
+
+            tracker.observe(&packet(100, (0, 1), packet::PROPOSAL, 1));
+            let acks =
+                (1..=3).map(|from| packet(100 + 100 * from as u64, (from, 0), packet::ACK, 1));
+            let mut pauses = Vec::from_iter(acks.filter_map(|ack| tracker.observe(&ack)));
+            // Only a COMMIT proves that history exists.
+            assert_eq!(tracker.take_last_commit(), None);
+
+            tracker.observe(&packet(500, (0, 4), packet::PROPOSAL, 1));
+            pauses.extend(tracker.observe(&packet(900, (0, 1), packet::COMMIT, 1)));
+
+            let end_us = sufficient_acks.map_or(900_000, |count| 100_000 + 100_000 * count as u64);
+            assert_eq!(pauses.pop(), Some(100_000..end_us));
+            assert_eq!(pauses, []);
+            assert_eq!(tracker.waiting_since_us(), None);
+            assert_eq!(tracker.take_last_commit(), Some(HexZxid(1)));
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
 use crate::event::{EventSource, LabEventKind};
 use crate::id::NodeId;
+use crate::net::link::LinkFaults;
 use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
@@ -216,9 +217,24 @@ fn has_only_tolerable_delay(lab: &Ensemble, [one, other]: [NodeId; 2]) -> bool {
         [(one, other), (other, one)].map(|(from, to)| matrix.link(from.index(), to.index()));
 
     let round_trip_us: u64 = links.iter().map(|link| link.delay_us).sum();
-    let is_lossless =
-        (links.iter()).all(|link| link.loss.max(link.corrupt) <= 0.0 && link.rate_bps == 0);
-    is_lossless && (1..config.sync_limit_us).contains(&round_trip_us)
+    !links.into_iter().any(is_lossy_or_narrow) && (1..config.sync_limit_us).contains(&round_trip_us)
+}
+
+fn is_lossy_or_narrow(link: &LinkFaults) -> bool {
+    link.loss.max(link.corrupt) > 0.0 || link.rate_bps > 0
+}
+
+/// Returns true if no link to a follower shows when the leader has sent a message.
+fn has_only_lossy_or_narrow_links(lab: &Ensemble, state: &EnsembleState) -> bool {
+    let Some(emulator) = lab.net.links() else {
+        return false;
+    };
+
+    let matrix = emulator.matrix();
+    let pairs = state.connected_followers();
+    let mut links =
+        (pairs.iter()).map(|[follower, leader]| matrix.link(leader.index(), follower.index()));
+    !pairs.is_empty() && links.all(is_lossy_or_narrow)
 }
 
 /// Finds the proposals that wait: in the packets, or else in the status of a zkd leader.
@@ -255,7 +271,10 @@ impl ProposalWatch {
 
         let has_followers = lab.voters().len() > 1;
         let pause = if has_followers && lab.why_packets_are_hidden().is_none() {
-            to_pause(wire.broadcast().waiting_since_us(), now_us())
+            let are_commits_late = has_only_lossy_or_narrow_links(lab, state);
+            let mut broadcast = wire.broadcast();
+            broadcast.set_sufficient_acks(are_commits_late.then(|| state.quorum_size() - 1));
+            to_pause(broadcast.waiting_since_us(), now_us())
         } else if has_followers && state.has_feed(leader) {
             self.follow_status(lab, state, term);
             to_pause(self.waiting_since_us, self.confirmed_us)
