@@ -144,7 +144,7 @@ pub struct ClientFaultArgs {
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     pub after: Option<Duration>,
-    /// Keep the client from reaching any server for this long, or `until-healed`
+    /// Reject the session's reconnections for this long, or `until-healed`. New sessions connect
     #[arg(long, value_parser = parse_outage, value_name = "DURATION")]
     pub outage: Option<Duration>,
     /// The selected clients and occurrences.

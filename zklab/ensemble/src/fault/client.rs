@@ -321,6 +321,7 @@ fn parse_step(
             Some(ms) => lasts_ms = *ms,
             None => wait_ms = Some(PAUSE_END_TIMEOUT_MS),
         },
+        _ if fault.outage_ms == ClientFault::UNTIL_HEALED_MS => {}
         _ if fault.is_immediate() => lasts_ms = fault.outage_ms,
         _ => {}
     }
@@ -477,6 +478,14 @@ mod tests {
             assert_eq!(fault.to_string(), text);
             assert_eq!(parse_text(text), Ok(fault));
         }
+    }
+
+    #[test]
+    fn scenario_waits_only_for_an_outage_that_ends_by_itself() {
+        let lasts_us = |text| parse(text, &StepOptions::default(), 3).unwrap().lasts_us;
+        assert_eq!(lasts_us("disconnect outage 2s"), 2_000_000);
+        assert_eq!(lasts_us("disconnect outage until-healed"), 0);
+        assert_eq!(lasts_us("expire all outage until-healed"), 0);
     }
 
     #[test]
