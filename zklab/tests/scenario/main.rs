@@ -248,7 +248,13 @@ fn plans_are_deterministic_and_builtin_scenarios_are_valid() {
     let (code, text) = lab.run(&["scenario", "check", builtin]);
     assert_eq!(code, 0, "{text}");
     assert!(text.lines().count() >= 10, "{text}");
-    let plan = |seed| lab.run(&["run", builtin, "--dry-run", "--count", "3", "--seed", seed]);
+    // Without `--server`, the scenario `upgrade` would download Apache ZooKeeper.
+    let plan = |seed| {
+        let options = ["--dry-run", "--server=zkd", "--count=3", "--seed", seed];
+        let (code, text) = lab.run(&[&["run", builtin], &options[..]].concat());
+        assert_eq!(code, 0, "{text}");
+        text
+    };
     assert_eq!(plan("8f21c0"), plan("8f21c0"));
     assert_ne!(plan("8f21c0"), plan("8f21c1"));
     let (code, text) = lab.run(&["scenario", "new", "mine.toml"]);
