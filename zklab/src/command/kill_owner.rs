@@ -80,7 +80,7 @@ fn poll<T>(
 }
 
 fn has_live_owner(report: &OwnerReport) -> bool {
-    (report.owner.as_ref()).is_some_and(|owner| !owner.has_exited)
+    !report.is_unidentified && (report.owner.as_ref()).is_some_and(|owner| !owner.has_exited)
 }
 
 fn kill_once(

@@ -23,6 +23,9 @@ pub struct OwnerReport {
     pub owner: Option<ZnodeOwner>,
     /// The timeout of the owner's session, or 0 if it is unknown.
     pub timeout_ms: u64,
+    /// Whether the owner may be an application, but its session has not been seen with a connection.
+    #[serde(default)]
+    pub is_unidentified: bool,
     /// Sequence number of the lab's last event.
     pub last_seq: u64,
 }
@@ -40,6 +43,11 @@ impl OwnerReport {
             return Err(LabError::new(Exit::Missed, cause)
                 .hint("`zklab sessions` lists the ephemeral znodes, with any chroot"));
         };
+        if self.is_unidentified {
+            let cause = format!("{owner} owns {path}, but no connection has shown its application");
+            return Err(LabError::new(Exit::Missed, cause)
+                .hint("wait until the client has reconnected, and keep the word `cons` enabled"));
+        }
         let Some(app) = &owner.app else {
             let cause = format!("{owner} owns {path}, but belongs to no application of the lab");
             return Err(LabError::usage(cause).hint(
@@ -152,6 +160,27 @@ mod tests {
             assert!(parse(text, &StepOptions::default(), 3).is_err(), "{text}");
         }
         assert_eq!(path_in_step(&["expire", OWNER, "/l"]), None);
+    }
+
+    #[test]
+    fn owner_without_a_connection_may_still_be_an_application() {
+        for (is_unidentified, exit) in [(true, Exit::Missed), (false, Exit::Usage)] {
+            let owner = ZnodeOwner {
+                session: "0x1".to_owned(),
+                app: None,
+                znode: "/l".to_owned(),
+                has_exited: false,
+                timeout_ms: 0,
+            };
+            let report = OwnerReport {
+                path: "/l".to_owned(),
+                owner: Some(owner),
+                timeout_ms: 0,
+                is_unidentified,
+                last_seq: 0,
+            };
+            assert_eq!(report.application(false).unwrap_err().exit, exit);
+        }
     }
 
     #[test]

@@ -165,6 +165,7 @@ impl LogFollower {
         let mut report = OwnerReport {
             path: found.as_ref().map_or(pattern, |found| found.0).to_owned(),
             timeout_ms: client.map_or(0, |client| client.timeout_ms),
+            is_unidentified: found.is_some() && client.is_none() && !lab.apps.is_empty(),
             owner: found.map(|found| found.2),
             last_seq: 0,
         };
