@@ -16,9 +16,8 @@ use crate::account::state::{EnsembleState, Obstacle};
 use crate::clock::now_us;
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
-use crate::event::{EventSource, LabEventKind};
+use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::net::link::LinkFaults;
 use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
@@ -217,24 +216,30 @@ fn has_only_tolerable_delay(lab: &Ensemble, [one, other]: [NodeId; 2]) -> bool {
         [(one, other), (other, one)].map(|(from, to)| matrix.link(from.index(), to.index()));
 
     let round_trip_us: u64 = links.iter().map(|link| link.delay_us).sum();
-    !links.into_iter().any(is_lossy_or_narrow) && (1..config.sync_limit_us).contains(&round_trip_us)
+    let is_lossless =
+        (links.iter()).all(|link| link.loss.max(link.corrupt) <= 0.0 && link.rate_bps == 0);
+    is_lossless && (1..config.sync_limit_us).contains(&round_trip_us)
 }
 
-fn is_lossy_or_narrow(link: &LinkFaults) -> bool {
-    link.loss.max(link.corrupt) > 0.0 || link.rate_bps > 0
-}
-
-/// Returns true if no link to a follower shows when the leader has sent a message.
-fn has_only_lossy_or_narrow_links(lab: &Ensemble, state: &EnsembleState) -> bool {
+/// Returns true if the ACKs show the time of a commit better than the COMMIT does.
+///
+/// A COMMIT can queue on a throttled link. The ACKs miss a link's delay before the proposal's
+/// delivery, and the leader's own fsync.
+fn prefers_acks(lab: &Ensemble, state: &EnsembleState, leader: NodeId) -> bool {
     let Some(emulator) = lab.net.links() else {
         return false;
     };
 
     let matrix = emulator.matrix();
+    let is_only_throttled = |[follower, _]: &[NodeId; 2]| {
+        let link = matrix.link(leader.index(), follower.index());
+        link.rate_bps > 0 && link.delay_us == 0
+    };
+    let has_slow_disk = (lab.active_faults().iter())
+        .any(|fault| fault.what == FaultKind::Disk && fault.nodes.contains(&leader));
+
     let pairs = state.connected_followers();
-    let mut links =
-        (pairs.iter()).map(|[follower, leader]| matrix.link(leader.index(), follower.index()));
-    !pairs.is_empty() && links.all(is_lossy_or_narrow)
+    !pairs.is_empty() && pairs.iter().all(is_only_throttled) && !has_slow_disk
 }
 
 /// Finds the proposals that wait: in the packets, or else in the status of a zkd leader.
@@ -271,9 +276,9 @@ impl ProposalWatch {
 
         let has_followers = lab.voters().len() > 1;
         let pause = if has_followers && lab.why_packets_are_hidden().is_none() {
-            let are_commits_late = has_only_lossy_or_narrow_links(lab, state);
+            let follows_acks = prefers_acks(lab, state, leader);
             let mut broadcast = wire.broadcast();
-            broadcast.set_sufficient_acks(are_commits_late.then(|| state.quorum_size() - 1));
+            broadcast.set_sufficient_acks(follows_acks.then(|| state.quorum_size() - 1));
             to_pause(broadcast.waiting_since_us(), now_us())
         } else if has_followers && state.has_feed(leader) {
             self.follow_status(lab, state, term);
