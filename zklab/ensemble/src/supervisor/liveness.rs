@@ -18,6 +18,7 @@ use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
+use crate::net::link::LinkFaults;
 use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
@@ -206,7 +207,7 @@ impl LinkWatch {
     }
 }
 
-/// Returns true if the links of two servers deliver every packet, and in time for `syncLimit`.
+/// Returns true if the links of two servers have only a delay that `syncLimit` tolerates.
 fn has_only_tolerable_delay(lab: &Ensemble, [one, other]: [NodeId; 2]) -> bool {
     let Some((emulator, config)) = lab.net.links().zip(lab.effective_config(other)) else {
         return false;
@@ -214,11 +215,21 @@ fn has_only_tolerable_delay(lab: &Ensemble, [one, other]: [NodeId; 2]) -> bool {
     let matrix = emulator.matrix();
     let links =
         [(one, other), (other, one)].map(|(from, to)| matrix.link(from.index(), to.index()));
+    is_tolerable_delay(links.map(|link| *link), config.sync_limit_us)
+}
 
-    let round_trip_us: u64 = links.iter().map(|link| link.delay_us).sum();
-    let is_lossless =
-        (links.iter()).all(|link| link.loss.max(link.corrupt) <= 0.0 && link.rate_bps == 0);
-    is_lossless && (1..config.sync_limit_us).contains(&round_trip_us)
+/// Returns true if both links only delay packets, and a round trip through full queues takes less
+/// than `sync_limit_us`.
+fn is_tolerable_delay(links: [LinkFaults; 2], sync_limit_us: u64) -> bool {
+    let longest_transit_us = |link: LinkFaults| {
+        let queue_microbits = link.queue_bytes.saturating_mul(8_000_000);
+        let queue_us = queue_microbits.checked_div(link.rate_bps).unwrap_or(0);
+        queue_us.saturating_add(link.delay_us)
+    };
+    let [there_us, back_us] = links.map(longest_transit_us);
+
+    let is_lossless = links.iter().all(|link| link.loss.max(link.corrupt) <= 0.0);
+    is_lossless && (1..sync_limit_us).contains(&there_us.saturating_add(back_us))
 }
 
 /// Returns true if the ACKs show the time of a commit better than the COMMIT does.
@@ -371,4 +382,41 @@ fn parse_progress(mntr: &str) -> Option<LeaderProgress> {
         proposals: proposals as i64,
         committed: Zxid(zxid.0).counter().into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use zkd_proto::prng::Prng;
+
+    use super::*;
+
+    #[test]
+    fn delay_is_tolerable_if_a_round_trip_through_full_queues_meets_sync_limit() {
+        for seed in 0..200 {
+            let mut prng = Prng::new(seed);
+            let mut round_trip_us = 0;
+            let mut links = [(); 2].map(|()| {
+                let (delay_ms, queue_ms) = (1 + prng.below(2000), 1 + prng.below(2000));
+                let bytes_per_ms = prng.below(2) << prng.below(16);
+                round_trip_us += (delay_ms + queue_ms * bytes_per_ms.min(1)) * 1000;
+                LinkFaults {
+                    delay_us: delay_ms * 1000,
+                    rate_bps: bytes_per_ms * 8000,
+                    queue_bytes: queue_ms * bytes_per_ms.max(1),
+                    ..LinkFaults::default()
+                }
+            });
+
+            assert!(is_tolerable_delay(links, round_trip_us + 1), "seed {seed}");
+            assert!(!is_tolerable_delay(links, round_trip_us), "seed {seed}");
+
+            links[usize::from(seed % 2 == 0)].loss = 0.01;
+            assert!(!is_tolerable_delay(links, u64::MAX), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn links_without_faults_explain_no_silence() {
+        assert!(!is_tolerable_delay([LinkFaults::default(); 2], u64::MAX));
+    }
 }
