@@ -658,8 +658,8 @@ pub enum LabEventKind {
         leader: NodeId,
         /// Time since their last contact.
         silent_us: u64,
-        /// Whether their links only have a delay that the servers tolerate, so that the heartbeats
-        /// are probably in flight.
+        /// Whether the heartbeats can still be in flight, behind a delay that the servers tolerate.
+        /// If the silence outlasts that delay, a second event follows.
         #[serde(default)]
         is_delayed: bool,
     },

@@ -473,7 +473,12 @@ impl EnsembleState {
 
     /// Returns true if a silent follower's heartbeats are probably only delayed.
     pub(super) fn has_delayed_follower(&self) -> bool {
-        (self.silent_nodes()).any(|node| self.servers[&node].is_delayed)
+        self.silent_nodes().any(|node| self.is_delayed(node))
+    }
+
+    /// Returns true if a delay explained the server's silence at the last report of it.
+    pub(crate) fn is_delayed(&self, node: NodeId) -> bool {
+        (self.servers.get(&node)).is_some_and(|server| server.is_delayed)
     }
 
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {

@@ -18,7 +18,6 @@ use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::net::link::LinkFaults;
 use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
@@ -57,7 +56,7 @@ pub(super) async fn observe_until_down(lab: Weak<Ensemble>, wire: Arc<PacketObse
 
         // The packets of a stalled host are late too.
         if now_us() > due_us + CHECK_INTERVAL_US {
-            links.expected_since_us.clear();
+            links.expectations.clear();
         }
 
         let state = lab.live_account().state.clone();
@@ -151,19 +150,58 @@ impl ProcessWatch {
 /// Finds the followers that have missed two heartbeats.
 #[derive(Default)]
 struct LinkWatch {
-    /// Since when each pair of a follower and its leader has had no known obstacle.
-    expected_since_us: BTreeMap<[NodeId; 2], u64>,
+    /// One for each pair of a follower and its leader that has no known obstacle.
+    expectations: BTreeMap<[NodeId; 2], Expectation>,
+}
+
+/// When the heartbeats of two servers are due.
+struct Expectation {
+    /// Since when the servers have had no known obstacle.
+    since_us: u64,
+    /// Until when a delay explains their silence. A heal does not speed up what is in flight.
+    delayed_until_us: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Heartbeats {
+    OnTime,
+    /// Overdue, but by less than the delay of the links.
+    Delayed,
+    Missed,
+}
+
+impl Expectation {
+    fn new(since_us: u64) -> Self {
+        Self {
+            since_us,
+            delayed_until_us: 0,
+        }
+    }
+
+    /// Classifies the heartbeats, if they are overdue for a last contact before `overdue_us`.
+    fn classify(&mut self, contact_us: u64, round_trip_us: u64, overdue_us: u64) -> Heartbeats {
+        let contact_us = contact_us.max(self.since_us);
+        self.delayed_until_us = self.delayed_until_us.max(contact_us + round_trip_us);
+
+        if contact_us >= overdue_us {
+            Heartbeats::OnTime
+        } else if self.delayed_until_us >= overdue_us {
+            Heartbeats::Delayed
+        } else {
+            Heartbeats::Missed
+        }
+    }
 }
 
 impl LinkWatch {
     fn check(&mut self, lab: &Ensemble, state: &EnsembleState, wire: &PacketObserverState) {
         let now_us = now_us();
         let pairs = state.connected_followers();
-        (self.expected_since_us).retain(|pair, _| pairs.contains(pair));
+        (self.expectations).retain(|pair, _| pairs.contains(pair));
 
         let mut broadcast = wire.broadcast();
         for pair @ [follower, leader] in pairs {
-            let expected_us = *self.expected_since_us.entry(pair).or_insert(now_us);
+            let expectation = (self.expectations.entry(pair)).or_insert(Expectation::new(now_us));
             let Some(contact_us) = broadcast.last_contact_us(pair) else {
                 continue;
             };
@@ -179,22 +217,26 @@ impl LinkWatch {
             if are_zkd && has_leader_timeout && broadcast.has_opaque_connection(pair) {
                 heartbeat_us = heartbeat_us.min(ZKD_HEARTBEAT_US);
             }
-            let is_overdue = |since_us: u64| now_us > since_us + heartbeat_us * 5 / 2;
 
-            let (at_us, kind) = if !state.is_silent(follower) {
-                if !is_overdue(contact_us.max(expected_us)) {
-                    continue;
-                }
+            let overdue_us = now_us.saturating_sub(heartbeat_us * 5 / 2);
+            let heartbeats = expectation.classify(contact_us, round_trip_us(lab, pair), overdue_us);
+            let is_news = match heartbeats {
+                Heartbeats::OnTime => false,
+                Heartbeats::Delayed => !state.is_silent(follower),
+                Heartbeats::Missed => !state.is_silent(follower) || state.is_delayed(follower),
+            };
+
+            let (at_us, kind) = if is_news {
                 broadcast.mark_silent(pair);
-                let silent_us = now_us - contact_us;
-                let is_delayed = has_only_tolerable_delay(lab, pair);
                 let kind = LabEventKind::LinkSilent {
                     leader,
-                    silent_us,
-                    is_delayed,
+                    silent_us: now_us - contact_us,
+                    is_delayed: heartbeats == Heartbeats::Delayed,
                 };
                 (now_us, kind)
-            } else if is_overdue(contact_us) {
+            } else if !state.is_silent(follower) {
+                continue;
+            } else if contact_us < overdue_us {
                 broadcast.mark_silent(pair);
                 continue;
             } else if let Some(resumed_us) = broadcast.resumed_us(pair) {
@@ -207,29 +249,21 @@ impl LinkWatch {
     }
 }
 
-/// Returns true if the links of two servers have only a delay that `syncLimit` tolerates.
-fn has_only_tolerable_delay(lab: &Ensemble, [one, other]: [NodeId; 2]) -> bool {
+/// Returns the longest delay of two servers' links together, or 0 if it reaches `syncLimit`.
+fn round_trip_us(lab: &Ensemble, [one, other]: [NodeId; 2]) -> u64 {
     let Some((emulator, config)) = lab.net.links().zip(lab.effective_config(other)) else {
-        return false;
+        return 0;
     };
     let matrix = emulator.matrix();
     let links =
         [(one, other), (other, one)].map(|(from, to)| matrix.link(from.index(), to.index()));
-    is_tolerable_delay(links.map(|link| *link), config.sync_limit_us)
-}
 
-/// Returns true if both links only delay packets, and a round trip through full queues takes less
-/// than `sync_limit_us`.
-fn is_tolerable_delay(links: [LinkFaults; 2], sync_limit_us: u64) -> bool {
-    let longest_transit_us = |link: LinkFaults| {
-        let queue_microbits = link.queue_bytes.saturating_mul(8_000_000);
-        let queue_us = queue_microbits.checked_div(link.rate_bps).unwrap_or(0);
-        queue_us.saturating_add(link.delay_us)
-    };
-    let [there_us, back_us] = links.map(longest_transit_us);
-
-    let is_lossless = links.iter().all(|link| link.loss.max(link.corrupt) <= 0.0);
-    is_lossless && (1..sync_limit_us).contains(&there_us.saturating_add(back_us))
+    let delay_us: u64 = links.iter().map(|link| link.delay_us).sum();
+    let jitter_us: u64 = links.iter().map(|link| link.jitter_us).sum();
+    if delay_us >= config.sync_limit_us {
+        return 0;
+    }
+    delay_us + jitter_us
 }
 
 /// Returns true if the ACKs show the time of a commit better than the COMMIT does.
@@ -391,32 +425,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delay_is_tolerable_if_a_round_trip_through_full_queues_meets_sync_limit() {
+    fn delay_explains_a_silence_for_one_round_trip_even_after_a_heal() {
         for seed in 0..200 {
             let mut prng = Prng::new(seed);
-            let mut round_trip_us = 0;
-            let mut links = [(); 2].map(|()| {
-                let (delay_ms, queue_ms) = (1 + prng.below(2000), 1 + prng.below(2000));
-                let bytes_per_ms = prng.below(2) << prng.below(16);
-                round_trip_us += (delay_ms + queue_ms * bytes_per_ms.min(1)) * 1000;
-                LinkFaults {
-                    delay_us: delay_ms * 1000,
-                    rate_bps: bytes_per_ms * 8000,
-                    queue_bytes: queue_ms * bytes_per_ms.max(1),
-                    ..LinkFaults::default()
-                }
+            let [since_us, contact_us, round_trip_us] = [(); 3].map(|()| 1 + prng.below(5_000_000));
+            let start_us = since_us.max(contact_us);
+            let later_round_trip_us = prng.below(2) * round_trip_us;
+
+            let mut expectation = Expectation::new(since_us);
+            let first = expectation.classify(contact_us, round_trip_us, start_us);
+            let later = [1, round_trip_us, round_trip_us + 1].map(|late_us| {
+                expectation.classify(contact_us, later_round_trip_us, start_us + late_us)
             });
 
-            assert!(is_tolerable_delay(links, round_trip_us + 1), "seed {seed}");
-            assert!(!is_tolerable_delay(links, round_trip_us), "seed {seed}");
-
-            links[usize::from(seed % 2 == 0)].loss = 0.01;
-            assert!(!is_tolerable_delay(links, u64::MAX), "seed {seed}");
+            let expected = [Heartbeats::Delayed, Heartbeats::Delayed, Heartbeats::Missed];
+            assert_eq!(
+                (first, later),
+                (Heartbeats::OnTime, expected),
+                "seed {seed}"
+            );
         }
     }
 
     #[test]
-    fn links_without_faults_explain_no_silence() {
-        assert!(!is_tolerable_delay([LinkFaults::default(); 2], u64::MAX));
+    fn links_without_a_delay_explain_no_silence() {
+        let mut expectation = Expectation::new(0);
+        let found = [1000, 1001].map(|overdue_us| expectation.classify(1000, 0, overdue_us));
+        assert_eq!(found, [Heartbeats::OnTime, Heartbeats::Missed]);
     }
 }

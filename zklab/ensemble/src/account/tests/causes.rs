@@ -109,6 +109,20 @@ fn tolerable_delay_is_an_outage_only_if_the_servers_give_up() {
 }
 
 #[test]
+fn silence_that_outlasts_a_delay_is_an_outage_from_the_last_contact() {
+    let mut lab = RecordedLab::new(3, "zkd");
+    lab.link_fault(1000, "fault.on", "delay", &LEADER_LINKS);
+    for node in 1..=2 {
+        let silence = json!({"leader": "n3", "silent_us": 250_000, "is_delayed": true});
+        lab.add(1300, node, "wire", "link.silent", silence);
+    }
+    (1..=2).for_each(|node| lab.silence(1700, [node, 3], 1050));
+    lab.add(2600, 1, "wire", "link.contact", json!({"leader": "n3"}));
+
+    assert_eq!(lab.outages_ms(), vec![1050..2600; 1]);
+}
+
+#[test]
 fn outage_continues_if_a_heal_restores_no_contact() {
     let mut lab = RecordedLab::new(3, "zkd");
     lab.fault(1000, "fault.on", "partition", 3);
