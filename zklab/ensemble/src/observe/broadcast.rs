@@ -29,6 +29,7 @@ struct Pipeline {
     committed: i64,
     /// The last proposal that is not known to wait: it is committed, or may be.
     settled: i64,
+    settled_us: u64,
     /// The last proposal that each follower has acknowledged, by the follower's index.
     acked: BTreeMap<usize, i64>,
     /// The last commit that [`BroadcastTracker::take_last_commit`] has returned.
@@ -45,10 +46,20 @@ impl Pipeline {
         }
 
         self.settled = zxid;
+        self.settled_us = at_us;
         let since_us = self.waiting_since_us;
         self.waiting_since_us = (self.proposed > zxid).then_some(at_us);
         to_pause(since_us, at_us)
     }
+}
+
+/// How to time a proposal by its ACKs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AckTiming {
+    /// Number of followers whose ACKs end the wait.
+    pub(crate) count: usize,
+    /// The links' delay, for which the proposal has waited before its first delivery.
+    pub(crate) delay_us: u64,
 }
 
 /// State of the traffic on the quorum port.
@@ -59,15 +70,15 @@ pub(crate) struct BroadcastTracker {
     /// The index of the last elected leader, if the packets have shown one.
     leader: Option<usize>,
     pipeline: Pipeline,
-    /// Number of followers whose ACKs end a proposal's wait. Without one, only its COMMIT does.
-    sufficient_acks: Option<usize>,
+    /// Without this, only its COMMIT ends a proposal's wait.
+    ack_timing: Option<AckTiming>,
 }
 
 impl BroadcastTracker {
-    /// Sets the number of followers whose ACKs end a proposal's wait. This is for links on which a
-    /// COMMIT can arrive long after the leader has answered its own clients.
-    pub(crate) fn set_sufficient_acks(&mut self, count: Option<usize>) {
-        self.sufficient_acks = count;
+    /// Sets whether ACKs end a proposal's wait. This is for links on which a COMMIT can arrive long
+    /// after the leader has answered its own clients.
+    pub(crate) fn set_ack_timing(&mut self, timing: Option<AckTiming>) {
+        self.ack_timing = timing;
     }
 
     /// Processes an observation. Returns the write pause that it has ended, if any.
@@ -114,7 +125,10 @@ impl BroadcastTracker {
         match kind {
             packet::PROPOSAL if zxid > pipeline.settled => {
                 pipeline.proposed = pipeline.proposed.max(zxid);
-                pipeline.waiting_since_us.get_or_insert(at_us);
+
+                let delay_us = self.ack_timing.map_or(0, |timing| timing.delay_us);
+                let since_us = at_us.saturating_sub(delay_us).max(pipeline.settled_us);
+                pipeline.waiting_since_us.get_or_insert(since_us);
                 None
             }
             packet::COMMIT
@@ -132,7 +146,7 @@ impl BroadcastTracker {
 
     fn on_ack(&mut self, at_us: u64, follower: usize, zxid: i64) -> Option<Range<u64>> {
         self.pipeline.acked.insert(follower, zxid);
-        let count = self.sufficient_acks?;
+        let count = self.ack_timing?.count;
 
         let mut acked = Vec::from_iter(self.pipeline.acked.values().copied());
         acked.sort_unstable();
@@ -247,7 +261,7 @@ mod tests {
         for sufficient_acks in [None, Some(1), Some(2), Some(3)] {
             let mut tracker = BroadcastTracker::default();
             tracker.on_elected(0, NodeId(1));
-            tracker.set_sufficient_acks(sufficient_acks);
+            tracker.set_ack_timing(sufficient_acks.map(|count| AckTiming { count, delay_us: 0 }));
 
             tracker.observe(&packet(100, (0, 1), packet::PROPOSAL, 1));
             let acks =
@@ -290,5 +304,24 @@ mod tests {
             });
         }
         assert_eq!(tracker.resumed_us(PAIR), Some(700_000));
+    }
+
+    #[test]
+    fn wait_until_the_acks_includes_the_delay_but_no_earlier_wait() {
+        for delay_ms in [0, 1, 199, 200, 201, 400] {
+            let mut tracker = BroadcastTracker::default();
+            tracker.on_elected(0, NodeId(1));
+            let delay_us = delay_ms * 1000;
+            tracker.set_ack_timing(Some(AckTiming { count: 1, delay_us }));
+
+            let pauses = [(1, 500), (2, 800)].map(|(zxid, at_ms)| {
+                tracker.observe(&packet(at_ms, (0, 1), packet::PROPOSAL, zxid));
+                tracker.observe(&packet(at_ms + 100, (1, 0), packet::ACK, zxid))
+            });
+
+            let second_us = 800_000 - delay_us.min(200_000);
+            let expected = [500_000 - delay_us..600_000, second_us..900_000];
+            assert_eq!(pauses, expected.map(Some), "{delay_ms} ms");
+        }
     }
 }

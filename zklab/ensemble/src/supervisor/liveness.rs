@@ -18,7 +18,7 @@ use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::observe::broadcast::to_pause;
+use crate::observe::broadcast::{AckTiming, to_pause};
 use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
 
@@ -266,25 +266,24 @@ fn round_trip_us(lab: &Ensemble, [one, other]: [NodeId; 2]) -> u64 {
     delay_us + jitter_us
 }
 
-/// Returns true if the ACKs show the time of a commit better than the COMMIT does.
+/// Returns how to time a proposal by its ACKs, if they show its commit better than the COMMIT does.
 ///
-/// A COMMIT can queue on a throttled link. The ACKs miss a link's delay before the proposal's
-/// delivery, and the leader's own fsync.
-fn prefers_acks(lab: &Ensemble, state: &EnsembleState, leader: NodeId) -> bool {
-    let Some(emulator) = lab.net.links() else {
-        return false;
-    };
-
-    let matrix = emulator.matrix();
-    let is_only_throttled = |[follower, _]: &[NodeId; 2]| {
-        let link = matrix.link(leader.index(), follower.index());
-        link.rate_bps > 0 && link.delay_us == 0
-    };
+/// A COMMIT can queue on a throttled link. The ACKs miss the leader's own fsync.
+fn ack_timing(lab: &Ensemble, state: &EnsembleState, leader: NodeId) -> Option<AckTiming> {
     let has_slow_disk = (lab.active_faults().iter())
         .any(|fault| fault.what == FaultKind::Disk && fault.nodes.contains(&leader));
 
-    let pairs = state.connected_followers();
-    !pairs.is_empty() && pairs.iter().all(is_only_throttled) && !has_slow_disk
+    let matrix = lab.net.links()?.matrix();
+    let link_to = |[follower, _]: [NodeId; 2]| *matrix.link(leader.index(), follower.index());
+    let links = Vec::from_iter(state.connected_followers().into_iter().map(link_to));
+    if has_slow_disk || links.iter().any(|link| link.rate_bps == 0) {
+        return None;
+    }
+
+    Some(AckTiming {
+        count: state.quorum_size() - 1,
+        delay_us: links.iter().map(|link| link.delay_us).min()?,
+    })
 }
 
 /// Finds the proposals that wait: in the packets, or else in the status of a zkd leader.
@@ -321,9 +320,9 @@ impl ProposalWatch {
 
         let has_followers = lab.voters().len() > 1;
         let pause = if has_followers && lab.why_packets_are_hidden().is_none() {
-            let follows_acks = prefers_acks(lab, state, leader);
+            let timing = ack_timing(lab, state, leader);
             let mut broadcast = wire.broadcast();
-            broadcast.set_sufficient_acks(follows_acks.then(|| state.quorum_size() - 1));
+            broadcast.set_ack_timing(timing);
             to_pause(broadcast.waiting_since_us(), now_us())
         } else if has_followers && state.has_feed(leader) {
             self.follow_status(lab, state, term);
