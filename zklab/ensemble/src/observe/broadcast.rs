@@ -12,6 +12,7 @@ use crate::account::write_pause::NOTABLE_PAUSE_US;
 use crate::event::HexZxid;
 use crate::id::NodeId;
 use crate::net::dissect::{Observation, ObservationKind};
+use crate::net::link::LinkFaults;
 
 /// Traffic in one direction between a leader and a learner.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,15 +54,6 @@ impl Pipeline {
     }
 }
 
-/// How to time a proposal by its ACKs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct AckTiming {
-    /// Number of followers whose ACKs end the wait.
-    pub(crate) count: usize,
-    /// The links' delay, for which the proposal has waited before its first delivery.
-    pub(crate) delay_us: u64,
-}
-
 /// State of the traffic on the quorum port.
 #[derive(Debug, Default)]
 pub(crate) struct BroadcastTracker {
@@ -70,19 +62,24 @@ pub(crate) struct BroadcastTracker {
     /// The index of the last elected leader, if the packets have shown one.
     leader: Option<usize>,
     pipeline: Pipeline,
-    /// Without this, only its COMMIT ends a proposal's wait.
-    ack_timing: Option<AckTiming>,
+    /// Number of followers whose ACKs end a proposal's wait. Without one, only its COMMIT does.
+    sufficient_acks: Option<usize>,
 }
 
 impl BroadcastTracker {
-    /// Sets whether ACKs end a proposal's wait. This is for links on which a COMMIT can arrive long
-    /// after the leader has answered its own clients.
-    pub(crate) fn set_ack_timing(&mut self, timing: Option<AckTiming>) {
-        self.ack_timing = timing;
+    /// Sets the number of followers whose ACKs end a proposal's wait. This is for links on which a
+    /// COMMIT can arrive long after the leader has answered its own clients.
+    pub(crate) fn set_sufficient_acks(&mut self, count: Option<usize>) {
+        self.sufficient_acks = count;
     }
 
-    /// Processes an observation. Returns the write pause that it has ended, if any.
-    pub(crate) fn observe(&mut self, observed: &Observation) -> Option<Range<u64>> {
+    /// Processes an observation, whose link is looked up on demand. Returns the write pause that it
+    /// has ended, if any.
+    pub(crate) fn observe(
+        &mut self,
+        observed: &Observation,
+        link: impl FnOnce() -> LinkFaults,
+    ) -> Option<Range<u64>> {
         if observed.election || observed.caught_by.is_some() {
             return None;
         }
@@ -96,7 +93,13 @@ impl BroadcastTracker {
                 if self.leader != Some(observed.from) {
                     return None;
                 }
-                self.on_leader_packet(observed.at_us, kind, zxid)
+
+                // A wait that ends at the ACKs begins when the proposal enters the link.
+                let mut at_us = observed.at_us;
+                if kind == packet::PROPOSAL && self.sufficient_acks.is_some() {
+                    at_us = at_us.saturating_sub(transit_us(&link(), observed.bytes));
+                }
+                self.on_leader_packet(at_us, kind, zxid)
             }
             ObservationKind::Opaque | ObservationKind::Unreadable(_) => {
                 self.record_delivery(observed).has_opaque_bytes = true;
@@ -125,10 +128,9 @@ impl BroadcastTracker {
         match kind {
             packet::PROPOSAL if zxid > pipeline.settled => {
                 pipeline.proposed = pipeline.proposed.max(zxid);
-
-                let delay_us = self.ack_timing.map_or(0, |timing| timing.delay_us);
-                let since_us = at_us.saturating_sub(delay_us).max(pipeline.settled_us);
-                pipeline.waiting_since_us.get_or_insert(since_us);
+                pipeline
+                    .waiting_since_us
+                    .get_or_insert(at_us.max(pipeline.settled_us));
                 None
             }
             packet::COMMIT
@@ -146,7 +148,7 @@ impl BroadcastTracker {
 
     fn on_ack(&mut self, at_us: u64, follower: usize, zxid: i64) -> Option<Range<u64>> {
         self.pipeline.acked.insert(follower, zxid);
-        let count = self.ack_timing?.count;
+        let count = self.sufficient_acks?;
 
         let mut acked = Vec::from_iter(self.pipeline.acked.values().copied());
         acked.sort_unstable();
@@ -193,10 +195,14 @@ impl BroadcastTracker {
         directions.is_some_and(|[forward, _]| forward.has_opaque_bytes)
     }
 
-    /// Starts to wait for the next contact of two servers.
-    pub(crate) fn mark_silent(&mut self, [one, other]: [NodeId; 2]) {
+    /// Starts to wait for the next contact of two servers, in each direction whose last delivery
+    /// was before `overdue_us`.
+    pub(crate) fn mark_silent(&mut self, [one, other]: [NodeId; 2], overdue_us: u64) {
         for ends in [(one.index(), other.index()), (other.index(), one.index())] {
-            self.directions.entry(ends).or_default().resumed_us = None;
+            let direction = self.directions.entry(ends).or_default();
+            if direction.last_us < overdue_us {
+                direction.resumed_us = None;
+            }
         }
     }
 
@@ -205,6 +211,12 @@ impl BroadcastTracker {
         let [forward, backward] = self.both_directions(pair)?;
         Some(forward.resumed_us?.max(backward.resumed_us?))
     }
+}
+
+/// Returns how long a message takes on a link with an empty queue.
+fn transit_us(link: &LinkFaults, bytes: u64) -> u64 {
+    let transmission_us = (bytes * 8_000_000).checked_div(link.rate_bps);
+    link.delay_us + transmission_us.unwrap_or(0)
 }
 
 /// Returns the wait from `since_us` to `end_us`, if it is long enough for a write pause.
@@ -218,6 +230,12 @@ mod tests {
     use super::*;
 
     const PAIR: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+    impl BroadcastTracker {
+        fn see(&mut self, observed: &Observation) -> Option<Range<u64>> {
+            self.observe(observed, LinkFaults::default)
+        }
+    }
 
     fn packet(at_ms: u64, (from, to): (usize, usize), kind: i32, zxid: i64) -> Observation {
         let number = None;
@@ -237,7 +255,7 @@ mod tests {
     fn proposal_waits_until_any_commit_or_the_next_leader() {
         let mut tracker = BroadcastTracker::default();
         tracker.on_elected(0, NodeId(1));
-        let mut send = |at_ms, to, kind, zxid| tracker.observe(&packet(at_ms, (0, to), kind, zxid));
+        let mut send = |at_ms, to, kind, zxid| tracker.see(&packet(at_ms, (0, to), kind, zxid));
 
         assert_eq!(send(100, 1, packet::PROPOSAL, 1), None);
         assert_eq!(send(149, 1, packet::COMMIT, 1), None);
@@ -261,17 +279,17 @@ mod tests {
         for sufficient_acks in [None, Some(1), Some(2), Some(3)] {
             let mut tracker = BroadcastTracker::default();
             tracker.on_elected(0, NodeId(1));
-            tracker.set_ack_timing(sufficient_acks.map(|count| AckTiming { count, delay_us: 0 }));
+            tracker.set_sufficient_acks(sufficient_acks);
 
-            tracker.observe(&packet(100, (0, 1), packet::PROPOSAL, 1));
+            tracker.see(&packet(100, (0, 1), packet::PROPOSAL, 1));
             let acks =
                 (1..=3).map(|from| packet(100 + 100 * from as u64, (from, 0), packet::ACK, 1));
-            let mut pauses = Vec::from_iter(acks.filter_map(|ack| tracker.observe(&ack)));
+            let mut pauses = Vec::from_iter(acks.filter_map(|ack| tracker.see(&ack)));
             // Only a COMMIT proves that history exists.
             assert_eq!(tracker.take_last_commit(), None);
 
-            tracker.observe(&packet(500, (0, 4), packet::PROPOSAL, 1));
-            pauses.extend(tracker.observe(&packet(900, (0, 1), packet::COMMIT, 1)));
+            tracker.see(&packet(500, (0, 4), packet::PROPOSAL, 1));
+            pauses.extend(tracker.see(&packet(900, (0, 1), packet::COMMIT, 1)));
 
             let end_us = sufficient_acks.map_or(900_000, |count| 100_000 + 100_000 * count as u64);
             assert_eq!(pauses.pop(), Some(100_000..end_us));
@@ -284,13 +302,13 @@ mod tests {
     #[test]
     fn contact_needs_a_delivery_in_each_direction() {
         let mut tracker = BroadcastTracker::default();
-        tracker.observe(&packet(10, (0, 1), packet::PING, 0));
+        tracker.see(&packet(10, (0, 1), packet::PING, 0));
         assert_eq!(tracker.last_contact_us(PAIR), None);
 
-        tracker.observe(&packet(11, (1, 0), packet::PING, 0));
-        tracker.mark_silent(PAIR);
-        tracker.observe(&packet(500, (0, 1), packet::PING, 0));
-        tracker.observe(&Observation {
+        tracker.see(&packet(11, (1, 0), packet::PING, 0));
+        tracker.mark_silent(PAIR, u64::MAX);
+        tracker.see(&packet(500, (0, 1), packet::PING, 0));
+        tracker.see(&Observation {
             caught_by: Some(1),
             ..packet(501, (1, 0), packet::PING, 0)
         });
@@ -298,7 +316,7 @@ mod tests {
         assert_eq!(tracker.resumed_us(PAIR), None);
 
         for at_ms in [700, 800] {
-            tracker.observe(&Observation {
+            tracker.see(&Observation {
                 what: ObservationKind::Opaque,
                 ..packet(at_ms, (1, 0), 0, 0)
             });
@@ -307,21 +325,40 @@ mod tests {
     }
 
     #[test]
-    fn wait_until_the_acks_includes_the_delay_but_no_earlier_wait() {
-        for delay_ms in [0, 1, 199, 200, 201, 400] {
+    fn wait_until_the_acks_includes_the_transit_but_no_earlier_wait() {
+        for (delay_ms, bytes) in [(0, 0), (1, 50), (199, 0), (100, 100), (0, 201), (150, 250)] {
             let mut tracker = BroadcastTracker::default();
             tracker.on_elected(0, NodeId(1));
-            let delay_us = delay_ms * 1000;
-            tracker.set_ack_timing(Some(AckTiming { count: 1, delay_us }));
+            tracker.set_sufficient_acks(Some(1));
+            // A byte takes 1 ms.
+            let link = || LinkFaults {
+                delay_us: delay_ms * 1000,
+                rate_bps: 8000,
+                ..LinkFaults::default()
+            };
 
             let pauses = [(1, 500), (2, 800)].map(|(zxid, at_ms)| {
-                tracker.observe(&packet(at_ms, (0, 1), packet::PROPOSAL, zxid));
-                tracker.observe(&packet(at_ms + 100, (1, 0), packet::ACK, zxid))
+                let proposal = packet(at_ms, (0, 1), packet::PROPOSAL, zxid);
+                tracker.observe(&Observation { bytes, ..proposal }, link);
+                tracker.observe(&packet(at_ms + 100, (1, 0), packet::ACK, zxid), link)
             });
 
-            let second_us = 800_000 - delay_us.min(200_000);
-            let expected = [500_000 - delay_us..600_000, second_us..900_000];
-            assert_eq!(pauses, expected.map(Some), "{delay_ms} ms");
+            let transit_us = (delay_ms + bytes) * 1000;
+            let second_us = 800_000 - transit_us.min(200_000);
+            let expected = [500_000 - transit_us..600_000, second_us..900_000];
+            assert_eq!(pauses, expected.map(Some), "{delay_ms} ms, {bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn check_between_a_proposal_and_its_ack_does_not_hide_the_contact() {
+        for (overdue_us, expected_us) in [(500_000, Some(540_000)), (500_001, None)] {
+            let mut tracker = BroadcastTracker::default();
+            tracker.see(&packet(500, (0, 1), packet::PROPOSAL, 1));
+            tracker.mark_silent(PAIR, overdue_us);
+            tracker.see(&packet(540, (1, 0), packet::ACK, 1));
+
+            assert_eq!(tracker.resumed_us(PAIR), expected_us);
         }
     }
 }

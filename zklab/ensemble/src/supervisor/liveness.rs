@@ -18,7 +18,7 @@ use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
 use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
-use crate::observe::broadcast::{AckTiming, to_pause};
+use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
 use crate::probe::four_letter;
 
@@ -160,6 +160,8 @@ struct Expectation {
     since_us: u64,
     /// Until when a delay explains their silence. A heal does not speed up what is in flight.
     delayed_until_us: u64,
+    /// The end of their last silence. The next one cannot begin before it.
+    resumed_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,6 +177,7 @@ impl Expectation {
         Self {
             since_us,
             delayed_until_us: 0,
+            resumed_us: 0,
         }
     }
 
@@ -227,19 +230,20 @@ impl LinkWatch {
             };
 
             let (at_us, kind) = if is_news {
-                broadcast.mark_silent(pair);
+                broadcast.mark_silent(pair, overdue_us);
                 let kind = LabEventKind::LinkSilent {
                     leader,
-                    silent_us: now_us - contact_us,
+                    silent_us: now_us.saturating_sub(contact_us.max(expectation.resumed_us)),
                     is_delayed: heartbeats == Heartbeats::Delayed,
                 };
                 (now_us, kind)
             } else if !state.is_silent(follower) {
                 continue;
             } else if contact_us < overdue_us {
-                broadcast.mark_silent(pair);
+                broadcast.mark_silent(pair, overdue_us);
                 continue;
             } else if let Some(resumed_us) = broadcast.resumed_us(pair) {
+                expectation.resumed_us = resumed_us;
                 (resumed_us, LabEventKind::LinkContact { leader })
             } else {
                 continue;
@@ -249,7 +253,8 @@ impl LinkWatch {
     }
 }
 
-/// Returns the longest delay of two servers' links together, or 0 if it reaches `syncLimit`.
+/// Returns the delay and jitter of two servers' links together, or 0 if the delay reaches
+/// `syncLimit`.
 fn round_trip_us(lab: &Ensemble, [one, other]: [NodeId; 2]) -> u64 {
     let Some((emulator, config)) = lab.net.links().zip(lab.effective_config(other)) else {
         return 0;
@@ -266,24 +271,22 @@ fn round_trip_us(lab: &Ensemble, [one, other]: [NodeId; 2]) -> u64 {
     delay_us + jitter_us
 }
 
-/// Returns how to time a proposal by its ACKs, if they show its commit better than the COMMIT does.
+/// Returns true if the ACKs show the time of a commit better than the COMMIT does.
 ///
 /// A COMMIT can queue on a throttled link. The ACKs miss the leader's own fsync.
-fn ack_timing(lab: &Ensemble, state: &EnsembleState, leader: NodeId) -> Option<AckTiming> {
+fn prefers_acks(lab: &Ensemble, state: &EnsembleState, leader: NodeId) -> bool {
+    let Some(emulator) = lab.net.links() else {
+        return false;
+    };
+
+    let matrix = emulator.matrix();
+    let is_throttled =
+        |[follower, _]: &[NodeId; 2]| matrix.link(leader.index(), follower.index()).rate_bps > 0;
     let has_slow_disk = (lab.active_faults().iter())
         .any(|fault| fault.what == FaultKind::Disk && fault.nodes.contains(&leader));
 
-    let matrix = lab.net.links()?.matrix();
-    let link_to = |[follower, _]: [NodeId; 2]| *matrix.link(leader.index(), follower.index());
-    let links = Vec::from_iter(state.connected_followers().into_iter().map(link_to));
-    if has_slow_disk || links.iter().any(|link| link.rate_bps == 0) {
-        return None;
-    }
-
-    Some(AckTiming {
-        count: state.quorum_size() - 1,
-        delay_us: links.iter().map(|link| link.delay_us).min()?,
-    })
+    let pairs = state.connected_followers();
+    !pairs.is_empty() && pairs.iter().all(is_throttled) && !has_slow_disk
 }
 
 /// Finds the proposals that wait: in the packets, or else in the status of a zkd leader.
@@ -320,9 +323,9 @@ impl ProposalWatch {
 
         let has_followers = lab.voters().len() > 1;
         let pause = if has_followers && lab.why_packets_are_hidden().is_none() {
-            let timing = ack_timing(lab, state, leader);
+            let follows_acks = prefers_acks(lab, state, leader);
             let mut broadcast = wire.broadcast();
-            broadcast.set_ack_timing(timing);
+            broadcast.set_sufficient_acks(follows_acks.then(|| state.quorum_size() - 1));
             to_pause(broadcast.waiting_since_us(), now_us())
         } else if has_followers && state.has_feed(leader) {
             self.follow_status(lab, state, term);

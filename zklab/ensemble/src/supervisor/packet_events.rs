@@ -18,6 +18,7 @@ use crate::fault::message::{
 use crate::id::NodeId;
 use crate::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
 use crate::net::emulator::Emulator;
+use crate::net::link::LinkFaults;
 use crate::node::NodeSpec;
 use crate::observe::broadcast::BroadcastTracker;
 use crate::observe::elections::{ElectionEventInferrer, matches_message};
@@ -174,7 +175,11 @@ fn on_observation(
 
 /// Records the write pause that a packet ends, and the last commit before an election.
 fn track_broadcast(lab: &Ensemble, wire: &PacketObserverState, observed: &Observation) {
-    let pause = wire.broadcast().observe(observed);
+    let link = || match lab.net.links() {
+        Some(emulator) => *emulator.matrix().link(observed.from, observed.to),
+        None => LinkFaults::default(),
+    };
+    let pause = wire.broadcast().observe(observed, link);
     if let Some(pause) = pause {
         lab.offer_write_pause(&pause, EventSource::Wire);
     }
