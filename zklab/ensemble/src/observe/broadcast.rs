@@ -54,6 +54,24 @@ impl Pipeline {
     }
 }
 
+/// The current faults of a link.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LinkState {
+    pub(crate) faults: LinkFaults,
+    /// Before this time, the link may have been faster.
+    pub(crate) since_us: u64,
+}
+
+impl LinkState {
+    /// Returns the latest time at which a delivered message can have entered the link.
+    fn entered_us(&self, delivered: &Observation) -> u64 {
+        let transmission_us = (delivered.bytes * 8_000_000).checked_div(self.faults.rate_bps);
+        let transit_us = self.faults.delay_us + transmission_us.unwrap_or(0);
+        let unchanged_us = delivered.at_us.saturating_sub(self.since_us);
+        delivered.at_us - transit_us.min(unchanged_us)
+    }
+}
+
 /// State of the traffic on the quorum port.
 #[derive(Debug, Default)]
 pub(crate) struct BroadcastTracker {
@@ -78,7 +96,7 @@ impl BroadcastTracker {
     pub(crate) fn observe(
         &mut self,
         observed: &Observation,
-        link: impl FnOnce() -> LinkFaults,
+        link: impl FnOnce() -> LinkState,
     ) -> Option<Range<u64>> {
         if observed.election || observed.caught_by.is_some() {
             return None;
@@ -97,7 +115,7 @@ impl BroadcastTracker {
                 // A wait that ends at the ACKs begins when the proposal enters the link.
                 let mut at_us = observed.at_us;
                 if kind == packet::PROPOSAL && self.sufficient_acks.is_some() {
-                    at_us = at_us.saturating_sub(transit_us(&link(), observed.bytes));
+                    at_us = link().entered_us(observed);
                 }
                 self.on_leader_packet(at_us, kind, zxid)
             }
@@ -213,12 +231,6 @@ impl BroadcastTracker {
     }
 }
 
-/// Returns how long a message takes on a link with an empty queue.
-fn transit_us(link: &LinkFaults, bytes: u64) -> u64 {
-    let transmission_us = (bytes * 8_000_000).checked_div(link.rate_bps);
-    link.delay_us + transmission_us.unwrap_or(0)
-}
-
 /// Returns the wait from `since_us` to `end_us`, if it is long enough for a write pause.
 pub(crate) fn to_pause(since_us: Option<u64>, end_us: u64) -> Option<Range<u64>> {
     let since_us = since_us?;
@@ -233,7 +245,7 @@ mod tests {
 
     impl BroadcastTracker {
         fn see(&mut self, observed: &Observation) -> Option<Range<u64>> {
-            self.observe(observed, LinkFaults::default)
+            self.observe(observed, LinkState::default)
         }
     }
 
@@ -331,10 +343,14 @@ mod tests {
             tracker.on_elected(0, NodeId(1));
             tracker.set_sufficient_acks(Some(1));
             // A byte takes 1 ms.
-            let link = || LinkFaults {
+            let faults = LinkFaults {
                 delay_us: delay_ms * 1000,
                 rate_bps: 8000,
                 ..LinkFaults::default()
+            };
+            let link = || LinkState {
+                faults,
+                since_us: 0,
             };
 
             let pauses = [(1, 500), (2, 800)].map(|(zxid, at_ms)| {
@@ -359,6 +375,23 @@ mod tests {
             tracker.see(&packet(540, (1, 0), packet::ACK, 1));
 
             assert_eq!(tracker.resumed_us(PAIR), expected_us);
+        }
+    }
+
+    #[test]
+    fn rate_says_nothing_about_the_time_before_it_was_set() {
+        let faults = LinkFaults {
+            rate_bps: 8000,
+            ..LinkFaults::default()
+        };
+        let delivered = Observation {
+            bytes: 100,
+            ..packet(500, (0, 1), packet::PROPOSAL, 1)
+        };
+
+        for since_us in [0, 399_999, 400_000, 400_001, 500_000, 500_001] {
+            let entered_us = LinkState { faults, since_us }.entered_us(&delivered);
+            assert_eq!(entered_us, since_us.clamp(400_000, 500_000));
         }
     }
 }

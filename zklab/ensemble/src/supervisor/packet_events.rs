@@ -18,9 +18,8 @@ use crate::fault::message::{
 use crate::id::NodeId;
 use crate::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
 use crate::net::emulator::Emulator;
-use crate::net::link::LinkFaults;
 use crate::node::NodeSpec;
-use crate::observe::broadcast::BroadcastTracker;
+use crate::observe::broadcast::{BroadcastTracker, LinkState};
 use crate::observe::elections::{ElectionEventInferrer, matches_message};
 use crate::observe::txn_trace::TxnTrace;
 
@@ -176,8 +175,11 @@ fn on_observation(
 /// Records the write pause that a packet ends, and the last commit before an election.
 fn track_broadcast(lab: &Ensemble, wire: &PacketObserverState, observed: &Observation) {
     let link = || match lab.net.links() {
-        Some(emulator) => *emulator.matrix().link(observed.from, observed.to),
-        None => LinkFaults::default(),
+        Some(emulator) => LinkState {
+            faults: *emulator.matrix().link(observed.from, observed.to),
+            since_us: emulator.changed_us(),
+        },
+        None => LinkState::default(),
     };
     let pause = wire.broadcast().observe(observed, link);
     if let Some(pause) = pause {

@@ -20,6 +20,7 @@ use super::dissect::{DecoderThread, MessageRule, Observation, Tap};
 use super::forwarder::Forwarder;
 use super::matrix::LinkMatrix;
 use super::proxy::StreamCarrier;
+use crate::clock::now_us;
 use crate::error::{ErrorContext, LabError};
 
 #[doc(hidden)]
@@ -144,6 +145,8 @@ pub struct Emulator {
     shared: Arc<SharedState>,
     /// Most recently requested link matrix.
     matrix: Mutex<Arc<LinkMatrix>>,
+    /// When that matrix was requested, on the monotonic clock.
+    changed_us: AtomicU64,
     thread: Option<JoinHandle<()>>,
     /// Thread that decodes the traffic between servers.
     dissector: Mutex<Option<DecoderThread>>,
@@ -195,6 +198,7 @@ impl Emulator {
         Ok(Self {
             shared,
             matrix: Mutex::new(matrix),
+            changed_us: AtomicU64::new(0),
             thread: Some(thread),
             dissector: Mutex::default(),
         })
@@ -317,6 +321,13 @@ impl Emulator {
         Arc::clone(&self.locked_matrix())
     }
 
+    /// Returns the monotonic time of the last request to change a link.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn changed_us(&self) -> u64 {
+        self.changed_us.load(Ordering::Relaxed)
+    }
+
     /// Changes the links atomically. The returned channel yields the monotonic time at which the
     /// change took effect.
     ///
@@ -339,6 +350,7 @@ impl Emulator {
         let mut matrix = LinkMatrix::clone(&current);
         let node = change(&mut matrix);
         *current = Arc::new(matrix);
+        self.changed_us.store(now_us(), Ordering::Relaxed);
         let mut commands = self.shared.commands();
         commands.matrix = Some(Arc::clone(&current));
         commands.endpoint_commands.extend(node);
