@@ -78,6 +78,11 @@ impl ProcessStat {
         self.fields.starts_with(['Z', 'X'])
     }
 
+    /// Returns true if all threads have exited. Until then, the process keeps its ports and locks.
+    pub fn has_exited(&self) -> bool {
+        self.is_zombie() && self.field(StatField::Threads) <= Some(1)
+    }
+
     /// Returns the value of a field, unless it is missing or negative.
     pub fn field(&self, field: StatField) -> Option<u64> {
         self.fields

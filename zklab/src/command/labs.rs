@@ -64,7 +64,7 @@ fn reject_lab_of_another_job(root: &RuntimeDir, lab: &str) -> Result<(), LabErro
         return Ok(());
     };
 
-    let is_running = ProcessStat::of(owner).is_some_and(|stat| !stat.is_zombie());
+    let is_running = ProcessStat::of(owner).is_some_and(|stat| !stat.has_exited());
     let parent_of = |pid: &u64| stat_field(pid, StatField::Parent);
     let mut ancestors = std::iter::successors(Some(std::process::id().into()), parent_of);
     if !is_running || ancestors.any(|pid| pid == u64::from(owner)) {

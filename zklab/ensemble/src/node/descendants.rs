@@ -86,7 +86,7 @@ pub fn kill_marked_processes(supervisor: u32, data_dir: &Path) {
     }
 }
 
-/// Returns true if the process group has a member that is not a zombie.
+/// Returns true if a member of the process group has a thread that has not exited.
 #[must_use]
 pub fn is_group_alive(group: Pid) -> bool {
     if nix::sys::signal::killpg(group, None).is_err() {
@@ -95,15 +95,44 @@ pub fn is_group_alive(group: Pid) -> bool {
     let group = Some(u64::from(group.as_raw().unsigned_abs()));
     processes()
         .filter_map(|(pid, _)| ProcessStat::of(pid))
-        .any(|stat| stat.field(StatField::Group) == group && !stat.is_zombie())
+        .any(|stat| stat.field(StatField::Group) == group && !stat.has_exited())
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::process::{CommandExt, ExitStatusExt};
-    use std::process::Command;
+    use std::process::{Command, Stdio};
 
     use super::*;
+
+    #[test]
+    fn group_is_alive_until_its_last_thread_exits() {
+        let script = format!(
+            "import ctypes, os, threading\n\
+             threading.Thread(target=lambda: (os.read(0, 1), os._exit(0))).start()\n\
+             ctypes.CDLL(None).syscall({}, 0)",
+            nix::libc::SYS_exit
+        );
+        let mut process = Command::new("python3")
+            .args(["-c", &script])
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .unwrap();
+        let group = Pid::from_raw(process.id().cast_signed());
+
+        while !ProcessStat::of(group).unwrap().is_zombie() {
+            std::thread::yield_now();
+        }
+        assert!(is_group_alive(group));
+
+        drop(process.stdin.take());
+        while ProcessStat::of(group).unwrap().field(StatField::Threads) > Some(1) {
+            std::thread::yield_now();
+        }
+        assert!(!is_group_alive(group));
+        assert!(process.wait().unwrap().success());
+    }
 
     #[test]
     fn finds_process_during_exec() {

@@ -42,7 +42,6 @@ pub(super) async fn wait_for_exit(owner: Option<OwnerProcess>) {
 /// Returns when a process started, in clock ticks since boot, or `None` if it has exited.
 fn start_ticks(pid: u32) -> Option<u64> {
     let stat = ProcessStat::of(pid)?;
-    // A process whose main thread has exited is shown as a zombie while its other threads run.
-    let has_exited = stat.is_zombie() && stat.field(StatField::Threads)? <= 1;
-    stat.field(StatField::StartTime).filter(|_| !has_exited)
+    stat.field(StatField::StartTime)
+        .filter(|_| !stat.has_exited())
 }
