@@ -30,6 +30,7 @@ struct Pipeline {
     committed: i64,
     /// The last proposal that is not known to wait: it is committed, or may be.
     settled: i64,
+    /// When `settled` last advanced. The next wait cannot begin before that.
     settled_us: u64,
     /// The last proposal that each follower has acknowledged, by the follower's index.
     acked: BTreeMap<usize, i64>,
@@ -58,7 +59,7 @@ impl Pipeline {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LinkState {
     pub(crate) faults: LinkFaults,
-    /// Before this time, the link may have been faster.
+    /// The last change to any of the lab's links. Before it, this link may have been faster.
     pub(crate) since_us: u64,
 }
 

@@ -164,6 +164,7 @@ struct Expectation {
     resumed_us: u64,
 }
 
+/// The state of the heartbeats between a follower and its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Heartbeats {
     OnTime,
@@ -181,7 +182,7 @@ impl Expectation {
         }
     }
 
-    /// Classifies the heartbeats, if they are overdue for a last contact before `overdue_us`.
+    /// Classifies the heartbeats. They are overdue if the last contact was before `overdue_us`.
     fn classify(&mut self, contact_us: u64, round_trip_us: u64, overdue_us: u64) -> Heartbeats {
         let contact_us = contact_us.max(self.since_us);
         self.delayed_until_us = self.delayed_until_us.max(contact_us + round_trip_us);
