@@ -14,13 +14,11 @@
 //! The crate `zkd-proto` has the same modules without the server.
 //!
 //! The other modules are public only because the zkd binary and the tests use them. They are hidden
-//! from this documentation, and new programs should not depend on them. Names from earlier releases
-//! still resolve. ARCHITECTURE.md describes the crates that contain them.
-
-pub mod client;
+//! from this documentation, and new programs should not depend on them. ARCHITECTURE.md describes
+//! the crates that contain them.
 
 #[doc(inline)]
-pub use zkd_proto::{error, event, ids, jute, path, record, watch};
+pub use zkd_proto::{client, error, event, ids, jute, path, record, watch};
 
 #[doc(hidden)]
 pub use {

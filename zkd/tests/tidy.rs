@@ -87,10 +87,6 @@ const PLANTED_FILE: &str = "planted.rs";
 /// The only file of the protocol that may return unused pages to the operating system.
 const SLAB_FILE: &str = "tree/slab.rs";
 
-/// The module that holds the old names of released items. It has no place in the order, because it
-/// refers to every module and contains no logic.
-const ALIAS_MODULE: &str = "compat";
-
 /// Modules whose children must not import each other in a cycle, each with its source directory.
 const ACYCLIC_MODULES: [(&str, &str); 3] = [
     ("zkd/runtime/src", "runtime"),
@@ -113,10 +109,8 @@ const RETIRED_WORDS: [(&str, &str); 9] = [
 
 /// Places where a retired word is correct: a part of a file's path, and the word, or an empty
 /// string for all words.
-const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 4] = [
+const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 3] = [
     ("zkd/tests/tidy.rs", ""),
-    // Released names.
-    ("/src/compat/", "patience"),
     // A released value in events, for a vote that names no server.
     ("zklab/base/src/event.rs", "nobody"),
     // The Unix user.
@@ -434,7 +428,7 @@ fn modules_import_only_from_earlier_modules() {
     let mut violations = Vec::new();
     for (dir, order) in CRATES {
         for source in sources(&format!("{dir}/src")) {
-            if !["lib", ALIAS_MODULE].contains(&source.module()) {
+            if source.module() != "lib" {
                 violations.extend(misplaced_imports(&source, order));
             }
         }
@@ -516,7 +510,7 @@ fn only_drivers_do_io() {
     ];
     let mut violations = Vec::new();
     let mut sources = sources_of(&CRATES[..PROTOCOL_CRATE_COUNT]);
-    sources.retain(|source| source.crate_path != DISK_FILE && source.module() != ALIAS_MODULE);
+    sources.retain(|source| source.crate_path != DISK_FILE);
     sources.extend(runtime_crate_sources().filter(|source| source.module() == "status"));
     for source in sources {
         for (number, line) in source.code() {

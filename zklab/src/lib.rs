@@ -14,8 +14,8 @@
 //! | [`error`], [`id`] | errors with their exit codes, and node names |
 //!
 //! The other modules are public only because the zklab binary and the tests use them. They are
-//! hidden from this documentation, and new programs should not depend on them. Names from earlier
-//! releases still resolve. ARCHITECTURE.md describes the crates that contain them.
+//! hidden from this documentation, and new programs should not depend on them. ARCHITECTURE.md
+//! describes the crates that contain them.
 
 #[doc(inline)]
 pub use {
@@ -25,18 +25,16 @@ pub use {
 };
 
 mod analysis;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+#[doc(hidden)]
 pub mod cli;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+#[doc(hidden)]
 pub mod command;
-mod compat;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+#[doc(hidden)]
 pub mod report;
 mod supported;
 
 #[doc(hidden)]
 pub use {
-    crate::compat::in_root::*,
     zklab_base::{clock, event, rlimit},
     zklab_bench::bench,
     zklab_ensemble::{clock_skew, disk, ensemble, fault, load, node, observe, supervisor, syscall},

@@ -1,12 +1,7 @@
-//! The supported modules that have old names.
-//!
-//! When rustdoc inlines a module of another crate, it also shows that module's hidden old names.
-//! Each module here therefore lists its current names, and re-exports the rest as hidden.
+//! The items of `check`, `history` and `id` that other programs may use.
 
 /// Node names: `n3` is the server with `myid` 3.
 pub mod id {
-    #[doc(hidden)]
-    pub use zklab_base::id::*;
     #[doc(inline)]
     pub use zklab_base::id::{NodeId, VotingRole};
 }
@@ -28,8 +23,6 @@ pub mod history {
     pub mod export {
         #[doc(inline)]
         pub use zklab_check::history::export::ExportedZnodeOp;
-        #[doc(hidden)]
-        pub use zklab_check::history::export::*;
     }
 }
 
@@ -54,11 +47,6 @@ pub mod check {
 
     /// Reads the servers' data trees, computes their digests, and finds the first difference.
     pub mod trees {
-        #[doc(hidden)]
-        pub use {
-            zklab_check::check::trees::*,
-            zklab_ensemble::observe::tree_readers::TreeReaders as Readers,
-        };
         #[doc(inline)]
         pub use {
             zklab_check::check::trees::{Difference, TreeCopy, Znode},

@@ -4,8 +4,6 @@
 
 pub mod config;
 
-mod compat;
-
 use zkd_proto::ids;
 #[cfg(test)]
 use zkd_proto::prng;

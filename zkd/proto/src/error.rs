@@ -9,7 +9,7 @@ use std::fmt;
 /// Exit status of a `zkd` command. The numbers are those of Apache ZooKeeper's server and shell.
 ///
 /// Public only for the `zkd` binary.
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExitStatus {

@@ -23,5 +23,3 @@ pub mod record;
 pub mod sasl;
 pub mod time;
 pub mod watch;
-
-mod compat;

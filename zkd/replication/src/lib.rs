@@ -9,8 +9,6 @@ pub mod peer;
 pub mod storage;
 pub mod zab;
 
-mod compat;
-
 use zkd_config::config;
 use zkd_proto::{error, event, ids, jute, path, planted, prng, record, time};
 use zkd_state::{auth, data_state, metrics, pipeline, quorum, session, tree};

@@ -32,9 +32,6 @@ use crate::config::{
     system_properties,
 };
 
-#[doc(hidden)]
-pub use crate::compat::in_config_files::*;
-
 /// Why a configuration is loaded, which decides how strict loading is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadMode {

@@ -6,8 +6,6 @@ pub mod config_files;
 pub mod runtime;
 pub mod status;
 
-mod compat;
-
 use zkd_config::config;
 use zkd_proto::{client, error, event, ids, jute, prng, record, time};
 use zkd_replication::{database, election, identity, peer, storage, zab};

@@ -7,8 +7,6 @@
 
 pub mod sim;
 
-mod compat;
-
 use zkd_config::config;
 use zkd_proto::{client, error, event, ids, jute, path, prng, record, time};
 use zkd_replication::{database, election, identity, peer, storage, zab};

@@ -10,7 +10,5 @@ pub mod quorum;
 pub mod session;
 pub mod tree;
 
-mod compat;
-
 use zkd_config::config;
-use zkd_proto::{error, event, ids, jute, path, planted, prng, record, sasl, time, watch};
+use zkd_proto::{error, event, ids, jute, path, planted, prng, record, time, watch};

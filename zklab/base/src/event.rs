@@ -22,9 +22,6 @@ use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
 use crate::id::{NodeId, VotingRole};
 
-#[doc(hidden)]
-pub use crate::compat::in_event::*;
-
 /// Origin of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -6,9 +6,6 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use zkd_proto::ids::ServerId;
 
-#[doc(hidden)]
-pub use crate::compat::in_id::*;
-
 /// Identifier of a node in a lab. The number is the server's `myid` and the last byte of its
 /// address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

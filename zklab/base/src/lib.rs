@@ -9,5 +9,3 @@ pub mod id;
 pub mod process_stat;
 pub mod rlimit;
 pub mod tcp_table;
-
-mod compat;

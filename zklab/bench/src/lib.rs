@@ -4,6 +4,4 @@
 
 pub mod bench;
 
-mod compat;
-
 use zklab_base::{error, process_stat};

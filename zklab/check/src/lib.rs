@@ -5,6 +5,4 @@
 pub mod check;
 pub mod history;
 
-mod compat;
-
 use zklab_base::error;

@@ -13,8 +13,6 @@ pub mod observe;
 pub mod supervisor;
 pub mod syscall;
 
-mod compat;
-
 use zklab_base::{clock, error, event, id, process_stat, rlimit};
 use zklab_check::history;
 use zklab_net::{net, probe, relay};

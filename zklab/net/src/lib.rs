@@ -7,6 +7,4 @@ pub mod probe;
 pub mod relay;
 pub mod traffic;
 
-mod compat;
-
 use zklab_base::{clock, error, event, id, process_stat, tcp_table};

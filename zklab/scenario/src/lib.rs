@@ -5,8 +5,6 @@
 pub mod scenario;
 pub mod sweep;
 
-mod compat;
-
 use zklab_base::{clock, error, event, id};
 use zklab_check::{check, history};
 use zklab_ensemble::{account, disk, ensemble, fault, load, node, observe, supervisor};

@@ -12,9 +12,6 @@ use super::value::{duration, parse_read_write_ratio};
 use crate::report::terminal::history::format_count;
 use crate::scenario::shell_join;
 
-#[doc(hidden)]
-pub use crate::compat::in_cli_bench::*;
-
 /// Arguments of `zklab bench`.
 #[derive(Debug, Args)]
 #[command(

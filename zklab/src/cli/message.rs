@@ -7,9 +7,6 @@ use clap::Args;
 use super::value::{duration, zxid};
 use crate::event::HexZxid;
 
-#[doc(hidden)]
-pub use crate::compat::in_cli_message::*;
-
 /// Arguments of `zklab drop` and `zklab hold`.
 #[derive(Debug, Args)]
 #[command(

@@ -47,9 +47,6 @@ pub use self::run::RunArgs;
 pub use self::test::TestArgs;
 pub use self::value::{absolute_data_dir, duration, parse_node_server};
 
-#[doc(hidden)]
-pub use crate::compat::in_cli::*;
-
 /// Run ZooKeeper ensembles on one host, inject faults and check consistency
 #[derive(Debug, Parser)]
 #[command(

@@ -11,9 +11,6 @@ use super::value::duration;
 use crate::net::NetKind;
 use crate::supervisor::protocol::HexSeed;
 
-#[doc(hidden)]
-pub use crate::compat::in_cli_run::*;
-
 /// Arguments of `zklab run`.
 #[derive(Debug, Args)]
 #[command(

@@ -12,9 +12,6 @@ use crate::ensemble::select::expand_numbers;
 use crate::event::HexZxid;
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_cli_value::*;
-
 /// Parses a node, such as `n3` or `3`.
 pub(super) fn parse_node(text: &str) -> Result<NodeId, String> {
     expand_numbers(text).parse()

@@ -19,9 +19,6 @@ use self::terminal::color::Colorizer;
 pub(crate) use crate::analysis::rule_text::capitalize;
 use crate::error::LabError;
 
-#[doc(hidden)]
-pub use crate::compat::in_report::*;
-
 /// Writer of results and messages in the format that the global options select.
 #[derive(Clone, Debug)]
 pub struct Printer {

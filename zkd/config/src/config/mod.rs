@@ -65,9 +65,6 @@ pub use settings::quorum_auth::QuorumAuth;
 pub use settings::tls::{CIPHER_SUITES, ClientAuth, StoreFile, TlsConfig, TlsSettings};
 pub use zkd_proto::sasl::Secret;
 
-#[doc(hidden)]
-pub use crate::compat::in_config::*;
-
 /// Compression method of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotCompression {

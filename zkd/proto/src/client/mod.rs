@@ -35,9 +35,6 @@ use crate::record::proto::{
 };
 use crate::watch::{WatchMode, WatcherType};
 
-#[doc(hidden)]
-pub use crate::compat::in_client::*;
-
 /// A server's response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {

@@ -4,7 +4,7 @@
 //! order.
 
 pub mod data;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+#[doc(hidden)]
 pub mod keeper;
 pub mod opcode;
 pub mod persistence;

@@ -9,9 +9,6 @@ use md5::{Digest, Md5};
 use super::SaslError::Malformed;
 use super::{SaslError, Secret};
 
-#[doc(hidden)]
-pub use crate::compat::in_sasl_digest_md5::*;
-
 /// Maximum token length in bytes, the same as in Java.
 const TOKEN_MAX: usize = 4096;
 /// Nonce count (`nc`). It is always 1, because each challenge gets only one response.

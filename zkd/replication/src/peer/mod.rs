@@ -70,9 +70,6 @@ use self::learner::LearnerRole;
 use self::looking::{Looking, NextRole};
 use self::standalone::Standalone;
 
-#[doc(hidden)]
-pub use crate::compat::in_peer::*;
-
 /// Configuration of a [`QuorumPeer`].
 #[derive(Clone, Debug)]
 pub struct PeerConfig {

@@ -73,9 +73,6 @@ use self::replay::{ReadMode, ReplayedHistory};
 use self::schedule::SnapshotSchedule;
 use self::txn_log::LogWriter;
 
-#[doc(hidden)]
-pub use crate::compat::in_storage::*;
-
 /// Name of the file in which the runtime records who wrote a directory.
 pub const IDENTITY_FILE: &str = "identity";
 

@@ -42,9 +42,6 @@ use crate::quorum::{AckSet, QuorumVerifier, View};
 use crate::record::quorum::QuorumPacket;
 use crate::time::{Instant, TimerTable};
 
-#[doc(hidden)]
-pub use crate::compat::in_zab_leader::*;
-
 /// Configuration of a [`Leader`].
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {

@@ -63,9 +63,6 @@ use crate::quorum::View;
 use crate::record::data::Id;
 use crate::record::quorum::QuorumPacket;
 
-#[doc(hidden)]
-pub use crate::compat::in_zab::*;
-
 /// A serialized transaction with its zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {

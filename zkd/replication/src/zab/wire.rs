@@ -12,8 +12,6 @@ use crate::jute::{DecodeError, Reader, Record, Writer};
 use crate::record::data::Id;
 use crate::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
 
-#[doc(hidden)]
-pub use crate::compat::in_zab_wire::*;
 pub use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
 
 /// Returns the length of the first packet in `bytes`, or `None` if it is incomplete. Payloads are

@@ -40,6 +40,3 @@ pub use os::ip_family::{look_up, set_ipv4_only};
 pub use os::static_glibc::use_builtin_name_services;
 pub use tls::trusted_certificates;
 pub use tls::{LocalTlsClient, SecureStream, TlsClient, TlsReport, check_tls, tls_problems};
-
-#[doc(hidden)]
-pub use crate::compat::in_runtime::*;

@@ -16,9 +16,6 @@ use super::{
     StatusQuery, VERSION, four_letter, java_format,
 };
 
-#[doc(hidden)]
-pub use crate::compat::in_status_admin::*;
-
 /// Apache's error text while the server is not serving clients.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 

@@ -26,9 +26,6 @@ pub use prometheus::PrometheusExporter;
 use crate::config::{Config, FourLetterWord};
 use crate::metrics::Metrics;
 
-#[doc(hidden)]
-pub use crate::compat::in_status::*;
-
 /// The compatible Apache ZooKeeper version, followed by zkd's own. Clients parse the first three
 /// numbers and expect a dash after them.
 pub const VERSION: &str = concat!("3.9.5-zkd-", env!("CARGO_PKG_VERSION"));

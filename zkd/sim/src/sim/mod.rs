@@ -47,6 +47,3 @@ pub use scripted::ScriptedEnsemble;
 pub use world::{Outcome, Plan, World};
 
 pub use crate::storage::faulty_disk::{FaultyDisk, FaultyFile};
-
-#[doc(hidden)]
-pub use crate::compat::in_sim::*;

@@ -30,9 +30,6 @@ pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
 pub use zkd_proto::password::session_password;
 
-#[doc(hidden)]
-pub use crate::compat::in_auth::*;
-
 /// Immutable set of a connection's identities. Each request keeps the set that was current when it
 /// was parsed.
 pub type Ids = Arc<[Id]>;

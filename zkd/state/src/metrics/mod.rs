@@ -32,9 +32,6 @@ use crate::watch::EventKind;
 
 pub use problems::Problem;
 
-#[doc(hidden)]
-pub use crate::compat::in_metrics::*;
-
 /// The value of one metric at the moment it was read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value {
@@ -230,7 +227,7 @@ macro_rules! metrics {
             }
 
             /// Calls `visitor` with the name and the distribution of every summary.
-            pub fn visit_recorded(&self, mut visitor: impl FnMut(&'static str, Recorded)) {
+            pub fn visit_recorded(&self, mut visitor: impl FnMut(&'static str, TaggedDistribution)) {
                 $(if let Some(recorded) = self.$field.recorded() {
                     if let Some(alias) = alias_of($name) {
                         visitor(alias, recorded.clone());

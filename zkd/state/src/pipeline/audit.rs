@@ -25,9 +25,6 @@ use crate::record::proto::{
 use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::{TxnResult, TxnResultBody};
 
-#[doc(hidden)]
-pub use crate::compat::in_pipeline_audit::*;
-
 /// Result of an audited operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {

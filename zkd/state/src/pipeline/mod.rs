@@ -61,9 +61,6 @@ pub use prep::{Prep, PrepOptions};
 pub use server::{ConnectError, DetachedSessions, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
 
-#[doc(hidden)]
-pub use crate::compat::in_pipeline::*;
-
 /// Encoded body of a `sync` request for `/`.
 pub const SYNC_ROOT: &[u8] = &[0, 0, 0, 1, b'/'];
 

@@ -13,9 +13,6 @@ use crate::ids::{ServerId, SessionId, Xid, Zxid};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
 
-#[doc(hidden)]
-pub use crate::compat::in_pipeline_session_move::*;
-
 /// Placeholder for server ids that are too large to encode. It matches no server.
 const UNENCODABLE_SERVER_ID: i32 = 1 << 24;
 

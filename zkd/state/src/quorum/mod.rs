@@ -22,9 +22,6 @@ pub use view::{CommittedAndNextViews, View, ViewError};
 use crate::config::Membership;
 use crate::ids::ServerId;
 
-#[doc(hidden)]
-pub use crate::compat::in_quorum::*;
-
 /// The voters of an ensemble, and the rule that determines which sets of them are a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumVerifier {

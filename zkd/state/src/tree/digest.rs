@@ -6,9 +6,6 @@
 
 use crate::record::data::StatPersisted;
 
-#[doc(hidden)]
-pub use crate::compat::in_tree_digest::*;
-
 /// Version of the digest algorithm, as stored in every `TxnDigest` and snapshot.
 pub const VERSION: i32 = 2;
 

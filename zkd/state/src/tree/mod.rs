@@ -41,9 +41,6 @@ use crate::ids::{SessionId, Zxid};
 use crate::path;
 use crate::record::data::{Acl, Stat, StatPersisted, perms};
 
-#[doc(hidden)]
-pub use crate::compat::in_tree::*;
-
 /// The complete state of a ZooKeeper database at one zxid.
 #[derive(Debug)]
 pub struct DataTree {

@@ -2,9 +2,6 @@
 
 use std::fs;
 
-#[doc(hidden)]
-pub use crate::compat::in_bench_contention::*;
-
 /// Returns the CPU time in ns of the main threads of these processes, which run zkd's driver, and
 /// of their client threads.
 #[must_use]

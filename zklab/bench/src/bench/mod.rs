@@ -34,6 +34,3 @@ pub use self::usage::{MntrResponses, PendingMntr, ResourceUsage};
 pub use self::warm_up::WarmUp;
 pub use self::warm_up::WarmUpDetector;
 pub use self::workload::Workload;
-
-#[doc(hidden)]
-pub use crate::compat::in_bench::*;

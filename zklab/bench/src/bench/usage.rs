@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::process_stat::{ProcessStat, StatField};
 
-#[doc(hidden)]
-pub use crate::compat::in_bench_usage::*;
-
 /// Clock ticks per second in `/proc` (`USER_HZ`). Linux has never changed this value.
 pub(super) const TICKS_PER_SECOND: u64 = 100;
 /// Timeout for the `mntr` command.

@@ -27,9 +27,6 @@ use zkd_replication::storage::{LogReader, RealDisk};
 
 use crate::error::LabError;
 
-#[doc(hidden)]
-pub use crate::compat::in_check_logs::*;
-
 /// Maximum number of bytes of a value that are printed.
 const PRINTED_VALUE_BYTES_MAX: usize = 24;
 

@@ -43,9 +43,6 @@ use self::bounds::ZxidBounds;
 use self::timeline::Timeline;
 use crate::history::{History, OpIndex, OpKind, SessionIndex};
 
-#[doc(hidden)]
-pub use crate::compat::in_check::*;
-
 /// Consistency guarantee of ZooKeeper that the checker verifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rule {

@@ -12,9 +12,6 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::record::data::{Stat, StatPersisted};
 use zkd_state::tree::digest::node_digest;
 
-#[doc(hidden)]
-pub use crate::compat::in_check_trees::*;
-
 /// A znode as a client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Znode {

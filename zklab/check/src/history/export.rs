@@ -11,9 +11,6 @@ use serde::Serialize;
 
 use super::{History, Op, OpKind, Outcome, PathId, SessionIndex};
 
-#[doc(hidden)]
-pub use crate::compat::in_history_export::*;
-
 /// Exported operation on one znode, with its call and return times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ExportedZnodeOp<'h> {

@@ -67,9 +67,6 @@ pub use self::decode::ParseError;
 pub use self::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
 use crate::error::{Exit, LabError};
 
-#[doc(hidden)]
-pub use crate::compat::in_history::*;
-
 /// Line that follows the last operation.
 #[doc(hidden)]
 pub const STOPPED_LINE: &str = r#"{"k":"stopped"}"#;

@@ -24,9 +24,6 @@ use self::vdso::Vdso;
 use crate::clock::duration;
 use crate::error::LabError;
 
-#[doc(hidden)]
-pub use crate::compat::in_clock_skew::*;
-
 /// The value 1.0 in the fixed-point format of [`Skew::rate`].
 const FIXED_POINT_RATE_ONE: i64 = 1 << 32;
 /// Maximum clock rate, as a multiple of real time.

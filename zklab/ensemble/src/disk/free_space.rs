@@ -9,9 +9,6 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::error::LabError;
 
-#[doc(hidden)]
-pub use crate::compat::in_disk_free_space::*;
-
 /// Bytes that a server needs to start: its configuration, its server log and the first page of its
 /// data.
 const STARTUP_BYTES_PER_SERVER: u64 = 64 << 10;

@@ -40,9 +40,6 @@ use crate::clock_skew::TimedWaitHandler;
 use crate::error::LabError;
 use crate::syscall::seccomp::{self, FilterOptions};
 
-#[doc(hidden)]
-pub use crate::compat::in_disk::*;
-
 /// Checks that this host supports disk faults.
 ///
 /// # Errors

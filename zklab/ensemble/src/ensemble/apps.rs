@@ -27,9 +27,6 @@ use crate::net::matrix::FIRST_NON_NODE_ENDPOINT;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::tls::{self, ClientFiles};
 
-#[doc(hidden)]
-pub use crate::compat::in_ensemble_apps::*;
-
 /// Selector for all clients that connect from the host, outside the lab.
 pub const HOST_CLIENTS_SELECTOR: &str = "clients";
 /// Selector for all applications in a link, unless one of them has this name.

@@ -59,9 +59,6 @@ use crate::probe::feed::FeedReader;
 use crate::probe::login::Login;
 use crate::relay::Relay;
 
-#[doc(hidden)]
-pub use crate::compat::in_ensemble::*;
-
 /// Grace period for the processes of a start script to exit after the script itself has exited.
 const DESCENDANT_EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval between checks for whether a start script's remaining processes have exited.

@@ -10,9 +10,6 @@ use crate::error::{Exit, LabError, closest_match};
 use crate::event::Role;
 use crate::id::{NodeId, VotingRole};
 
-#[doc(hidden)]
-pub use crate::compat::in_ensemble_select::*;
-
 /// The characters between the names in a selector.
 pub(crate) const SEPARATORS: [char; 3] = [':', '>', ','];
 

@@ -16,9 +16,6 @@ use crate::id::NodeId;
 use crate::node::VotingRole;
 use crate::probe::{self, Digest, ProbeResult};
 
-#[doc(hidden)]
-pub use crate::compat::in_ensemble_status::*;
-
 /// Timeout for probing one node.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Timeout for probing a node that is known to serve and has no fault. Only a busy host or server

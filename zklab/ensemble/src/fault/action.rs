@@ -7,9 +7,6 @@ use crate::ensemble::{Ensemble, target};
 use crate::error::{Exit, LabError};
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_action::*;
-
 /// Result of an action on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeAction {

@@ -8,9 +8,6 @@ use zkd_proto::prng::Prng;
 use super::links::change;
 use crate::clock;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_amount::*;
-
 /// Unit of an amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {

@@ -20,9 +20,6 @@ use crate::error::{ErrorContext, LabError};
 use crate::event::FaultKind;
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_clock::*;
-
 /// Entry of the clock fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["clock"],

@@ -30,9 +30,6 @@ pub use crate::event::fault_outcome::DiskEffect;
 use crate::event::fault_outcome::FaultOutcome;
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_disk::*;
-
 /// Entry of the disk fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["disk"],

@@ -24,9 +24,6 @@ use crate::event::FaultKind;
 use crate::event::fault_class::{FaultGroup, FaultImpact};
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_heal::*;
-
 /// Entry of `heal` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["heal"],

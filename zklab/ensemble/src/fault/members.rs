@@ -10,9 +10,6 @@ use super::step_parser::{
 use super::syntax::take_server;
 use crate::node::{ServerKind, VotingRole};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_members::*;
-
 /// Entry of `add` and `rm` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["add", "rm"],

@@ -28,9 +28,6 @@ use crate::id::NodeId;
 use crate::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
 use crate::net::emulator::Emulator;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_message::*;
-
 /// Entry of `drop` and `hold` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["drop", "hold"],

@@ -52,9 +52,6 @@ use crate::id::NodeId;
 use crate::node::SettingChanges;
 use crate::node::{NamedServer, ServerKind};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault::*;
-
 /// An ensemble together with the state needed to inject and heal its faults.
 #[derive(Debug)]
 pub struct FaultContext {

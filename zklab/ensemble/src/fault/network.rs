@@ -37,9 +37,6 @@ use crate::net::emulator::{Emulator, LinkTraffic};
 use crate::net::link::LinkFaults;
 use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_network::*;
-
 /// Entry of `link` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["link", "throttle"],

@@ -31,9 +31,6 @@ use crate::event::{EventSource, FaultKind, LabEventKind};
 use crate::id::NodeId;
 use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_partition::*;
-
 // These items were released in this module.
 #[doc(hidden)]
 pub use super::links::partition::{

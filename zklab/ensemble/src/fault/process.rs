@@ -33,9 +33,6 @@ use crate::event::FaultKind;
 use crate::id::NodeId;
 use crate::node::{NamedServer, SettingChanges};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_process::*;
-
 /// Entry of the process faults in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
     verbs: &["kill", "stop", "start", "restart", "pause", "resume"],

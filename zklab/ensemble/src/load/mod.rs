@@ -48,9 +48,6 @@ use crate::clock::{ms, now_us};
 use crate::error::{ErrorContext, LabError};
 use crate::history::OpKind;
 
-#[doc(hidden)]
-pub use crate::compat::in_load::*;
-
 /// Time for all attempts of one request during setup and while reading the final state.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -9,9 +9,6 @@ use super::{NodeSpec, Settings, VotingRole, private_files};
 use crate::error::{ErrorContext, LabError};
 use crate::net::Network;
 
-#[doc(hidden)]
-pub use crate::compat::in_node_config::*;
-
 /// `user:password` of the super user as which the lab's own clients log in.
 pub const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";

@@ -28,9 +28,6 @@ pub use self::settings::Settings;
 use crate::id::NodeId;
 pub use crate::id::VotingRole;
 
-#[doc(hidden)]
-pub use crate::compat::in_node::*;
-
 /// Specification of one node of a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {

@@ -27,9 +27,6 @@ use crate::net::Network;
 use crate::process_stat::ProcessStat;
 use crate::rlimit;
 
-#[doc(hidden)]
-pub use crate::compat::in_node_process::*;
-
 /// A newly started server process.
 #[derive(Debug)]
 pub struct SpawnedServer {

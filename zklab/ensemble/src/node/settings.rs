@@ -16,9 +16,6 @@ use super::secrets::{HIDDEN, conceal};
 use super::tls::NodeEntries;
 use crate::error::LabError;
 
-#[doc(hidden)]
-pub use crate::compat::in_node_settings::*;
-
 /// Settings of a server, in the order in which they were given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -19,9 +19,6 @@ use crate::net::dissect::{
     Ballot, CloseKind, MessageType, Observation, ObservationKind, VoteState,
 };
 
-#[doc(hidden)]
-pub use crate::compat::in_observe_elections::*;
-
 /// Number of ballots remembered per node for detecting repeats.
 const BALLOTS_MAX: usize = 512;
 

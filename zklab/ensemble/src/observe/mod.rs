@@ -10,6 +10,3 @@ pub mod tree_readers;
 pub mod txn_trace;
 pub(crate) mod warnings;
 pub mod waterfall;
-
-#[doc(hidden)]
-pub use crate::compat::in_observe::*;

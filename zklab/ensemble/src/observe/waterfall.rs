@@ -17,8 +17,6 @@ use crate::id::NodeId;
 use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
 
 pub use crate::account::join_names;
-#[doc(hidden)]
-pub use crate::compat::in_observe_waterfall::*;
 
 /// Durations of the phases of a re-election, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]

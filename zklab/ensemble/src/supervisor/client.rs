@@ -20,9 +20,6 @@ use crate::id::NodeId;
 use crate::net::{self, NamespacedNetwork, NetKind};
 use crate::node::SERVER_JVMFLAGS;
 
-#[doc(hidden)]
-pub use crate::compat::in_supervisor_client::*;
-
 /// Hidden subcommand that runs the supervisor.
 pub const SUPERVISE_SUBCOMMAND: &str = "__supervise";
 

@@ -28,9 +28,6 @@ use crate::node::descendants;
 use crate::probe::login::Login;
 use crate::process_stat;
 
-#[doc(hidden)]
-pub use crate::compat::in_supervisor_lab_dir::*;
-
 /// Overrides the root directory, for tests.
 pub const RUNTIME_DIR_ENV_VAR: &str = "ZKLAB_RUNTIME_DIR";
 

@@ -29,9 +29,6 @@ use crate::net::NamespacePaths;
 use crate::net::programs::ProgramTable;
 use crate::node::{NamedServer, ServerKind, SettingChanges, Settings, descendants};
 
-#[doc(hidden)]
-pub use crate::compat::in_supervisor_lifecycle::*;
-
 /// Options for restarting nodes.
 #[derive(Clone, Debug)]
 pub struct RestartOptions {

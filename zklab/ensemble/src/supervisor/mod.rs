@@ -73,9 +73,6 @@ use crate::node::tls::ClientFiles;
 use crate::observe::stall::StallMeter;
 use crate::probe::open_sockets;
 
-#[doc(hidden)]
-pub use crate::compat::in_supervisor::*;
-
 /// Shortest host stall that is recorded as an event.
 const RECORDED_HOST_STALL_MIN: Duration = Duration::from_millis(20);
 

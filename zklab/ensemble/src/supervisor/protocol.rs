@@ -74,9 +74,6 @@ pub use self::pcap::{PcapReport, PcapRequest};
 
 pub use self::seed::HexSeed;
 
-#[doc(hidden)]
-pub use crate::compat::in_supervisor_protocol::*;
-
 /// Message for the user after [`Request::InterceptDisks`] or the first disk fault.
 pub const INTERCEPTION_NOTE: &str = "the servers were restarted once to intercept their disk calls";
 

@@ -35,9 +35,6 @@ use crate::probe::login::{Login, is_lockout};
 use crate::probe::session::{Session, SessionError};
 use crate::syscall::seccomp;
 
-#[doc(hidden)]
-pub use crate::compat::in_supervisor_up::*;
-
 /// Path of the znode that the first write creates.
 const FIRST_WRITE_ZNODE: &str = "/zklab-ready";
 /// Timeout of the first write, once a leader is serving.

@@ -21,9 +21,6 @@ use zkd_proto::log;
 
 use self::seccomp::PendingSyscall;
 
-#[doc(hidden)]
-pub use crate::compat::in_syscall::*;
-
 /// Maximum length of a path, in bytes.
 const PATH_MAX: usize = libc::PATH_MAX as usize;
 

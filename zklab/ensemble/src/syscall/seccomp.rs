@@ -21,9 +21,6 @@ use nix::sys::socket::{
 };
 use tokio::process::Command;
 
-#[doc(hidden)]
-pub use crate::compat::in_syscall_seccomp::*;
-
 /// `AUDIT_ARCH_*` value of the native architecture. Calls of other ABIs, such as 32-bit ones, are
 /// not intercepted.
 const AUDIT_ARCH: u32 = if cfg!(target_arch = "aarch64") {

@@ -12,9 +12,6 @@ use super::checksum::VIRTIO_HEADER;
 use super::matrix::FIRST_NON_NODE_ENDPOINT;
 use crate::clock::now_us;
 
-#[doc(hidden)]
-pub use crate::compat::in_net_capture::*;
-
 /// Maximum number of bytes in a capture queue.
 pub const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of packets in a capture queue.

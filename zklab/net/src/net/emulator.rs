@@ -23,9 +23,6 @@ use super::proxy::StreamCarrier;
 use crate::clock::now_us;
 use crate::error::{ErrorContext, LabError};
 
-#[doc(hidden)]
-pub use crate::compat::in_net_emulator::*;
-
 /// Packet counters of one link since the lab started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTraffic {

@@ -10,9 +10,6 @@
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
 
-#[doc(hidden)]
-pub use crate::compat::in_net_link::*;
-
 /// Default queue size of a rate-limited link.
 pub const DEFAULT_QUEUE_BYTES: u64 = 64 << 10;
 

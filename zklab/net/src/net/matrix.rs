@@ -6,9 +6,6 @@
 use super::link::LinkFaults;
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_net_matrix::*;
-
 /// First endpoint index after those of the nodes. Endpoints from here on are clients and
 /// applications.
 pub const FIRST_NON_NODE_ENDPOINT: usize = NodeId::MAX as usize;

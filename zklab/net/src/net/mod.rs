@@ -49,9 +49,6 @@ pub use self::system::mount_own_proc;
 use crate::error::{LabError, closest_match};
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_net::*;
-
 /// Port on which servers accept clients.
 pub const CLIENT_PORT: u16 = 2181;
 /// Port on which the leader accepts learners.

@@ -8,9 +8,6 @@ use std::collections::BTreeMap;
 use super::capture::{CaptureBatch, CapturedPacket, Disposition};
 use super::checksum::{self, VIRTIO_HEADER};
 
-#[doc(hidden)]
-pub use crate::compat::in_net_pcapng::*;
-
 /// Link type for raw IPv4. The more common `LINKTYPE_RAW` (101) has a different value inside
 /// libpcap, which then rejects a second interface as having a different type (tcpdump 4.99 with
 /// libpcap 1.10).

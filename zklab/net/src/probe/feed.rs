@@ -7,9 +7,6 @@ use tokio::net::unix::pipe;
 use zkd_proto::event::FeedLine;
 use zkd_proto::log;
 
-#[doc(hidden)]
-pub use crate::compat::in_probe_feed::*;
-
 /// Maximum length of a line, in bytes. Longer lines are discarded.
 const LINE_MAX: usize = 1 << 16;
 

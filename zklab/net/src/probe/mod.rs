@@ -17,9 +17,6 @@ use serde::{Deserialize, Serialize};
 use crate::event::{HexZxid, Role};
 use crate::net::UnconnectedSocket;
 
-#[doc(hidden)]
-pub use crate::compat::in_probe::*;
-
 /// State that a server reports through `mntr` and `srvr`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProbeResult {

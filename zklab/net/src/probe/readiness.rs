@@ -15,9 +15,6 @@ use tokio::time::timeout;
 
 use super::session::Session;
 
-#[doc(hidden)]
-pub use crate::compat::in_probe_readiness::*;
-
 /// Requested session timeout. It is short, so that an abandoned probe session expires soon.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for a server before also trying the next one.

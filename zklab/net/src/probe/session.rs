@@ -25,9 +25,6 @@ use zkd_proto::record::proto::{
 
 use super::login::RequestChannel;
 
-#[doc(hidden)]
-pub use crate::compat::in_probe_session::*;
-
 /// Maximum size of a response frame, in bytes. Larger frames are rejected as invalid.
 const FRAME_MAX: usize = 4 << 20;
 

@@ -41,6 +41,3 @@ pub use self::spec::expect::ExpectationResult;
 pub use self::spec::lab::LabDescription;
 pub use self::verdict::exits::unexpected_exit;
 pub use self::verdict::recompute_verdict;
-
-#[doc(hidden)]
-pub use crate::compat::in_scenario::*;

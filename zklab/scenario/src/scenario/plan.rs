@@ -34,9 +34,6 @@ use crate::node::secrets::conceal_action;
 use crate::scenario::spec::private;
 use crate::supervisor::protocol::HexSeed;
 
-#[doc(hidden)]
-pub use crate::compat::in_scenario_plan::*;
-
 /// A scenario with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {

@@ -9,9 +9,6 @@ use super::metric::MinMedianMax;
 use super::{BenchReport, Metric, plots};
 use crate::error::{Exit, LabError};
 
-#[doc(hidden)]
-pub use crate::compat::in_report_bench_goals::*;
-
 /// List of performance goals, as read from a TOML file.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]

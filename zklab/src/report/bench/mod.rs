@@ -21,9 +21,6 @@ use crate::bench::{BackgroundStats, HostLoad, Measurement, ResourceUsage, WarmUp
 use crate::error::Exit;
 use crate::scenario::utc_timestamp;
 
-#[doc(hidden)]
-pub use crate::compat::in_report_bench::*;
-
 /// Maximum number of metrics in the terminal table. The JSON and HTML reports have all of them.
 const COLUMNS_MAX: usize = 12;
 

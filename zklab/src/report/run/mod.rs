@@ -43,9 +43,6 @@ pub use crate::scenario::artifacts::read::{
 use crate::scenario::{RunRecord, Verdict};
 use crate::sweep::SweepOutcome;
 
-#[doc(hidden)]
-pub use crate::compat::in_report_run::*;
-
 /// Writes `report.html` into a run directory and returns its path.
 ///
 /// # Errors

@@ -17,9 +17,6 @@ use crate::supervisor::protocol::{
     UpReport,
 };
 
-#[doc(hidden)]
-pub use crate::compat::in_report_terminal_ensemble::*;
-
 /// Formats a borderless table with two spaces between columns. The columns in `right` are
 /// right-aligned.
 #[must_use]

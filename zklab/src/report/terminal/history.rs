@@ -7,9 +7,6 @@ use crate::check::logs::LogsVerdict;
 use crate::load::LoadSummary;
 use crate::report::{Printer, format_ms};
 
-#[doc(hidden)]
-pub use crate::compat::in_report_terminal_history::*;
-
 /// Formats a number with thousands separators, such as `19,884`.
 #[must_use]
 pub fn format_count(number: u64) -> String {

@@ -11,9 +11,6 @@ use crate::supervisor::protocol::{
 use std::io::Write as _;
 use std::path::Path;
 
-#[doc(hidden)]
-pub use crate::compat::in_report_terminal_network::*;
-
 /// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Printer, report: &FaultReport) {
     out.json(report);

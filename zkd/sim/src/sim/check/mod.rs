@@ -35,9 +35,6 @@ use crate::record::opcode::OpCode;
 use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::DataTree;
 
-#[doc(hidden)]
-pub use crate::compat::in_sim_check::*;
-
 /// Violation of a checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {

@@ -6,9 +6,6 @@
 
 use super::SaslError;
 
-#[doc(hidden)]
-pub use crate::compat::in_auth_sasl_kerberos::*;
-
 /// Result of verifying a GSSAPI token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GssOutcome {

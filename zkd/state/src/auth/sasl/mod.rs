@@ -19,9 +19,6 @@ use crate::record::data::Id;
 use self::digest_md5::Challenge;
 use self::kerberos::{GssOutcome, PrincipalMapping};
 
-#[doc(hidden)]
-pub use crate::compat::in_auth_sasl::*;
-
 /// Name of the superuser, whose password can be overridden in `zoo.cfg`.
 const SUPERUSER_NAME: &str = "super";
 

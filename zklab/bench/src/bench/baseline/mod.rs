@@ -20,9 +20,6 @@ pub use self::relay::relay;
 use super::{BenchPlan, Workload};
 use crate::error::{ErrorContext as _, LabError};
 
-#[doc(hidden)]
-pub use crate::compat::in_bench_baseline::*;
-
 /// First command-line argument that makes this program run as a [`relay()`].
 pub const RELAY_SUBCOMMAND: &str = "__relay";
 

@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::link::LinkFaults;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_links_change::*;
-
 /// Partial update of a link's fault settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

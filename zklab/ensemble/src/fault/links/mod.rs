@@ -18,6 +18,3 @@ pub use self::change::LinkChange;
 pub use self::partition::{ClientScope, PartitionStyle};
 pub use self::profile::LinkProfile;
 pub use self::trace::LinkSettingsTrace;
-
-#[doc(hidden)]
-pub use crate::compat::in_fault_links::*;

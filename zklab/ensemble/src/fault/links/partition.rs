@@ -7,9 +7,6 @@ use zkd_proto::prng::Prng;
 use crate::net::ForwardState;
 use crate::net::link::LinkFaults;
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_links_partition::*;
-
 /// Delay that the `slow` style adds to a link, in microseconds.
 const SLOW_STYLE_DELAY_US: u64 = 500_000;
 

@@ -23,9 +23,6 @@ use crate::clock::duration;
 use crate::error::{LabError, closest_match};
 use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_links_profile::*;
-
 /// Names and TOML sources of the built-in profiles.
 const BUILT_IN: [(&str, &str); 3] = [
     ("lan", include_str!("profiles/lan.toml")),

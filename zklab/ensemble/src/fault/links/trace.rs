@@ -20,9 +20,6 @@ use super::change::{self, LinkChange};
 use crate::clock::duration;
 use crate::error::{ErrorContext, LabError};
 
-#[doc(hidden)]
-pub use crate::compat::in_fault_links_trace::*;
-
 /// Timed sequence of link settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LinkSettingsTrace {

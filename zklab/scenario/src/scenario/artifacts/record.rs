@@ -20,9 +20,6 @@ use crate::scenario::spec::expect::ExpectationResult;
 use crate::scenario::spec::{checks, matrix};
 use crate::supervisor::protocol::HexSeed;
 
-#[doc(hidden)]
-pub use crate::compat::in_scenario_artifacts_record::*;
-
 /// Result of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -21,9 +21,6 @@ use crate::ensemble::status::Status;
 use crate::error::{Exit, LabError};
 use crate::fault::{LinkProfile, Request};
 
-#[doc(hidden)]
-pub use crate::compat::in_scenario_chaos_mesh::*;
-
 /// Number of ticks by which an unhealed fault outlasts the last step; the usual `syncLimit`.
 const UNHEALED_FAULT_EXTRA_TICKS: u64 = 5;
 

@@ -12,9 +12,6 @@ use crate::fault::registry as words;
 use crate::fault::registry::StepOptions;
 use crate::id::NodeId;
 
-#[doc(hidden)]
-pub use crate::compat::in_scenario_spec_condition::*;
-
 /// Kinds of events that a step can wait for.
 pub const AWAITABLE_EVENTS: [&str; 22] = [
     "node.spawned",

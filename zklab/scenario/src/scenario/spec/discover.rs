@@ -22,9 +22,6 @@ use super::reader::SourceFile;
 use super::{LabModel, LabOverrides, Scenario, matrix};
 use crate::error::{ErrorContext, LabError, closest_match};
 
-#[doc(hidden)]
-pub use crate::compat::in_scenario_spec_discover::*;
-
 /// Argument that selects all built-in scenarios.
 const ALL: &str = "all";
 /// Argument that selects standard input.

@@ -43,9 +43,6 @@ use crate::fault::registry::{StepOptions, StepParseError};
 use crate::load::canaries::CanaryConfig;
 use crate::load::{ClientKind, OpMix};
 
-#[doc(hidden)]
-pub use crate::compat::in_scenario_spec::*;
-
 /// The server setting that a run with applications changes, unless the scenario sets it.
 pub(crate) const LEADER_GAP_KEY: &str = "leaderGapMaxMs";
 

@@ -411,16 +411,15 @@ fn an_upgrade_does_not_return_a_static_server_to_an_older_dynamic_file() {
 }
 
 #[test]
-fn released_method_returns_the_latest_list_version() {
+fn state_file_has_the_latest_list_version() {
     let installation = Installation::new(Layout::NoFile);
     let config = installation.load();
-    let both = || (latest_list_version(&config), config.latest_list_version());
-    assert_eq!(both(), (0, 0));
+    assert_eq!(latest_list_version(&config), 0);
     let state = StateFile {
         members: View::parse(FOUR).unwrap().at_version(7).members().clone(),
         earlier: Vec::new(),
         overrides_config: true,
     };
     state.write(&config).unwrap();
-    assert_eq!(both(), (7, 7));
+    assert_eq!(latest_list_version(&config), 7);
 }

@@ -29,11 +29,11 @@ use crate::event::{FaultKind, LabEventKind};
 use crate::fault::amount::Unit;
 use crate::load::LoadHandle;
 use crate::scenario::artifacts::facts::TreeComparison;
-use crate::scenario::plan::{Anchor, Plan, PlannedStep};
+use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::runner::effect::ObservedEffect;
 use crate::scenario::runner::existing_lab::heal_kind_filter;
 use crate::scenario::runner::lab::ReceivedEvents;
-use crate::scenario::spec::condition::Condition;
+use crate::scenario::spec::condition::WhenCondition;
 use crate::supervisor::protocol::{Fault, HealReport, NetworkRequest, Request};
 
 /// Interval at which the agent's connection is checked.
@@ -155,8 +155,8 @@ impl ClusterLab {
         effect: ObservedEffect,
     ) -> ObservedEffect {
         let follows_event = match (&step.when, &step.after) {
-            (Some(Condition::Event { .. }), _) | (_, Some(Anchor::Event(..))) => true,
-            (Some(Condition::State { .. } | Condition::Quorum(_)), _) => false,
+            (Some(WhenCondition::Event { .. }), _) | (_, Some(StepTrigger::Event(..))) => true,
+            (Some(WhenCondition::State { .. } | WhenCondition::Quorum(_)), _) => false,
             _ => return effect,
         };
 
