@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::value::zxid;
+use crate::event::HexZxid;
+
 /// Arguments of `zklab digest`.
 #[derive(Debug, Args)]
 #[command(
@@ -13,18 +16,11 @@ use clap::Args;
 pub struct DigestArgs {
     /// Compare only when all nodes are at this zxid
     #[arg(long, value_name = "ZXID", value_parser = zxid)]
-    pub at: Option<i64>,
+    pub at: Option<HexZxid>,
     /// Read the trees through the client protocol and print the first path that differs
     #[arg(long, conflicts_with = "at")]
     pub diff: bool,
     /// How long to wait for the nodes to reach the same zxid
     #[arg(long, default_value = "5s", value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Duration,
-}
-
-/// Parses a zxid. Earlier releases accepted this option without the prefix `0x`.
-fn zxid(text: &str) -> Result<i64, String> {
-    let zxid = super::value::zxid(text).map(|zxid| zxid.0);
-    let digits = text.strip_prefix("0x").unwrap_or(text);
-    zxid.or_else(|error| i64::from_str_radix(digits, 16).map_err(|_| error))
 }

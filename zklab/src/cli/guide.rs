@@ -72,7 +72,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("digest diff compare", &["digest"]),
     ("pcap tcpdump capture", &["pcap n1 -o n1.pcapng --for 5s"]),
     ("exec ssh attach", &["exec n1 -- sh", "cli n1 ls /"]),
-    ("shell", &["shell n1", "cli"]),
+    ("shell", &["exec n1 -- sh", "cli"]),
     ("test", &["test -- pytest"]),
     ("run apply", &["run leader-kill-loop", "scenario ls"]),
     ("chaos monkey fuzz nemesis", &["chaos --for 1m"]),

@@ -35,7 +35,7 @@ pub use self::export::ExportCommand;
 pub use self::help::command_with_grouped_help;
 pub use self::lab::{DownArgs, StatusArgs, UpArgs};
 pub use self::message::MessageFaultArgs;
-pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs, ShellArgs};
+pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs};
 pub use self::nodes::{
     AddArgs, ClockArgs, DiskArgs, KillArgs, KillLeaderArgs, NodesArgs, PauseArgs, RestartArgs,
     RmArgs, StopArgs,
@@ -188,9 +188,6 @@ pub enum Command {
     Heal(HealArgs),
     /// Run a program that uses a node's links
     Exec(ExecArgs),
-    /// Open a shell that uses a node's links
-    #[command(hide = true)]
-    Shell(ShellArgs),
     /// Run a workload and record its history
     Load(LoadArgs),
     /// Run scenarios: inject faults under load and check consistency
@@ -253,7 +250,6 @@ mod tests {
             ["zklab", "wait", "--timeout", "1h"],
             ["zklab", "events", "--since", "1 hour ago"],
             ["zklab", "digest", "--at", "0x1a"],
-            ["zklab", "digest", "--at", "1a"],
             ["zklab", "throttle", "leader", "64kbit"],
         ] {
             let parsed = command_with_grouped_help().try_get_matches_from(args);

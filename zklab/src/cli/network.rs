@@ -1,4 +1,4 @@
-//! Arguments of the network fault commands, and of `exec` and `shell`, which run in a node's
+//! Arguments of the network fault commands, and of `exec`, which runs in a node's
 //! network namespace.
 
 use std::ffi::OsString;
@@ -186,13 +186,6 @@ fn parse_clients(text: &str) -> Result<ClientScope, String> {
         "exclude" => Ok(ClientScope::Exclude),
         _ => Err(format!("expected include or exclude, got {text:?}")),
     }
-}
-
-/// Arguments of `zklab shell`.
-#[derive(Debug, Args)]
-pub struct ShellArgs {
-    /// A node (n1), a role that selects one node, or an application
-    pub node: String,
 }
 
 /// Arguments of `zklab exec`.

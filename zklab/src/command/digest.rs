@@ -68,17 +68,17 @@ pub(super) fn run(context: &Context, args: &DigestArgs) -> Result<Exit, LabError
         } else if args.diff || !all_have_digest {
             read_and_compare(&status, &super::lab_login(&context.lab)?)?
         } else {
-            compare_reported_digests(&status, args.at)?
+            compare_reported_digests(&status, args.at.map(|at| at.0))?
         };
         if let Some(found) = found {
             let exit = show(context, &found);
-            print_waits_and_omissions(context, waited.as_ref(), &status);
+            print_waits_and_omissions(context, waited.as_ref(), &status)?;
             return Ok(exit);
         }
 
         if waited.is_none() {
             let time_left = deadline.saturating_duration_since(Instant::now());
-            let report = await_caught_up(context, [serving_ids, joining].concat(), time_left);
+            let report = await_caught_up(context, [serving_ids, joining].concat(), time_left)?;
             waited = Some((report, begin.elapsed()));
             continue;
         }
@@ -95,7 +95,7 @@ fn print_waits_and_omissions(
     context: &Context,
     waited: Option<&(CatchUpReport, Duration)>,
     status: &Status,
-) {
+) -> Result<(), LabError> {
     let absent = (status.nodes.iter()).filter(|node| node.state != NodeState::Serving);
     let absent = Vec::from_iter(absent.map(|node| node.id));
 
@@ -107,10 +107,11 @@ fn print_waits_and_omissions(
             .line(&format!("waited {took} for {names} to catch up"));
     }
     if !absent.is_empty() && !context.out.json {
-        for lag in await_caught_up(context, absent, Duration::ZERO).lagging {
+        for lag in await_caught_up(context, absent, Duration::ZERO)?.lagging {
             context.out.line(&format!("not compared: {}", lag.why));
         }
     }
+    Ok(())
 }
 
 /// Explains why the nodes were never at the same zxid. `is_writing` is true if the leader's zxid has
@@ -121,17 +122,17 @@ fn timeout_error(
     nodes: Vec<NodeId>,
     is_writing: bool,
 ) -> LabError {
-    let lagging = await_caught_up(context, nodes, Duration::ZERO).lagging;
+    let lagging = match await_caught_up(context, nodes, Duration::ZERO) {
+        Ok(report) => report.lagging,
+        Err(error) => return error,
+    };
     let mut reasons = Vec::from_iter(lagging.iter().map(|lag| lag.why.as_str()));
     if is_writing {
         reasons.push("a client is still writing");
     }
 
     let mut cause = match args.at {
-        Some(at) => format!(
-            "the nodes were never all at {} at the same time",
-            HexZxid(at)
-        ),
+        Some(at) => format!("the nodes were never all at {at} at the same time"),
         None => "the nodes never reached the same zxid".to_owned(),
     };
     if !reasons.is_empty() {

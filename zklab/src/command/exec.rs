@@ -65,13 +65,6 @@ pub(super) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
     std::process::exit(code);
 }
 
-/// Runs the user's shell, like [`run`].
-pub(super) fn shell(context: &Context, node: String) -> Result<Exit, LabError> {
-    let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
-    let command = vec![shell];
-    run(context, &ExecArgs { node, command })
-}
-
 /// Joins the node's namespaces, so that child processes start inside them.
 fn enter_namespaces(paths: &NamespacePaths, has_own_pids: bool) -> Result<(), LabError> {
     let spaces = [

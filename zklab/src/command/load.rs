@@ -181,13 +181,10 @@ fn find_target(
     }
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
 
-    // A supervisor of release 0.6 or earlier has no facts.
     let origin_us = context.started_us;
-    let facts = context
-        .request_supervisor::<LabFacts>(&Request::Facts { origin_us })
-        .ok();
+    let facts: LabFacts = context.request_supervisor(&Request::Facts { origin_us })?;
     let access = ConnectionSettings {
-        is_zkd: facts.map(|facts| !facts.runs_apache()),
+        is_zkd: Some(!facts.runs_apache()),
         ..ConnectionSettings::of_lab(&super::lab_login(&info.lab)?)
     };
     Ok(LoadTarget {

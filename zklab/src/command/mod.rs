@@ -271,7 +271,6 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Pcap(args) => pcap::run(context, args),
         Command::Heal(args) => network::heal(context, args),
         Command::Exec(args) => exec::run(context, &args),
-        Command::Shell(args) => exec::shell(context, args.node),
         Command::Demo => demo::run(context),
         Command::Wait(args) => wait::run(context, &args),
         Command::Env(args) => labs::env(context, &args),

@@ -16,11 +16,9 @@ pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> 
         return Ok(exit);
     }
 
-    // A lab that an earlier release has started keeps no account.
     let since_us = context.started_us;
-    if let Ok(account) = context.request_supervisor(&Request::Account { since_us }) {
-        print_account(context, &account);
-    }
+    let account = context.request_supervisor(&Request::Account { since_us })?;
+    print_account(context, &account);
     if exit == Exit::Missed {
         print_lagging_nodes(context)?;
     }
@@ -46,7 +44,7 @@ fn print_lagging_nodes(context: &Context) -> Result<(), LabError> {
     let running = info.nodes.iter().filter(|node| node.running);
     let running = running.map(|node| node.id).collect();
 
-    let report = await_caught_up(context, running, Duration::ZERO);
+    let report = await_caught_up(context, running, Duration::ZERO)?;
     for lag in report.lagging {
         context.out.line(&lag.why);
     }

@@ -89,7 +89,7 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
             context,
             ids,
             deadline.saturating_duration_since(Instant::now()),
-        );
+        )?;
     }
     if !report.lagging.is_empty() {
         return Err(timeout_error(context, args.for_, Some(&nodes), &report));
@@ -144,18 +144,17 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
     Ok(Exit::Ok)
 }
 
-/// Waits until the nodes have applied what the leader has now. The report is empty if the lab has
-/// stopped, or if an earlier release has started it.
+/// Waits until the nodes have applied what the leader has now.
 pub(super) fn await_caught_up(
     context: &Context,
     nodes: Vec<NodeId>,
     limit: Duration,
-) -> CatchUpReport {
+) -> Result<CatchUpReport, LabError> {
     let request = Request::CatchUp {
         nodes,
         timeout_ms: millis(limit).max(POLL_TIMEOUT_MIN_MS),
     };
-    context.request_supervisor(&request).unwrap_or_default()
+    context.request_supervisor(&request)
 }
 
 /// Fetches the node addresses. Retries while the lab is starting and has no socket yet.

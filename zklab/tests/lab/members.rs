@@ -225,8 +225,8 @@ fn membership_changes_use_reconfig_by_default() {
     lab.expect(0, &format!("check {}", history.display()));
     lab.expect(0, "restart all");
     lab.await_equal_digests(3);
-    let impact = &lab.json("kill-leader --restart-after 1ms")["felt"];
-    assert_eq!(impact["its_own"], 1, "{impact}");
+    let impact = &lab.json("kill-leader --restart-after 1ms")["client_impact"];
+    assert_eq!(impact["on_killed_server"], 1, "{impact}");
     // Shrinks to a single server, then grows again.
     for change in ["rm leader", "rm leader", "add", "add"] {
         lab.json(change);

@@ -37,7 +37,7 @@ fn leaders_are_killed_while_the_command_runs() {
     let line = r#"echo "at $ZK_HOSTS"
         while ! "$ZKLAB" status --json | grep -Eq '"epoch":([4-9]|[0-9][0-9])'; do sleep 0.05; done"#;
     let result = lab
-        .command("test --faults leader-kill --every 100ms -- sh -c")
+        .command("test --faults kill-leader --every 100ms -- sh -c")
         .arg(line)
         .env("ZKLAB", env!("CARGO_BIN_EXE_zklab"))
         .output()

@@ -154,23 +154,12 @@ impl std::fmt::Display for InterceptedMessage {
     }
 }
 
-fn describe_match(rule: &str, message: &InterceptedMessage) -> String {
-    format!("{rule}: {message}")
-}
-
 /// Returns the id of a `drop` or `hold` fault if the event shows that it intercepted a message.
 pub fn matched_fault_id(event: &LabEventKind) -> Option<&String> {
-    let (fault, has_matched) = match event {
-        LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault) if fault.outcome.is_some() => {
-            (fault, fault.outcome == Some(FaultOutcome::Matched(true)))
-        }
-        // A lab of release 0.6 or earlier has only the description.
-        LabEventKind::FaultOn(fault) => (fault, fault.fault.contains(": matched at")),
-        // A match just before the fault was registered appears only at the fault's end.
-        LabEventKind::FaultOff(fault) => (fault, !fault.fault.ends_with(NEVER_MATCHED_SUFFIX)),
-        _ => return None,
+    let (LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault)) = event else {
+        return None;
     };
-    (has_matched && matches!(fault.what, FaultKind::Drop | FaultKind::Hold)).then_some(&fault.id)
+    (fault.outcome == Some(FaultOutcome::Matched(true))).then_some(&fault.id)
 }
 
 /// The active `drop` and `hold` rules of a lab.
@@ -279,7 +268,7 @@ pub fn record_interception(
         lab.record_blocked_connection(&fault, [note.from, note.to], observed.at_us);
     }
     lab.mark_fault_matched(&fault);
-    lab.set_fault_description(observed.at_us, &fault, &describe_match(&text, &catch));
+    lab.set_fault_description(observed.at_us, &fault, &format!("{text}: {catch}"));
     rules.match_count.send_modify(|count| *count += 1);
 }
 
@@ -629,32 +618,22 @@ mod tests {
 
     #[test]
     fn events_show_whether_a_rule_matched() {
-        use LabEventKind::{FaultOff, FaultOn};
-        let fault = |text: &str| crate::event::FaultDetails {
-            id: "h1".to_owned(),
-            fault: text.to_owned(),
-            what: FaultKind::Drop,
-            nodes: Vec::new(),
-            links: Vec::new(),
-            effective_us: 0,
-            outcome: None,
-        };
-        let message = InterceptedMessage {
-            t_us: 1,
-            from: NodeId(1),
-            to: NodeId(2),
-            zxid: None,
-            epoch: None,
-        };
-        let rule = "drop ACK";
-        let unmatched = format!("{rule}{NEVER_MATCHED_SUFFIX}");
-        for (event, has_matched) in [
-            (FaultOn(fault(rule)), false),
-            (FaultOn(fault(&describe_match(rule, &message))), true),
-            (FaultOff(fault(rule)), true),
-            (FaultOff(fault(&unmatched)), false),
-        ] {
-            assert_eq!(matched_fault_id(&event).is_some(), has_matched, "{event:?}");
+        for has_matched in [false, true] {
+            let fault = crate::event::FaultDetails {
+                id: "h1".to_owned(),
+                fault: "drop ACK".to_owned(),
+                what: FaultKind::Drop,
+                nodes: Vec::new(),
+                links: Vec::new(),
+                effective_us: 0,
+                outcome: Some(FaultOutcome::Matched(has_matched)),
+            };
+            for event in [
+                LabEventKind::FaultOn(fault.clone()),
+                LabEventKind::FaultOff(fault),
+            ] {
+                assert_eq!(matched_fault_id(&event).is_some(), has_matched, "{event:?}");
+            }
         }
     }
 }

@@ -97,7 +97,7 @@ impl WriterStats {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientImpact {
     /// Number of clients of the failed server, which lost their connection.
-    pub its_own: u64,
+    pub on_killed_server: u64,
     /// Number of clients of other servers that lost their connection.
     pub others: u64,
     /// Highest write latency among the clients that stayed connected, if any did.
@@ -251,7 +251,7 @@ impl ContinuousWriters {
         let mut impact = ClientImpact::default();
         for record in self.writer_states() {
             match record.first_lost_node {
-                Some(node) if node == victim => impact.its_own += 1,
+                Some(node) if node == victim => impact.on_killed_server += 1,
                 Some(_) => impact.others += 1,
                 None => {
                     impact.longest_wait_ms = Some(

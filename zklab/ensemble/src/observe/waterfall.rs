@@ -99,7 +99,6 @@ pub struct Reelection {
     pub feed_ms: Option<Phases>,
     /// Time from the kill until every surviving server was synchronized with the new leader and
     /// serving. `None` if one of them was not in time.
-    #[serde(default)]
     pub converged_ms: Option<f64>,
     /// The surviving servers that did not join the new leader in time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -116,8 +115,7 @@ pub struct Reelection {
     /// Counters of the continuous writers.
     pub clients: WriterStats,
     /// Effect of the failure on the clients.
-    #[serde(default)]
-    pub felt: ClientImpact,
+    pub client_impact: ClientImpact,
     /// Longest host stall during the re-election.
     pub host_stall_max_ms: f64,
     /// Human-readable details of each phase.

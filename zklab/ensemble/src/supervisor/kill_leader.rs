@@ -290,7 +290,7 @@ async fn kill_once(
         votes,
         first_write_zxid: ack.zxid,
         clients: clients.stats().since(&stats_before),
-        felt: clients.impact(victim),
+        client_impact: clients.impact(victim),
         host_stall_max_ms: ms(lab.stall.longest_stall_us(killed_us, ack.at_us)),
         notes,
         election,

@@ -2,8 +2,7 @@
 //!
 //! A command sends one [`Request`]. The supervisor responds with any number of [`Frame::News`] and
 //! [`Frame::Event`] frames, followed by [`Frame::Done`] or [`Frame::Failed`]. Both ends run the
-//! same program, but a lab may have been started by an older build, so requests are tagged by name
-//! and unknown fields are ignored.
+//! same program, so the format may change in any release.
 
 mod members;
 

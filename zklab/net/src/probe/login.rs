@@ -57,7 +57,7 @@ impl Login {
         Self { file: Some(file) }
     }
 
-    /// Returns the current credentials. The supervisor of an earlier release stores none.
+    /// Returns the current credentials, which are empty if the lab has stopped.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
         let stored = self.file.as_ref().and_then(|file| fs::read(file).ok());

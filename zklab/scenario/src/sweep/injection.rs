@@ -7,9 +7,7 @@ use std::time::Duration;
 use super::kind::RequestKind;
 use crate::fault::amount::Unit;
 use crate::relay::{ClientAction, ClientFault};
-use crate::scenario::runner::application_faults::{
-    ABSENCE_MAX, current_fault_name, outage_duration,
-};
+use crate::scenario::runner::application_faults::{ABSENCE_MAX, outage_duration};
 
 /// How long a disconnected session cannot reconnect, in milliseconds.
 pub(super) const RECONNECT_BLOCKED_MS: u64 = 1000;
@@ -63,16 +61,6 @@ impl RequestFault {
         }
     }
 
-    /// Returns the fault's name in the JSON field `fault`, whose released values do not change.
-    pub(super) fn json_name(self) -> &'static str {
-        match self {
-            Self::DropResponse => "lost-response",
-            Self::DropRequest => "lost-request",
-            Self::PauseClient => "pause",
-            _ => self.name(),
-        }
-    }
-
     /// Returns true if the relay's rule only starts the fault.
     pub(super) fn is_continued(self) -> bool {
         matches!(self, Self::Expire | Self::Outage)
@@ -83,7 +71,6 @@ impl FromStr for RequestFault {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let name = current_fault_name(name);
         let found = Self::ALL.into_iter().find(|fault| fault.name() == name);
         found.ok_or_else(|| {
             let names = Self::ALL.map(Self::name).join(", ");
@@ -284,9 +271,9 @@ mod tests {
     }
 
     #[test]
-    fn released_names_are_aliases() {
+    fn names_parse_to_their_faults() {
         for fault in RequestFault::ALL {
-            assert_eq!(fault.json_name().parse(), Ok(fault));
+            assert_eq!(fault.name().parse(), Ok(fault));
         }
     }
 

@@ -509,11 +509,7 @@ impl<'s> OutcomeWriter<'s> {
 
     /// Describes a failure that has no run directory.
     fn describe(&self, injections: &[Injection], run: &CaseRun) -> FailedRun {
-        let faults = Vec::from_iter(
-            injections
-                .iter()
-                .map(|injection| injection.fault.json_name()),
-        );
+        let faults = Vec::from_iter(injections.iter().map(|injection| injection.fault.name()));
         let kind = injections.last().map(|injection| &injection.kind);
 
         let mut cause = run.cause.clone();

@@ -178,7 +178,6 @@ fn describe_convergence(kills: &[Reelection]) -> Option<String> {
         ),
     };
 
-    // A lab that an earlier release started does not report the time.
     let longest_ms = kills
         .iter()
         .filter_map(|kill| kill.converged_ms)
@@ -197,15 +196,15 @@ fn count_with_noun(count: u64, noun: &str) -> String {
 /// Describes the impact on clients. Unless verbose, returns `None` if only those of the killed
 /// server had to reconnect.
 fn describe_clients(out: &Printer, kills: &[Reelection], tally: &WriterStats) -> Option<String> {
-    let impacts = || kills.iter().map(|kill| kill.felt);
-    let own: u64 = impacts().map(|felt| felt.its_own).sum();
-    let others: u64 = impacts().map(|felt| felt.others).sum();
+    let impacts = || kills.iter().map(|kill| kill.client_impact);
+    let own: u64 = impacts().map(|impact| impact.on_killed_server).sum();
+    let others: u64 = impacts().map(|impact| impact.others).sum();
     if others + tally.errors + tally.sessions_lost == 0 && !out.verbose {
         return None;
     }
 
     let wait = impacts()
-        .filter_map(|felt| felt.longest_wait_ms)
+        .filter_map(|impact| impact.longest_wait_ms)
         .reduce(f64::max);
     let wait = wait.map(|ms| format!("; others waited up to {}", format_ms(ms)));
     Some(format!(

@@ -53,6 +53,7 @@ fn print_load(
     delete_command: &str,
 ) {
     let ops = summary.ok + summary.failed + summary.unknown;
+    let failed = summary.failed - summary.refused;
     out.json(&json!({
         "v": 1,
         "cmd": "load",
@@ -63,16 +64,16 @@ fn print_load(
         "clients_via_crate": summary.foreign,
         "ops": ops,
         "ok": summary.ok,
-        "failed": summary.failed,
+        "failed": failed,
         "refused": summary.refused,
         "unknown": summary.unknown,
         "ms": {
             "p50": summary.p50_ms,
             "p99": summary.p99_ms,
-            "longest_gap": summary.longest_gap_ms,
+            "longest_write_pause": summary.longest_gap_ms,
         },
         "end_zxid": summary.end.map(|zxid| zxid.to_string()),
-        "left": znodes_remain,
+        "znodes_remain": znodes_remain,
     }));
 
     let mut totals = format!(
@@ -80,7 +81,7 @@ fn print_load(
         format_count(ops),
         summary.clients,
         format_count(summary.ok + summary.refused),
-        format_count(summary.failed - summary.refused),
+        format_count(failed),
     );
     if summary.unknown > 0 {
         totals += &format!(", {} got no response", format_count(summary.unknown));

@@ -54,7 +54,7 @@ fn sweep_names_the_request_and_its_command_reproduces_the_failure() {
     let text = test_script(
         &lab,
         7,
-        &["--inject", "lost-response:create /job-*"],
+        &["--inject", "drop-response:create /job-*"],
         script,
     );
     assert!(text.contains(message), "{text}");
@@ -217,11 +217,11 @@ fn traffic_warning_fails_only_a_strict_run() {
     let lab = LabFixture::new();
     // `zkd cli` reconnects within its session, and then sends the same request again.
     let script = "printf 'create -s /q- x\\ncreate -s /q- x\\n' | zk";
-    let options = ["--inject", "lost-response:create /q-* (sequential)"];
+    let options = ["--inject", "drop-response:create /q-* (sequential)"];
     let text = test_script(&lab, 0, &options, script);
     assert!(text.contains("WARN write applied twice"), "{text}");
     test_script(&lab, 7, &[&options[..], &["--strict"]].concat(), script);
-    let options = ["--faults", "lost-response", "--nodes", "1", "--strict"];
+    let options = ["--faults", "drop-response", "--nodes", "1", "--strict"];
     let text = test_script(&lab, 7, &options, script);
     assert!(text.contains("FAIL the traffic: 1 warning"), "{text}");
 }
@@ -307,7 +307,7 @@ fn invalid_options_are_usage_errors() {
 #[test]
 fn default_faults_lose_the_response_to_a_successful_write() {
     let script = "zk create -s /missing/q-; zk create -s /q- || echo second-was-lost";
-    let options = ["--faults", "lost-response", "--nodes", "1", "--every", "1h"];
+    let options = ["--faults", "drop-response", "--nodes", "1", "--every", "1h"];
     let text = test_script(&LabFixture::new(), 0, &options, script);
     assert!(text.lines().any(|line| line == "second-was-lost"), "{text}");
 }

@@ -115,23 +115,11 @@ impl FromStr for ApplicationFault {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let name = current_fault_name(name);
         let all = Self::DEFAULT.into_iter().chain([Self::KillLeader]);
         all.clone().find(|one| one.name() == name).ok_or_else(|| {
             let names = all.map(Self::name).collect::<Vec<_>>().join(", ");
             format!("unknown fault {name:?}; without --sweep, use one of {names}")
         })
-    }
-}
-
-/// Translates the released aliases of fault names.
-pub(crate) fn current_fault_name(name: &str) -> &str {
-    match name {
-        "lost-response" => "drop-response",
-        "lost-request" => "drop-request",
-        "pause" => "pause-client",
-        "leader-kill" => "kill-leader",
-        _ => name,
     }
 }
 

@@ -74,12 +74,20 @@ impl Executor {
     /// Asks the supervisor for its facts, and returns all facts so far.
     pub(super) async fn current_facts(&self) -> RunFacts {
         if self.lab.cluster.is_none() {
-            // A supervisor of an earlier release has none, which the verdict reports.
             let request = Request::Facts {
                 origin_us: self.lab.start_us,
             };
-            let of_lab = self.lab.call(request).await.unwrap_or_default();
-            self.records().facts.lab = of_lab;
+            let response = self.lab.call(request).await;
+
+            let facts = &mut self.records().facts;
+            if let Err(error) = &response {
+                let note = format!("failed to read the supervisor's facts: {error}");
+                if !facts.notes.contains(&note) {
+                    facts.notes.push(note);
+                }
+            }
+            // The verdict reports the checks that cannot run without them.
+            facts.lab = response.unwrap_or_default();
         }
         self.own_facts()
     }
