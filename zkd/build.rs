@@ -4,10 +4,9 @@
 //! `ZKD_COMMIT` overrides the detection. The script runs again only when the program's sources
 //! change, so the text describes the checkout at the time at which they were last compiled.
 
-use std::env;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 /// Number of hexadecimal digits of the commit id that are shown.
 const COMMIT_DIGITS: usize = 12;

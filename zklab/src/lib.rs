@@ -13,9 +13,8 @@
 //! | [`history`], [`check`] | reads and writes client histories, and checks their consistency |
 //! | [`error`], [`id`] | errors with their exit codes, and node names |
 //!
-//! The other modules are public only because the zklab binary and the tests use them. They are
-//! hidden from this documentation, and new programs should not depend on them. ARCHITECTURE.md
-//! describes the crates that contain them.
+//! The other modules are public only for the zklab binary and an example, and are hidden from
+//! this documentation. ARCHITECTURE.md describes the crates below this one.
 
 #[doc(inline)]
 pub use {
@@ -32,16 +31,3 @@ pub mod command;
 #[doc(hidden)]
 pub mod report;
 mod supported;
-
-#[doc(hidden)]
-pub use {
-    zklab_base::{clock, event, rlimit},
-    zklab_bench::bench,
-    zklab_ensemble::{clock_skew, disk, ensemble, fault, load, node, observe, supervisor, syscall},
-    zklab_net::{net, probe, relay},
-    zklab_scenario::scenario,
-};
-
-use zklab_ensemble::account;
-use zklab_net::traffic;
-use zklab_scenario::sweep;

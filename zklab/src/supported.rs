@@ -10,8 +10,6 @@ pub mod id {
 ///
 /// [`zklab_check::history`] describes the format of `history.ndjson`.
 pub mod history {
-    #[doc(hidden)]
-    pub use zklab_check::history::*;
     #[doc(inline)]
     pub use zklab_check::history::{
         EventLine, FinalLine, FinalZnode, History, HistoryLine, Op, OpIndex, OpKind, OpLine,
@@ -30,15 +28,11 @@ pub mod history {
 ///
 /// [`zklab_check::check`] describes the method.
 pub mod check {
-    #[doc(hidden)]
-    pub use zklab_check::check::*;
     #[doc(inline)]
     pub use zklab_check::check::{Rule, RuleResult, Verdict, Violation, check_history};
 
     /// Compares the servers' transaction logs. See [`zklab_check::check::logs`].
     pub mod logs {
-        #[doc(hidden)]
-        pub use zklab_check::check::logs::*;
         #[doc(inline)]
         pub use zklab_check::check::logs::{
             LogSpan, LoggedTxn, LogsVerdict, LogsViolation, OnDiskState, compare, read,

@@ -3,5 +3,3 @@
 //! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
 pub mod bench;
-
-use zklab_base::{error, process_stat};

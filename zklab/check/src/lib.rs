@@ -4,5 +4,3 @@
 
 pub mod check;
 pub mod history;
-
-use zklab_base::error;

@@ -12,7 +12,3 @@ pub mod node;
 pub mod observe;
 pub mod supervisor;
 pub mod syscall;
-
-use zklab_base::{clock, error, event, id, process_stat, rlimit};
-use zklab_check::history;
-use zklab_net::{net, probe, relay};

@@ -6,5 +6,3 @@ pub mod net;
 pub mod probe;
 pub mod relay;
 pub mod traffic;
-
-use zklab_base::{clock, error, event, id, process_stat, tcp_table};

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-
-use crate::account::Account;
-use crate::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
-use crate::event::election::ElectionRecord;
-use crate::event::{EventSource, LabEventKind};
-use crate::scenario::artifacts::read::RecordedEvent;
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::event::{EventSource, LabEventKind};
+use zklab_ensemble::account::Account;
+use zklab_ensemble::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
+use zklab_scenario::scenario::artifacts::read::RecordedEvent;
 
 /// Outcome of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]

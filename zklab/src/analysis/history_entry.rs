@@ -3,8 +3,7 @@
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-
-use crate::event::HexZxid;
+use zklab_base::event::HexZxid;
 
 /// What an entry records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]

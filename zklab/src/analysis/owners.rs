@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::Deserialize;
-
-use crate::event::LabEvent;
-use crate::event::owner::{OWNER_KIND, OwnerChange, ZnodeOwner};
-use crate::fault::takeover::{Takeover, TakeoverOutcome};
-use crate::observe::ownership::gaps;
-use crate::scenario::artifacts::read::RunData;
-use crate::scenario::spec::expect::NO_OWNER_MAX;
+use zklab_base::event::LabEvent;
+use zklab_base::event::owner::{OWNER_KIND, OwnerChange, ZnodeOwner};
+use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
+use zklab_ensemble::observe::ownership::gaps;
+use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::scenario::spec::expect::NO_OWNER_MAX;
 
 /// The owners of one path over time.
 #[derive(Debug)]

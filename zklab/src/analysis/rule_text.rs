@@ -1,12 +1,13 @@
 //! Plain-language descriptions of rules and expectations.
 
+use zklab_ensemble::fault::amount::Unit;
+use zklab_scenario::scenario::ExpectationResult;
+use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::scenario::runner::host_monitor::StallMessage;
+pub(crate) use zklab_scenario::scenario::spec::checks::describe_rule;
+use zklab_scenario::scenario::spec::expect::limit_title;
+
 use super::time_text::{format_got, format_round_duration, format_wanted};
-use crate::fault::amount::Unit;
-use crate::scenario::ExpectationResult;
-use crate::scenario::artifacts::read::{RunJson, RunOutcome};
-use crate::scenario::runner::host_monitor::StallMessage;
-pub(crate) use crate::scenario::spec::checks::describe_rule;
-use crate::scenario::spec::expect::limit_title;
 
 /// Capitalizes the first letter, unless the text starts with a name such as `n3`.
 pub(crate) fn capitalize(text: &str) -> String {
@@ -96,8 +97,9 @@ pub(crate) fn describe_expectation_key(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use zklab_scenario::scenario::spec::expect::{LimitNumbers, LimitUnit};
+
     use super::*;
-    use crate::scenario::spec::expect::{LimitNumbers, LimitUnit};
 
     #[test]
     fn verdict_message_has_no_keys() {
@@ -112,7 +114,7 @@ mod tests {
                 maximum: Some(1_000_000),
                 measured: Some(1_219_300),
             }),
-            timing: crate::scenario::spec::expect::Timing::Unmeasured,
+            timing: zklab_scenario::scenario::spec::expect::Timing::Unmeasured,
         };
         let mut run = RunJson {
             outcome: RunOutcome::Inconclusive,

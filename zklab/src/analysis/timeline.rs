@@ -4,11 +4,11 @@
 use std::ops::Range;
 
 use serde::Deserialize;
+use zklab_base::event::LabEventKind;
+use zklab_ensemble::account::Account;
+use zklab_scenario::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
 
 use super::elections::{self, Election};
-use crate::account::Account;
-use crate::event::LabEventKind;
-use crate::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
 
 /// State of a node, as a timeline lane displays it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use serde_json::Value;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
+use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::scenario::artifacts::read::RunJson;
 
 use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
-use crate::scenario::artifacts::load_series::LoadSeries;
-use crate::scenario::artifacts::read::RunJson;
 
 /// One entry of a violation's witness, formatted for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
+use zklab_scenario::scenario::shell_join;
 
 use super::lab_options::{LabArgs, default_text};
 use super::value::{duration, parse_read_write_ratio};
 use crate::report::terminal::history::format_count;
-use crate::scenario::shell_join;
 
 /// Arguments of `zklab bench`.
 #[derive(Debug, Args)]

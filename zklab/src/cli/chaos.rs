@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, Subcommand};
+use zklab_net::net::NetKind;
 
 use super::lab_options::{LabArgs, default_text, for_scenarios};
 use super::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
 use super::value::duration;
-use crate::net::NetKind;
 
 /// Arguments of `zklab chaos`.
 #[derive(Debug, Args)]

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use zklab_base::id::NodeId;
+use zklab_ensemble::supervisor::protocol::HexSeed;
 
 use super::value::duration;
-use crate::id::NodeId;
-use crate::supervisor::protocol::HexSeed;
 
 /// Format to which a scenario can be exported.
 #[derive(Debug, Subcommand)]

@@ -7,14 +7,14 @@ use std::path::Path;
 use clap::Command;
 use regex::Regex;
 use zkd_proto::prng::Prng;
+use zklab_ensemble::ensemble::select::ROLES;
+use zklab_ensemble::fault::description::action_of;
+use zklab_ensemble::fault::registry::{self, StepOptions, TABLE};
+use zklab_ensemble::fault::syntax::{PARTITION_VERBS, options_of, to_command};
 
 use super::command_with_grouped_help;
 use super::guide::{EXAMPLES, OPTION_EXAMPLES, OPTION_SYNONYMS};
 use super::parse::{Invocation, ParseError, parse};
-use crate::ensemble::select::ROLES;
-use crate::fault::description::action_of;
-use crate::fault::registry::{self, StepOptions, TABLE};
-use crate::fault::syntax::{PARTITION_VERBS, options_of, to_command};
 
 /// Actions, each with options that can be combined freely. Capital letters stand for values.
 #[rustfmt::skip]
@@ -72,7 +72,7 @@ fn command_of(line: &str) -> String {
 }
 
 #[track_caller]
-fn request_of(step: &str) -> crate::fault::Request {
+fn request_of(step: &str) -> zklab_ensemble::fault::Request {
     let parsed = registry::parse(step, &StepOptions::default(), 5);
     parsed
         .unwrap_or_else(|error| panic!("{step}: {error:?}"))
@@ -185,7 +185,7 @@ fn wait_reaches_the_request_or_is_rejected() {
     ] {
         for (more, waits) in [("", false), (" wait", true), (" --wait", true)] {
             assert_eq!(
-                crate::fault::syntax::has_wait(&request_of(&format!("{step}{more}"))),
+                zklab_ensemble::fault::syntax::has_wait(&request_of(&format!("{step}{more}"))),
                 waits,
                 "{step}"
             );

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::apps::AppRequest;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_net::net::NetKind;
 
 use super::lab_options::{LabArgs, remark};
 use super::value::duration;
-use crate::ensemble::apps::AppRequest;
-use crate::id::NodeId;
-use crate::net::NetKind;
-use crate::supervisor::protocol::HexSeed;
 
 /// Arguments of `zklab up`.
 #[derive(Debug, Args)]

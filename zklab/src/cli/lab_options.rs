@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::ensemble::apps::AppRequest;
+use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::node::secrets::conceal_arguments;
+use zklab_ensemble::node::settings::{parse_setting, parse_variable};
+use zklab_ensemble::supervisor::config_import::{ImportedConfig, LabImport};
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::spec::LabModel;
 
 use super::value::{duration, parse_node_server};
-use crate::disk::InterceptMode;
-use crate::ensemble::apps::AppRequest;
-use crate::error::LabError;
-use crate::fault::amount::AmountDistribution;
-use crate::id::NodeId;
-use crate::net::NetKind;
-use crate::node::secrets::conceal_arguments;
-use crate::node::settings::{parse_setting, parse_variable};
-use crate::scenario::spec::LabModel;
-use crate::supervisor::config_import::{ImportedConfig, LabImport};
 
 /// Heading of the options in the help.
 const HEADING: &str = "Lab options";

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use zklab_base::event::HexZxid;
 
 use super::value::{duration, zxid};
-use crate::event::HexZxid;
 
 /// Arguments of `zklab drop` and `zklab hold`.
 #[derive(Debug, Args)]

@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use zklab_ensemble::fault::links::change;
+use zklab_ensemble::fault::{ClientScope, PartitionStyle, partition};
 
 use super::value::duration;
-use crate::fault::links::change;
-use crate::fault::partition;
-use crate::fault::{ClientScope, PartitionStyle};
 
 /// Subcommand of `zklab link`.
 #[derive(Debug, Subcommand)]

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use zklab_ensemble::clock_skew::parse_jump;
+use zklab_ensemble::disk::damage::{DamageKind, DataFile, FileDamage};
+use zklab_ensemble::supervisor::protocol::FailureMode;
 
 use super::value::duration;
-use crate::clock_skew::parse_jump;
-use crate::disk::damage::{DamageKind, DataFile, FileDamage};
-use crate::supervisor::protocol::FailureMode;
 
 /// Arguments of `zklab kill-leader`.
 #[derive(Debug, Args)]

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use zklab_ensemble::load::ClientKind;
 
 use super::external::ExternalArgs;
 use super::value::{duration, parse_age};
-use crate::load::ClientKind;
 
 /// Arguments of `zklab wait`.
 #[derive(Debug, Args)]

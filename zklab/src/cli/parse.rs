@@ -4,10 +4,10 @@ use std::ffi::OsString;
 
 use clap::parser::ValueSource;
 use clap::{Command, FromArgMatches};
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::syntax::{options_of, to_command};
 
 use super::{Cli, command_with_grouped_help, guide};
-use crate::error::LabError;
-use crate::fault::syntax::{options_of, to_command};
 
 /// Parsed command line.
 #[derive(Debug)]

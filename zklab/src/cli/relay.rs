@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use zklab_net::relay::{ClientFault, HexSessionId};
 
 use super::value::duration;
-use crate::relay::{ClientFault, HexSessionId};
 
 const SELECTOR_HELP: &str = "OP is an operation such as create, delete, setData, multi, getData, \
     exists, getChildren, addWatch, setWatches or connect; or read, write or any; or a \

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_net::net::NetKind;
 
 use super::kubernetes::KubernetesArgs;
 use super::lab_options::{LabArgs, for_scenarios, remark};
 use super::value::duration;
-use crate::net::NetKind;
-use crate::supervisor::protocol::HexSeed;
 
 /// Arguments of `zklab run`.
 #[derive(Debug, Args)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use regex::Regex;
+use zklab_net::net::NetKind;
+use zklab_scenario::sweep::Injection;
 
 use super::lab_options::{LabArgs, default_text, for_scenarios, remark};
 use super::run::{FirstSeed, KeepPolicy};
 use super::value::duration;
-use crate::net::NetKind;
-use crate::sweep::Injection;
 
 /// Options that describe one run with its own faults or one lab, which a sweep does not have.
 const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay"];

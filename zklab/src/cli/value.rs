@@ -6,11 +6,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use zkd_proto::ids::Zxid;
 use zkd_proto::time::parse_wall_time_ms;
-
-pub use crate::clock::duration;
-use crate::ensemble::select::expand_numbers;
-use crate::event::HexZxid;
-use crate::id::NodeId;
+pub use zklab_base::clock::duration;
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::select::expand_numbers;
 
 /// Parses a node, such as `n3` or `3`.
 pub(super) fn parse_node(text: &str) -> Result<NodeId, String> {

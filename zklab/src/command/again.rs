@@ -6,6 +6,13 @@ mod shrink;
 
 use std::path::{Path, PathBuf};
 
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::fault::registry::StepOptions;
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::artifacts::record::{ScheduleLine, Summary};
+use zklab_scenario::scenario::plan::PlannedStep;
+use zklab_scenario::scenario::{Case, Plan, RunDir, ServerSelection};
+
 use self::failure::FailureIdentity;
 use self::saved_run::SavedRun;
 pub(super) use self::shrink::shrink;
@@ -16,13 +23,7 @@ use super::run::{
 };
 use crate::cli::ReplayArgs;
 use crate::cli::run::KeepPolicy;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::fault::registry::StepOptions;
-use crate::net::NetKind;
 use crate::report::terminal::cases as report;
-use crate::scenario::artifacts::record::{ScheduleLine, Summary};
-use crate::scenario::plan::PlannedStep;
-use crate::scenario::{Case, Plan, RunDir, ServerSelection};
 
 /// A longer host stall can excuse a missed expectation.
 pub(super) const STALL_LIMIT_US: u64 = 100_000;

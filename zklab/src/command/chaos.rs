@@ -6,6 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_scenario::scenario::artifacts::record::ScheduleLine;
+use zklab_scenario::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
+use zklab_scenario::scenario::{
+    Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
+};
 
 use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
@@ -16,17 +25,8 @@ use super::run::{
 use super::{Context, interrupt, target_lab};
 use crate::cli::ChaosArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
-use crate::clock::now_us;
-use crate::error::{Exit, LabError};
-use crate::fault::amount::Unit;
 use crate::report::run::{self as page, RunIndex};
 use crate::report::terminal::cases as report;
-use crate::scenario::artifacts::record::ScheduleLine;
-use crate::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
-use crate::scenario::{
-    Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
-};
-use crate::supervisor::protocol::HexSeed;
 
 /// Source of the scenarios of the rounds.
 enum RoundSource {

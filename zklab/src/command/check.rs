@@ -5,15 +5,15 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{Exit, LabError, closest_match};
+use zklab_check::check::{Rule, check_history, hide_local_session_close_zxids, logs};
+use zklab_check::history::History;
+use zklab_scenario::scenario::recompute_verdict;
+
 use super::{Context, check_servers};
-use crate::check::logs;
-use crate::check::{Rule, check_history, hide_local_session_close_zxids};
 use crate::cli::CheckArgs;
-use crate::clock::{ms, now_us};
-use crate::error::{Exit, LabError, closest_match};
-use crate::history::History;
 use crate::report::terminal::{cases, history as report};
-use crate::scenario::recompute_verdict;
 
 pub(super) fn run(context: &Context, args: &CheckArgs) -> Result<Exit, LabError> {
     if let Some(dir) = args.history.as_ref().filter(|_| args.verdict) {

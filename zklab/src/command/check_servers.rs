@@ -6,16 +6,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use zkd_proto::prng::Prng;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_check::check::{Rule, check_history};
+use zklab_check::history::History;
+use zklab_ensemble::load::SubtreeClient;
 
 use super::Context;
 use super::external::{ExternalEnsemble, ExternalServer};
 use super::load::client_runtime;
-use crate::check::{Rule, check_history};
 use crate::cli::external::ExternalArgs;
-use crate::clock::{ms, now_us};
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::history::History;
-use crate::load::SubtreeClient;
 use crate::report::terminal::history as report;
 
 /// Longest session timeout that a server grants by default. The sessions of a killed workload may

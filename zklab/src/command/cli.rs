@@ -10,16 +10,16 @@ use std::time::Duration;
 use clap::Parser;
 use serde_json::json;
 use zkd_proto::ids::Zxid;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::node::{ServerKind, private_files};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_scenario::scenario::shell_path;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, Stat};
 
 use super::{Context, delete_all};
 use crate::cli::{CliArgs, ClientCli, ClientCommand, guide};
-use crate::ensemble::select;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::node::{ServerKind, private_files};
-use crate::scenario::shell_path;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Timeout for opening the session, and separately for the command.
 const TIMEOUT: Duration = Duration::from_secs(5);

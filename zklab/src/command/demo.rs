@@ -2,8 +2,9 @@
 
 use std::process::{Command, ExitStatus};
 
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+
 use super::Context;
-use crate::error::{ErrorContext as _, Exit, LabError};
 
 /// Arguments and explanation of each step.
 const STEPS: [(&str, &str); 7] = [

@@ -7,20 +7,20 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
+use zklab_check::check::trees::{TreeCopy, TreeReaders};
+use zklab_ensemble::ensemble::catch_up::CatchUpReport;
+use zklab_ensemble::ensemble::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::observe::waterfall::join_names;
+use zklab_ensemble::supervisor::protocol::Request;
+use zklab_net::probe::login::Login;
 
 use super::Context;
 use super::wait::await_caught_up;
-use crate::check::trees::{TreeCopy, TreeReaders};
 use crate::cli::DigestArgs;
-use crate::ensemble::catch_up::CatchUpReport;
-use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::event::HexZxid;
-use crate::id::NodeId;
-use crate::observe::waterfall::join_names;
-use crate::probe::login::Login;
 use crate::report::format_ms;
-use crate::supervisor::protocol::Request;
 
 /// Delay between two attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -244,13 +244,13 @@ fn compare(nodes: &[(NodeId, SocketAddr)], trees: &[TreeCopy]) -> TreeComparison
             let one = nodes[0].0;
             let two = nodes[index].0;
             first = Some(match what {
-                crate::check::trees::Difference::OnlyFirst(owner) => {
+                zklab_check::check::trees::Difference::OnlyFirst(owner) => {
                     format!(
                         "{path} ({one} has it, {two} does not{})",
                         owner_suffix(owner)
                     )
                 }
-                crate::check::trees::Difference::OnlySecond(owner) => {
+                zklab_check::check::trees::Difference::OnlySecond(owner) => {
                     format!(
                         "{path} ({two} has it, {one} does not{})",
                         owner_suffix(owner)

@@ -6,18 +6,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_ensemble::disk::free_space;
+use zklab_ensemble::node::{ServerKind, kind};
+use zklab_ensemble::observe::stall::StallMeter;
+use zklab_ensemble::supervisor::client::best_network;
+use zklab_ensemble::supervisor::lab_dir::{DataLocation, RuntimeDir};
+use zklab_net::net::{self, Loopback, NamespacedNetwork, NetKind};
 
 use super::Context;
-use crate::clock::now_us;
-use crate::disk::free_space;
-use crate::error::{Exit, LabError};
-use crate::id::NodeId;
-use crate::net::{self, Loopback, NamespacedNetwork, NetKind};
-use crate::node::{ServerKind, kind};
-use crate::observe::stall::StallMeter;
 use crate::report::Printer;
-use crate::supervisor::client::best_network;
-use crate::supervisor::lab_dir::{DataLocation, RuntimeDir};
 
 /// How long to watch the host for stalls.
 const STALL_PROBE: Duration = Duration::from_millis(300);
@@ -110,7 +110,7 @@ fn show(out: &Printer, finding: &CheckOutcome) {
 }
 
 fn check_disk_faults() -> Result<String, LabError> {
-    crate::disk::check_host_support()?;
+    zklab_ensemble::disk::check_host_support()?;
     Ok("fsync calls can be intercepted (`up --disk-faults`)".to_owned())
 }
 
@@ -147,7 +147,7 @@ fn check_namespaces(kind: NetKind) -> Result<String, LabError> {
     net::enter_user_namespace()?;
     let begin = now_us();
     NamespacedNetwork::create(kind, &[NodeId(1), NodeId(2)], 0)?;
-    let took = crate::clock::ms(now_us() - begin);
+    let took = zklab_base::clock::ms(now_us() - begin);
     let privileges = if net::is_in_own_user_namespace() {
         "in a user namespace"
     } else {
@@ -197,7 +197,7 @@ fn check_stalls() -> Result<String, LabError> {
     let text = format!(
         "longest stall in {} ms was {} ms",
         STALL_PROBE.as_millis(),
-        crate::clock::ms(longest)
+        zklab_base::clock::ms(longest)
     );
     if longest > STALL_MAX_US {
         return Err(LabError::environment(text)

@@ -2,21 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, hangup};
-use crate::account::format_span;
-use crate::cli::EventsArgs;
-use crate::error::{Exit, LabError, closest_match};
-use crate::event::election::{CatchUp, RESULT_KIND};
-use crate::event::owner::OWNER_KIND;
-use crate::event::{
+use zklab_base::error::{Exit, LabError, closest_match};
+use zklab_base::event::election::{CatchUp, RESULT_KIND};
+use zklab_base::event::owner::OWNER_KIND;
+use zklab_base::event::{
     ACCOUNT_KINDS, DISK_ERROR_KIND, DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent,
     LabEventKind, WireMessageDetails,
 };
-use crate::id::NodeId;
-use crate::node::process::ExitReason;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{LabInfo, Request};
+use zklab_base::id::NodeId;
+use zklab_ensemble::account::format_span;
+use zklab_ensemble::node::process::ExitReason;
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+
+use super::{Context, hangup};
+use crate::cli::EventsArgs;
 
 pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError> {
     for kind in &args.kind {
@@ -30,7 +31,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
         chosen.iter().map(|node| node.id.to_string()).collect()
     };
 
-    let now = crate::clock::now_us();
+    let now = zklab_base::clock::now_us();
     let mut connection = Connection::open(&RuntimeDir::open()?, &context.lab)?;
     if args.follow {
         hangup::exit_when_output_closes()?;
@@ -44,9 +45,9 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     let since = match args.since {
         None => 0,
         Some(since) => {
-            let status: crate::ensemble::status::Status =
+            let status: zklab_ensemble::ensemble::status::Status =
                 context.request_supervisor(&Request::Status)?;
-            let elapsed_us = crate::clock::now_us() - now;
+            let elapsed_us = zklab_base::clock::now_us() - now;
             (status.up_ms * 1000)
                 .saturating_sub(elapsed_us)
                 .saturating_sub(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
@@ -307,7 +308,7 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
             znodes,
             took_us,
         } => {
-            let took = crate::clock::ms(*took_us);
+            let took = zklab_base::clock::ms(*took_us);
             format!("{znodes} znodes, zxid {zxid}, in {took} ms")
         }
         K::NodeRole { role, reason } => format!("{role} ({reason})"),
@@ -349,7 +350,10 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
             format!("voters serving: {have}, needed: {need}")
         }
         K::NetReady { net, took_us } => {
-            format!("{net} network created in {} ms", crate::clock::ms(*took_us))
+            format!(
+                "{net} network created in {} ms",
+                zklab_base::clock::ms(*took_us)
+            )
         }
         K::FaultFlipped { id, on } => describe_fault_toggle(id, *on),
         K::FaultOn(fault) | K::FaultOff(fault) => format!("{} {}", fault.id, fault.fault),

@@ -8,15 +8,15 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 use nix::sched::{CloneFlags, setns};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::node::kind::on_path;
+use zklab_ensemble::supervisor::protocol::{EndpointAccess, Request};
+use zklab_net::net::proxy::extend_environment;
+use zklab_net::net::{NamespacePaths, mount_own_proc};
 
 use super::Context;
 use crate::cli::ExecArgs;
-use crate::ensemble::select::expand_numbers;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::net::proxy::extend_environment;
-use crate::net::{NamespacePaths, mount_own_proc};
-use crate::node::kind::on_path;
-use crate::supervisor::protocol::{EndpointAccess, Request};
 
 const MISSING_PROGRAM_HINT: &str = "`exec` runs a program from this host's PATH. For the commands of \
     zkCli.sh, use `zklab cli n1 ls /`; for a server's state, use `zklab status --wide`";

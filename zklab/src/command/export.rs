@@ -1,14 +1,14 @@
 //! `zklab export`: converts a scenario for another tool, without starting anything.
 
 use serde_json::json;
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_scenario::scenario::Plan;
+use zklab_scenario::scenario::chaos_mesh::{self, Export, KubernetesTarget};
+use zklab_scenario::scenario::spec::discover;
 
 use super::Context;
 use crate::cli::ExportCommand;
-use crate::error::{Exit, LabError};
-use crate::fault::amount::AmountDistribution;
-use crate::scenario::Plan;
-use crate::scenario::chaos_mesh::{self, Export, KubernetesTarget};
-use crate::scenario::spec::discover;
 
 pub(super) fn run(
     context: &Context,

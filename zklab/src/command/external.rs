@@ -10,13 +10,13 @@ use zkd_proto::client::ConnectString;
 use zkd_proto::record::proto::AuthPacket;
 use zkd_runtime::config_files::{ClientConfigError, ClientOptions, env_var, load_client_login};
 use zkd_runtime::runtime::TlsClient;
+use zklab_base::error::{ErrorContext as _, LabError};
+use zklab_ensemble::load::{self, ConnectionSettings};
+use zklab_ensemble::node::credentials::parse_identity;
+use zklab_net::net::UnconnectedSocket;
+use zklab_net::probe::four_letter;
 
 use crate::cli::external::ExternalArgs;
-use crate::error::{ErrorContext as _, LabError};
-use crate::load::{self, ConnectionSettings};
-use crate::net::UnconnectedSocket;
-use crate::node::credentials::parse_identity;
-use crate::probe::four_letter;
 
 /// Timeout for a server to report its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,11 +12,11 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_ensemble::supervisor::client::Connection;
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 
 use super::Context;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::supervisor::client::Connection;
-use crate::supervisor::lab_dir::RuntimeDir;
 
 /// Time that a command gets to write its results after its lab has stopped.
 const LAB_STOPPED_GRACE_PERIOD: Duration = Duration::from_secs(5);

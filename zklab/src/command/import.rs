@@ -1,8 +1,9 @@
 //! Reports what a command takes from the `zoo.cfg` that its `--from` names.
 
+use zklab_base::error::{Exit, LabError};
+
 use super::Context;
 use crate::cli::Command;
-use crate::error::{Exit, LabError};
 
 /// Prints what the lab keeps and replaces, and runs the command. An error about an imported setting
 /// gets that setting's line.

@@ -7,8 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal};
-
-use crate::error::{ErrorContext, Exit, LabError};
+use zklab_base::error::{ErrorContext, Exit, LabError};
 
 /// Signals within this time of the first count as the same request.
 const DEBOUNCE: Duration = Duration::from_millis(500);

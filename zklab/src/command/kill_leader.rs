@@ -2,20 +2,23 @@
 
 use std::path::Path;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::observe::waterfall::join_names;
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::kill_leader::BudgetVerdict;
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{
+    KillLeaderRequest, KillReport, ProgressMessage, Request,
+};
+
 use super::report::write_lab_page;
 use super::up::millis;
 use super::{Context, call_supervisor};
 use crate::cli::KillLeaderArgs;
-use crate::ensemble::status::{NodeState, Status};
-use crate::error::{Exit, LabError};
-use crate::observe::waterfall::join_names;
 use crate::report::format_ms;
 use crate::report::terminal::election;
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::kill_leader::BudgetVerdict;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{KillLeaderRequest, KillReport, ProgressMessage, Request};
 
 pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabError> {
     if let Some(file) = &args.html {

@@ -9,22 +9,22 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use serde_json::json;
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::owner::ZnodeOwner;
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::fault::owner::OwnerReport;
+use zklab_ensemble::fault::takeover::Takeover;
+use zklab_ensemble::observe::stall::LostTime;
+use zklab_ensemble::supervisor::kill_leader::{BudgetVerdict, budget_verdict};
+use zklab_ensemble::supervisor::protocol::{ActionReport, Fault, LabInfo, Request};
 
 use super::up::millis;
 use super::{Context, events};
 use crate::cli::KillLeaderArgs;
-use crate::clock::now_us;
-use crate::error::{Exit, LabError};
-use crate::event::owner::ZnodeOwner;
-use crate::event::{LabEvent, LabEventKind};
-use crate::fault::owner::OwnerReport;
-use crate::fault::takeover::Takeover;
-use crate::observe::stall::LostTime;
 use crate::report::format_ms;
 use crate::report::takeover::{describe_outcome, timeline_lines};
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::kill_leader::{BudgetVerdict, budget_verdict};
-use crate::supervisor::protocol::{ActionReport, Fault, LabInfo, Request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

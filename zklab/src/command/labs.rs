@@ -4,19 +4,19 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::process_stat::{ProcessStat, StatField, stat_field};
+use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::supervisor::client::Connection;
+use zklab_ensemble::supervisor::command_log::CommandsReport;
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{DownReport, LabInfo, Request};
+use zklab_net::probe::readiness;
+use zklab_scenario::scenario::runner::program::variables;
 
 use super::{Context, hangup};
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};
-use crate::ensemble::status::{NodeState, Status};
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::probe::readiness;
 use crate::report::terminal::ensemble;
-use crate::scenario::runner::program::variables;
-use crate::supervisor::client::Connection;
-use crate::supervisor::command_log::CommandsReport;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{DownReport, LabInfo, Request};
 
 /// Timeout for opening a session in `status --check`.
 const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);

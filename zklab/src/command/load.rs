@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use zkd_proto::prng::Prng;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::event::LabEventKind;
+use zklab_ensemble::load::{
+    self, ClientKind, ConnectionSettings, LoadConfig, LoadHandle, OpMix, SubtreeClient,
+};
+use zklab_ensemble::supervisor::lab_facts::LabFacts;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_scenario::scenario::unexpected_exit;
 
 use super::external::ExternalEnsemble;
 use super::{Context, call_supervisor, events, hangup, interrupt};
 use crate::cli::LoadArgs;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::event::LabEventKind;
-use crate::load::{
-    self, ClientKind, ConnectionSettings, LoadConfig, LoadHandle, OpMix, SubtreeClient,
-};
 use crate::report::Printer;
 use crate::report::terminal::history as report;
 use crate::report::terminal::progress::Progress;
-use crate::scenario::unexpected_exit;
-use crate::supervisor::lab_facts::LabFacts;
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval at which the workload checks for Ctrl-C.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+
 use super::{Context, hangup};
 use crate::cli::LogsArgs;
-use crate::ensemble::select;
-use crate::error::{Exit, LabError};
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval at which `--follow` checks for new lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,15 +1,18 @@
 //! `zklab add` and `zklab rm`: change the membership of a running lab.
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::node::{ServerKind, VotingRole};
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{
+    AddRequest, Fault, MemberReport, ProgressMessage, Request,
+};
+
 use super::Context;
 use super::up::millis;
 use crate::cli::{AddArgs, RmArgs};
-use crate::error::{Exit, LabError};
-use crate::node::{ServerKind, VotingRole};
 use crate::report::terminal::ensemble;
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{AddRequest, Fault, MemberReport, ProgressMessage, Request};
 
 pub(super) fn add(context: &Context, args: &AddArgs) -> Result<Exit, LabError> {
     let server = args.server.as_deref();

@@ -1,17 +1,18 @@
 //! `zklab drop` and `zklab hold`: drop or delay messages between servers.
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{
+    DropOrHoldReport, DropOrHoldRequest, Fault, MessageSelection, ProgressMessage, Request,
+};
+use zklab_net::net::dissect::MessageType;
+
 use super::Context;
 use super::up::millis;
 use crate::cli::MessageFaultArgs;
-use crate::error::{Exit, LabError};
-use crate::net::dissect::MessageType;
 use crate::report::terminal::network;
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{
-    DropOrHoldReport, DropOrHoldRequest, Fault, MessageSelection, ProgressMessage, Request,
-};
 
 pub(super) fn drop_or_hold_messages(
     context: &Context,

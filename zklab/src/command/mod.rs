@@ -47,25 +47,27 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use serde::de::DeserializeOwned;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_bench::bench::baseline;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::fault::owner::{self, OWNER, OwnerReport};
+use zklab_ensemble::supervisor::client::{
+    Connection, SUPERVISE_SUBCOMMAND, TRY_NETWORK, try_network,
+};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
+use zklab_ensemble::supervisor::reaper::{self, REAPER_SUBCOMMAND};
+use zklab_net::probe::login::Login;
+use zklab_scenario::scenario::runner::kubernetes;
+use zklab_scenario::scenario::runner::program::{WATCHDOG, run_watchdog};
+use zklab_scenario::sweep::framework;
 
-use crate::bench::baseline;
 use crate::cli::parse::{Invocation, ParseError, parse};
 use crate::cli::{Color, Command, NodesArgs, guide};
-use crate::clock::now_us;
-use crate::ensemble::select;
-use crate::ensemble::status::Status;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::fault::owner::{self, OWNER, OwnerReport};
-use crate::id::NodeId;
-use crate::probe::login::Login;
 use crate::report::Printer;
-use crate::scenario::runner::kubernetes;
-use crate::scenario::runner::program::{WATCHDOG, run_watchdog};
-use crate::supervisor::client::{Connection, SUPERVISE_SUBCOMMAND, TRY_NETWORK, try_network};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
-use crate::supervisor::reaper::{self, REAPER_SUBCOMMAND};
-use crate::sweep::framework;
 
 /// Global options and output settings passed to every command.
 #[derive(Debug)]
@@ -162,7 +164,7 @@ fn run_internal_command() -> Option<ExitCode> {
     let arg = arg.to_string_lossy();
 
     let done = match name.to_str()? {
-        SUPERVISE_SUBCOMMAND => crate::supervisor::run(),
+        SUPERVISE_SUBCOMMAND => zklab_ensemble::supervisor::run(),
         REAPER_SUBCOMMAND => {
             reaper::run(&arg).doing(|| "the lab's cleanup process failed".to_owned())
         }

@@ -1,15 +1,16 @@
 //! Network fault commands: `throttle`, `link`, `partition` and `heal`.
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::fault::{LinkChange, LinkProfile, LinkSettingsTrace};
+use zklab_ensemble::supervisor::protocol::{
+    Fault, FaultReport, HealReport, LinksReport, NetworkRequest, PartitionRequest, Request,
+};
+
 use super::Context;
 use super::up::millis;
 use crate::cli::network::ThrottleArgs;
 use crate::cli::{HealArgs, LinkCommand, LinkSetArgs, PartitionArgs};
-use crate::error::{Exit, LabError};
-use crate::fault::{LinkChange, LinkProfile, LinkSettingsTrace};
 use crate::report::terminal::network;
-use crate::supervisor::protocol::{
-    Fault, FaultReport, HealReport, LinksReport, NetworkRequest, PartitionRequest, Request,
-};
 
 pub(super) fn link(context: &Context, command: LinkCommand) -> Result<Exit, LabError> {
     match command {

@@ -2,23 +2,21 @@
 //! `clock`.
 
 use serde::Deserialize;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::FaultDetails;
+use zklab_ensemble::fault::syntax::{fatal_signal, word_to_path};
+use zklab_ensemble::node::{NamedServer, SettingChanges};
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{
+    ActionReport, ClockRequest, DiskRequest, Fault, ProgressMessage, Request,
+};
 
 use super::Context;
 use super::up::millis;
 use crate::cli::{ClockArgs, DiskArgs, KillArgs, PauseArgs, RestartArgs, StopArgs};
-use crate::error::{Exit, LabError};
-use crate::event::FaultDetails;
-use crate::fault::syntax::fatal_signal;
-use crate::fault::syntax::word_to_path;
-use crate::node::NamedServer;
-use crate::node::SettingChanges;
 use crate::report::terminal::ensemble;
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{
-    ActionReport, ClockRequest, DiskRequest, Fault, ProgressMessage, Request,
-};
 
 /// The supervisor's response to an action on nodes.
 #[derive(Deserialize)]

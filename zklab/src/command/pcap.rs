@@ -6,16 +6,16 @@ use std::path::Path;
 use std::thread;
 
 use nix::sys::signal::{SigSet, Signal};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::ensemble::select::{expand_all_numbers, reject_count_before_role};
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{PcapReport, PcapRequest, Request};
 
 use super::up::millis;
 use super::{Context, hangup};
 use crate::cli::PcapArgs;
-use crate::ensemble::select::{expand_all_numbers, reject_count_before_role};
-use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::terminal::network;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{PcapReport, PcapRequest, Request};
 
 pub(super) fn run(context: &Context, args: PcapArgs) -> Result<Exit, LabError> {
     let is_stdout = args.output == Path::new("-");

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::Peekable;
 
-use crate::error::LabError;
-use crate::scenario::plan::StepTrigger;
-use crate::scenario::{Case, Plan};
+use zklab_base::error::LabError;
+use zklab_scenario::scenario::plan::StepTrigger;
+use zklab_scenario::scenario::{Case, Plan};
 
 /// A case that is about to start.
 pub(super) struct QueuedCase {
@@ -137,11 +137,12 @@ fn planned_us(plan: &Plan) -> u64 {
 mod tests {
     use std::path::PathBuf;
 
+    use zklab_ensemble::node::ServerKind;
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+    use zklab_net::net::NetKind;
+    use zklab_scenario::scenario::{Scenario, ServerSelection};
+
     use super::*;
-    use crate::net::NetKind;
-    use crate::node::ServerKind;
-    use crate::scenario::{Scenario, ServerSelection};
-    use crate::supervisor::protocol::HexSeed;
 
     fn case(name: &str, text: &str) -> Case {
         let text = format!("name = \"x\"\nlab = {{ nodes = 3 }}\n{text}");

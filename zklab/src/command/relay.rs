@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_ensemble::fault::client::{ClientRequest, delay_action, set_duration};
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_net::relay::spec::{has_operation, has_path, parse_request_selector, parse_times};
+use zklab_net::relay::trace::{TraceReader, rotated_file_path};
+use zklab_net::relay::{
+    ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, TraceRecord, WORKLOAD_APP_NAME,
+};
 
 use super::up::millis;
 use super::{Context, hangup};
 use crate::cli::relay::{ClientFaultArgs, ClientSelectionArgs, RelayCommand, TraceArgs};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::fault::client::{ClientRequest, delay_action, set_duration};
-use crate::relay::spec::{has_operation, has_path, parse_request_selector, parse_times};
-use crate::relay::trace::{TraceReader, rotated_file_path};
-use crate::relay::{
-    ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, TraceRecord, WORKLOAD_APP_NAME,
-};
 use crate::report::terminal::relay as terminal;
-use crate::supervisor::protocol::{Fault, LabInfo, Request};
 
 /// Interval at which `trace` checks for new records.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

@@ -7,10 +7,10 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
 
 use super::Context;
 use crate::cli::ReportArgs;
-use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::account::{self, FailureAccount, RowStyle};
 use crate::report::run::{
     self, CaseEntry, CaseListing, InconclusiveMapping, ListedCase, RunData, RunIndex, RunJson,

@@ -4,10 +4,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::error::{ErrorContext as _, LabError};
+use zklab_base::error::{ErrorContext as _, LabError};
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_scenario::scenario::utc_timestamp;
+
 use crate::report::run::LAST_LINK;
-use crate::scenario::utc_timestamp;
-use crate::supervisor::protocol::HexSeed;
 
 /// New directory for results. When this is dropped, `runs/last` names the directory, unless it has
 /// been deleted. If it is empty, it is removed instead.

@@ -14,6 +14,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::supervisor::client;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::artifacts::availability::Availability;
+use zklab_scenario::scenario::artifacts::record::Summary;
+use zklab_scenario::scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::scenario::spec::discover::ScenarioSelection;
+use zklab_scenario::scenario::{Case, Plan, RunRecord, Scenario, Verdict};
+
 use self::cases::CaseGenerator;
 pub(super) use self::finds::FindLog;
 pub(super) use self::recorder::run_queue;
@@ -22,18 +32,9 @@ use super::queue::{CaseQueue, QueuedCase};
 use super::results_dir::{ResultsDir, resolve_last_link};
 use super::{Context, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::net::NetKind;
 use crate::report::run as page;
 use crate::report::terminal::availability::AvailabilityTable;
 use crate::report::terminal::cases as report;
-use crate::scenario::artifacts::availability::Availability;
-use crate::scenario::artifacts::record::Summary;
-use crate::scenario::runner::kubernetes::ClusterTarget;
-use crate::scenario::spec::discover::ScenarioSelection;
-use crate::scenario::{Case, Plan, RunRecord, Scenario, Verdict};
-use crate::supervisor::client;
-use crate::supervisor::protocol::HexSeed;
 
 /// Options for running cases and keeping their results.
 #[derive(Debug)]
@@ -379,7 +380,7 @@ fn nothing_started_error(file: &str, why: &LabError) -> LabError {
 /// Returns the network type for a plan, or an error that names what this host lacks.
 fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, LabError> {
     if let Some(step) = plan.first_step_skewing_clock() {
-        crate::clock_skew::check_host_support().map_err(|failure| LabError {
+        zklab_ensemble::clock_skew::check_host_support().map_err(|failure| LabError {
             cause: format!("step {:?} ({}): {}", step.id, step.text(), failure.cause),
             ..failure
         })?;

@@ -8,18 +8,18 @@ use std::path::Path;
 use serde_json::json;
 use tabled::builder::Builder;
 use tabled::settings::Style;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::fault::description::server_argument;
+use zklab_ensemble::node::ServerKind;
+use zklab_ensemble::supervisor::command_log::{AppPresence, CommandsReport};
+use zklab_ensemble::supervisor::protocol::{HexSeed, Request};
+use zklab_scenario::scenario::from_lab::{self, RecordedScenario};
+use zklab_scenario::scenario::spec::discover::{self, scenarios};
+use zklab_scenario::scenario::spec::schema::{TEMPLATE, schema};
+use zklab_scenario::scenario::{Plan, Scenario, ServerSelection, shell_path};
 
 use super::{Context, events};
 use crate::cli::ScenarioCommand;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::fault::description::server_argument;
-use crate::node::ServerKind;
-use crate::scenario::from_lab::{self, RecordedScenario};
-use crate::scenario::spec::discover::{self, scenarios};
-use crate::scenario::spec::schema::{TEMPLATE, schema};
-use crate::scenario::{Plan, Scenario, ServerSelection, shell_path};
-use crate::supervisor::command_log::{AppPresence, CommandsReport};
-use crate::supervisor::protocol::{HexSeed, Request};
 
 /// Number of seeds for which `scenario check` builds a plan.
 const SEEDS_TO_CHECK: u64 = 100;

@@ -3,10 +3,9 @@
 use std::env;
 
 use zkd_proto::prng::Prng;
-
-use crate::clock::now_us;
-use crate::error::LabError;
-use crate::supervisor::protocol::HexSeed;
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
+use zklab_ensemble::supervisor::protocol::HexSeed;
 
 /// The variable that replaces every random seed, so that a whole test suite is repeatable.
 const VARIABLE: &str = "ZKLAB_SEED";

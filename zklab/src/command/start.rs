@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::account::{Account, describe_catch_ups};
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+
 use super::wait::await_caught_up;
 use super::{Context, nodes};
-use crate::account::{Account, describe_catch_ups};
 use crate::cli::NodesArgs;
-use crate::error::{Exit, LabError};
-use crate::supervisor::protocol::{Fault, LabInfo, Request};
 
 pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> {
     let nodes = context.with_owner(args.nodes, args.owner, true)?;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use zkd_proto::prng::Prng;
+use zklab_base::error::LabError;
+use zklab_ensemble::load::{ConnectionSettings, SubtreeClient};
+use zklab_ensemble::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
+use zklab_scenario::scenario::{Case, ExistingLab, Plan};
 
 use super::{Context, call_supervisor, hangup};
-use crate::error::LabError;
-use crate::load::{ConnectionSettings, SubtreeClient};
-use crate::scenario::{Case, ExistingLab, Plan};
-use crate::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
 
 /// Returns the existing lab that `-L` names, or `None` if the run should start a new lab.
 ///

@@ -6,19 +6,22 @@ mod setup;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_scenario::scenario::runner::run_with;
+use zklab_scenario::scenario::runner::test_options::TestOptions;
+use zklab_scenario::scenario::{
+    Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict,
+};
+use zklab_scenario::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
+
 use super::run::{assign_run_dir, network_for_plan};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
-use crate::error::{Exit, LabError};
-use crate::fault::amount::AmountDistribution;
 use crate::report::run as page;
 use crate::report::terminal::sweep::{self as sweep_report, SweepDisplay};
 use crate::report::terminal::test::{self as report, ApplicationSummary};
-use crate::scenario::runner::run_with;
-use crate::scenario::runner::test_options::TestOptions;
-use crate::scenario::{Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict};
-use crate::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;

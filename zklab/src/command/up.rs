@@ -5,18 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::node::ServerKind;
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{
+    DownReport, ProgressMessage, Request, UpReport, UpRequest,
+};
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::{LabDescription, ServerSelection};
 
 use super::{Context, hangup};
 use crate::cli::UpArgs;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::net::NetKind;
-use crate::node::ServerKind;
 use crate::report::terminal::ensemble;
 use crate::report::terminal::progress::Progress;
-use crate::scenario::{LabDescription, ServerSelection};
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{DownReport, ProgressMessage, Request, UpReport, UpRequest};
 
 /// Default `tickTime` of a lab that no scenario describes, in microseconds.
 pub(super) const TICK_US: u64 = 2_000_000;

@@ -11,23 +11,23 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::{Instant, timeout, timeout_at};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::catch_up::CatchUpReport;
+use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::observe::waterfall::join_names;
+use zklab_ensemble::supervisor::client::Connection;
+use zklab_ensemble::supervisor::command_log::CommandsReport;
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{LabInfo, NodeInfo, Request};
+use zklab_net::probe::readiness;
 
 use super::Context;
 use super::up::millis;
 use crate::cli::WaitArgs;
-use crate::clock::{ms, now_us};
-use crate::ensemble::catch_up::CatchUpReport;
-use crate::ensemble::status::{NodeState, Status};
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::id::NodeId;
-use crate::observe::waterfall::join_names;
-use crate::probe::readiness;
 use crate::report::format_ms;
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::client::Connection;
-use crate::supervisor::command_log::CommandsReport;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{LabInfo, NodeInfo, Request};
 
 /// Timeout of one attempt to open a session.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const POLL_TIMEOUT_MIN_MS: u64 = 200;
 
 pub(super) fn run(context: &Context, args: &WaitArgs) -> Result<Exit, LabError> {
     if let [word] = &args.nodes[..]
-        && let Ok(length) = crate::clock::duration(word)
+        && let Ok(length) = zklab_base::clock::duration(word)
     {
         context.out.line(&format!(
             "sleeping for {word}; `zklab wait --timeout {word}` waits for a quorum instead"

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use zklab_ensemble::account::{
+    Account, Finding, IncidentStep, are_simultaneous, format_time, length_us,
+};
+use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+
 use super::Printer;
-use crate::account::{Account, Finding, IncidentStep, are_simultaneous, format_time, length_us};
 use crate::analysis::witness;
-use crate::scenario::artifacts::load_series::LoadSeries;
-use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
 /// Number of lines up to which the terminal shows every step.
 const COMPLETE_LINES_MAX: usize = 34;

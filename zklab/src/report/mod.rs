@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::libc;
 use serde::Serialize;
+use zklab_base::error::LabError;
 
 use self::terminal::color::Colorizer;
 pub(crate) use crate::analysis::rule_text::capitalize;
-use crate::error::LabError;
 
 /// Writer of results and messages in the format that the global options select.
 #[derive(Clone, Debug)]
@@ -200,13 +200,13 @@ impl Printer {
 /// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
 #[must_use]
 pub fn format_ms(ms: f64) -> String {
-    crate::account::format_ms(ms)
+    zklab_ensemble::account::format_ms(ms)
 }
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub fn format_bytes(count: u64) -> String {
-    crate::account::format_size(count)
+    zklab_ensemble::account::format_size(count)
 }
 
 /// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.

@@ -1,12 +1,13 @@
 //! Describes a takeover record in the same words for the terminal, HTML and Markdown.
 
+use zklab_base::clock::ms;
+use zklab_base::event::FaultKind;
+use zklab_base::event::owner::ZnodeOwner;
+use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
+use zklab_net::traffic::count_noun;
+use zklab_scenario::scenario::artifacts::applications::ApplicationRecord;
+
 use super::format_ms;
-use crate::clock::ms;
-use crate::event::FaultKind;
-use crate::event::owner::ZnodeOwner;
-use crate::fault::takeover::{Takeover, TakeoverOutcome};
-use crate::scenario::artifacts::applications::ApplicationRecord;
-use crate::traffic::count_noun;
 
 /// Maximum number of records of one run in the terminal.
 const RECORDS_SHOWN_MAX: usize = 5;

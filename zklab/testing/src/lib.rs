@@ -29,9 +29,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
 
 pub use self::select::Select;
-use zklab_base::error::{ErrorContext as _, Exit, LabError};
 
 /// Ensemble that belongs to one test.
 ///

@@ -8,13 +8,12 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
+use fixture::{LabFixture, expect_exit};
 use libtest_mimic::{Arguments, Trial};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
-
-use fixture::{LabFixture, expect_exit};
 
 const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/broken/server.py");
 const MEMBER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/election/member");

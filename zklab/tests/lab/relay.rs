@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::Value;
-use zklab::probe::session::{Session, SessionError};
+use zklab_net::probe::session::{Session, SessionError};
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::fixture::{LabFixture, expect_exit, wait_until};
@@ -201,7 +201,7 @@ fn scenario_steps_hit_the_workload_and_traffic_is_saved() {
     let text = expect_exit(0, "run", &output);
     let record: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
     let folder = lab.dir.path().join(record["folder"].as_str().unwrap());
-    let records = zklab::relay::read_trace(&folder.join("traffic.ndjson")).unwrap();
+    let records = zklab_net::relay::read_trace(&folder.join("traffic.ndjson")).unwrap();
     assert_eq!(records.iter().filter(|record| record.dropped).count(), 1);
     assert!(records.iter().all(|record| record.app == "workload"));
 }

@@ -3,8 +3,9 @@
 
 use std::process::{Command, Stdio};
 
-use crate::fixture::{LabFixture, expect_exit};
 use serde_json::Value;
+
+use crate::fixture::{LabFixture, expect_exit};
 
 #[test]
 fn exit_codes_show_whether_a_quorum_serves() {

@@ -20,9 +20,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
-use serde_json::Value;
-
 use fixture::LabFixture;
+use serde_json::Value;
 use verdict::assert_not_failed;
 
 impl LabFixture {

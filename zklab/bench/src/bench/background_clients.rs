@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::LabError;
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::recorder::{Latency, Recorder};
@@ -18,7 +19,6 @@ use super::run::{
 };
 use super::sessions::close_sessions;
 use super::workload::{RequestGenerator, Workload};
-use crate::error::LabError;
 
 /// Sessions per server: one reads, one writes, and one only sends pings.
 const SESSIONS_PER_SERVER: usize = 3;

@@ -20,8 +20,7 @@ use zkd_proto::ids::{SessionId, Xid};
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ConnectResponse, ReplyHeader, xid};
-
-use crate::error::{ErrorContext, LabError};
+use zklab_base::error::{ErrorContext, LabError};
 
 /// Maximum number of events per `epoll_wait` call.
 const EVENTS_MAX: usize = 512;

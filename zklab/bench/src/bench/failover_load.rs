@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use zklab_base::error::LabError;
+
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::run::{BenchPlan, create_keys, create_root, open_sessions};
 use super::workload::RequestGenerator;
-use crate::error::LabError;
 
 /// Interval at which the thread checks whether it should stop.
 const STOP_CHECK_INTERVAL_NS: u64 = 20_000_000;

@@ -7,9 +7,9 @@ use std::thread::available_parallelism;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::process_stat::{self, ProcessStat, StatField};
 
 use super::usage::{TICKS_PER_SECOND, cpu_ticks};
-use crate::process_stat::{self, ProcessStat, StatField};
 
 /// Fraction of all CPUs above which other load is considered to disturb a measurement.
 const OTHER_CPU_SHARE_MAX: f64 = 0.05;

@@ -20,17 +20,14 @@ pub use self::background_clients::{BackgroundClients, BackgroundStats};
 pub use self::failover_load::FailoverLoad;
 pub use self::host_load::{HostLoad, HostLoadMeter};
 pub use self::recorder::{Latency, Percentile, TimeSlice};
-pub use self::run::run_with;
 pub use self::run::{
-    BenchPlan, Measurement, Milestone, create_large_tree, overwrite_tree_znodes, run,
+    BenchPlan, Measurement, Milestone, create_large_tree, overwrite_tree_znodes, run, run_with,
     time_first_read,
 };
 pub use self::sessions::{
     PerProcessResult, measure_idle_sessions, measure_idle_sessions_part, measure_session_churn,
-    measure_watch_delivery,
+    measure_session_churn_with, measure_watch_delivery, measure_watch_delivery_with,
 };
-pub use self::sessions::{measure_session_churn_with, measure_watch_delivery_with};
 pub use self::usage::{MntrResponses, PendingMntr, ResourceUsage};
-pub use self::warm_up::WarmUp;
-pub use self::warm_up::WarmUpDetector;
+pub use self::warm_up::{WarmUp, WarmUpDetector};
 pub use self::workload::Workload;

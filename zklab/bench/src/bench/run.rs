@@ -4,13 +4,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::{Exit, LabError};
 
 use super::engine::{ClientEventLoop, ConnectionEvent, TimedEvent};
 use super::recorder::{Latency, Percentile, Recorder, TimeSlice};
 use super::sessions::close_sessions;
 use super::warm_up::WarmUpDetector;
 use super::workload::{RequestGenerator, Workload};
-use crate::error::{Exit, LabError};
 
 /// Timeout for opening all sessions: a base value, plus an increment per session.
 const SESSIONS_OPEN_BASE_TIMEOUT: Duration = Duration::from_secs(20);

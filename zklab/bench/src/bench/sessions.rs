@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::record::opcode::OpCode;
+use zklab_base::error::{Exit, LabError};
 
 use super::engine::{ClientEventLoop, ConnectionEvent};
 use super::recorder::{Bucket, Recorder, TimeSlice};
@@ -14,7 +15,6 @@ use super::run::{
 };
 use super::warm_up::WarmUpDetector;
 use super::workload::{RequestGenerator, Workload};
-use crate::error::{Exit, LabError};
 
 /// Timeout for all clients to receive an expected response or watch event.
 const RESPONSE_TIMEOUT_NS: u64 = 30_000_000_000;

@@ -7,8 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::process_stat::{ProcessStat, StatField};
+use zklab_base::process_stat::{ProcessStat, StatField};
 
 /// Clock ticks per second in `/proc` (`USER_HZ`). Linux has never changed this value.
 pub(super) const TICKS_PER_SECOND: u64 = 100;

@@ -9,9 +9,9 @@
 use std::fs;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::process_stat::ProcessStat;
 
 use super::usage::{ResourceUsage, TICKS_PER_SECOND, cpu_ticks};
-use crate::process_stat::ProcessStat;
 
 /// Length of one sample.
 const SAMPLE_NS: u64 = 1_000_000_000;

@@ -24,8 +24,7 @@ use zkd_proto::jute::Reader;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::txn::{MultiOp, MultiTxn, Txn, TxnRecord};
 use zkd_replication::storage::{LogReader, RealDisk};
-
-use crate::error::LabError;
+use zklab_base::error::LabError;
 
 /// Maximum number of bytes of a value that are printed.
 const PRINTED_VALUE_BYTES_MAX: usize = 24;

@@ -32,10 +32,9 @@ mod timeline;
 pub mod trees;
 mod watches;
 
-use std::fmt;
 use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+use std::{fmt, thread};
 
 use zkd_proto::ids::Zxid;
 

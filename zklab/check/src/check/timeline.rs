@@ -7,10 +7,10 @@
 //! their possible zxids. A killed workload does not record its last operations, so from the first
 //! missing operation on, any write may have taken effect.
 
-use hashbrown::HashMap;
 use std::ops::RangeBounds;
 use std::sync::OnceLock;
 
+use hashbrown::HashMap;
 use zkd_proto::ids::Zxid;
 
 use super::bounds::{ZxidBounds, ZxidSpan};

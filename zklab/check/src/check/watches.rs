@@ -13,9 +13,8 @@ use zkd_proto::ids::Zxid;
 
 use super::bounds::{UNBOUNDED, has_no_zxid};
 use super::persistent_watches::{PersistentWatches, event_of};
-use super::set_watches;
 use super::timeline::Timeline;
-use super::{Findings, Rule, SessionOps, op_index};
+use super::{Findings, Rule, SessionOps, op_index, set_watches};
 use crate::history::{
     Op, OpIndex, OpKind, Outcome, PathId, SessionIndex, WatchEvent, WatchEventType,
 };

@@ -62,10 +62,10 @@ use std::io::BufRead;
 
 use hashbrown::HashMap;
 use zkd_proto::ids::{SessionId, Zxid};
+use zklab_base::error::{Exit, LabError};
 
 pub use self::decode::ParseError;
 pub use self::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
-use crate::error::{Exit, LabError};
 
 /// Line that follows the last operation.
 #[doc(hidden)]

@@ -9,8 +9,9 @@ use std::num::NonZero;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
+use zklab_base::error::LabError;
+
 use super::{History, HistoryLine, ParseError, STOPPED_LINE};
-use crate::error::LabError;
 
 /// Approximate block size, small enough to stay in the CPU cache during parsing.
 const BLOCK_BYTES: u64 = 256 << 10;

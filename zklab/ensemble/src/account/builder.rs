@@ -5,6 +5,11 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
+
 use super::catch_ups::CatchUpTracker;
 use super::causes::{Cause, CauseId, Causes};
 use super::election_recorder::ElectionRecorder;
@@ -13,10 +18,6 @@ use super::joins::JoinTracker;
 use super::state::{EnsembleState, parse_link};
 use super::steps::StepList;
 use super::{Account, Election, Outage, QuotedWarning, are_simultaneous, format_span, length_us};
-use crate::event::election::ElectionRecord;
-use crate::event::fault_class::FaultGroup;
-use crate::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
 use crate::node::process::ExitReason;
 
 const UNRECORDED_LINKS_NOTE: &str =

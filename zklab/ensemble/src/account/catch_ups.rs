@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zklab_base::event::election::{CatchUp, ElectionRecord, count_between};
+use zklab_base::event::{HexZxid, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+
 use super::state::{EnsembleState, Obstacle, has_reached};
 use super::{CatchUpCause, IncidentStep, NodeCatchUp, is_heal};
-use crate::event::election::{CatchUp, ElectionRecord, count_between};
-use crate::event::{HexZxid, LabEvent, LabEventKind};
-use crate::id::NodeId;
 
 /// Catch-up that has not ended.
 #[derive(Debug)]

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::{FaultDetails, FaultKind};
+use zklab_base::id::NodeId;
+
 use super::state::{EnsembleState, Obstacle, parse_link};
-use crate::event::fault_class::FaultGroup;
-use crate::event::{FaultDetails, FaultKind};
-use crate::id::NodeId;
 
 /// Name of a [`Cause`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
+use zklab_base::id::NodeId;
+
 use super::fault_periods::{FaultChange, FaultPeriod, FaultPeriods};
 use super::{join_names, server_links};
-use crate::event::{FaultDetails, FaultKind, LabEventKind};
-use crate::id::NodeId;
 
 /// The faults that are active, or have been since the last election.
 #[derive(Debug, Default)]

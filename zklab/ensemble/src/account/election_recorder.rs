@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::election_faults::{FaultHistory, cut_peers};
-use crate::event::election::{Candidate, CatchUp, ElectionRecord};
-use crate::event::{
+use zklab_base::event::election::{Candidate, CatchUp, ElectionRecord};
+use zklab_base::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
 };
-use crate::id::{NodeId, VotingRole};
+use zklab_base::id::{NodeId, VotingRole};
+
+use super::election_faults::{FaultHistory, cut_peers};
 
 /// Period in which servers had no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

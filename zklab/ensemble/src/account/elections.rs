@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use zkd_proto::ids::{Epoch, Zxid};
+use zklab_base::event::{HexZxid, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
 
 use super::election_recorder::ElectionRecorder;
 use super::state::EnsembleState;
 use super::{Election, LostHistory};
-use crate::event::{HexZxid, LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
 
 /// The reasons with which a leader of zkd steps down in favor of another server.
 const TRANSFER_REASONS: [&str; 2] = [

@@ -1,6 +1,6 @@
 //! The periods in which a lab's faults were active, according to its events.
 
-use crate::event::{FaultDetails, LabEventKind};
+use zklab_base::event::{FaultDetails, LabEventKind};
 
 /// One fault, from its injection until its heal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
+use zklab_base::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
 
 use super::IncidentStep;
 use super::state::{EnsembleState, Obstacle};
-use crate::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
 
 /// One attempt of a learner to join its leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -34,6 +34,9 @@ pub mod write_pause;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
+use zklab_base::event::{FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
 
 pub use self::builder::AccountBuilder;
 pub use self::joins::{JoinAttempt, JoinOutcome};
@@ -41,9 +44,6 @@ pub use self::state::server_links;
 pub use self::text::{
     Finding, describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
 };
-use crate::event::election::{CatchUp, Criterion, ElectionRecord};
-use crate::event::{FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind};
-use crate::id::NodeId;
 
 /// What happened in a lab during some period.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

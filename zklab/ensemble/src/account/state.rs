@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use zkd_proto::ids::{Epoch, Zxid};
-
-use crate::event::{
+use zklab_base::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
 };
-use crate::id::{NodeId, VotingRole};
-use crate::net::link::LinkFaults;
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_net::net::link::LinkFaults;
 
 /// Takes the place of a fault's id for a pause that the lab did not inject.
 const FOREIGN_SIGNAL: &str = "";

@@ -5,11 +5,11 @@ mod joins;
 
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome};
 
 use super::write_pause::WriteWaits;
 use super::*;
-use crate::event::{LabEvent, LabEventKind};
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome};
 
 /// The events of a lab whose first leader is its last node. Times are in milliseconds.
 struct RecordedLab {

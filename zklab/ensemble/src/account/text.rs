@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zkd_proto::event::SyncMode;
+use zklab_base::clock::ms;
+use zklab_base::event::election::Criterion;
 
 use super::{
     Account, CatchUpCause, Election, IncidentStep, JoinAttempt, JoinOutcome, NodeCatchUp, Outage,
     OwnerGap, QuotedWarning, length_us,
 };
-use crate::clock::ms;
-use crate::event::election::Criterion;
 
 /// Number of a step's findings of one kind up to which each has a line in a short account.
 const FINDINGS_LISTED_MAX: usize = 4;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome};
+use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome};
 
 /// Length from which a write pause differs from the latency of a busy host, in microseconds. Only
 /// such a pause is taken from the packets, or listed under a fault that has caused no outage.

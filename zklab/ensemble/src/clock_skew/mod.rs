@@ -19,10 +19,11 @@ mod vdso;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use zklab_base::clock::duration;
+use zklab_base::error::LabError;
+
 pub use self::timed_waits::TimedWaitHandler;
 use self::vdso::Vdso;
-use crate::clock::duration;
-use crate::error::LabError;
 
 /// The value 1.0 in the fixed-point format of [`Skew::rate`].
 const FIXED_POINT_RATE_ONE: i64 = 1 << 32;

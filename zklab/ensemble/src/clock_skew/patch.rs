@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::process_stat::ProcessStat;
 
 use super::stub::{JUMP_BYTES, build_stub, encode_jump};
 use super::vdso::{Vdso, vdso_range};
 use super::{Skew, process_code};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::process_stat::ProcessStat;
 
 /// Maximum time for a process to stop. A thread that waits for disk I/O stops only after the I/O
 /// completes.

@@ -6,8 +6,9 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
+use zklab_base::error::{ErrorContext, LabError};
+
 use super::stub::{CLOCK_GETTIME_OFFSET, GETTIMEOFDAY_OFFSET, JUMP_BYTES, STUB_BYTES, TIME_OFFSET};
-use crate::error::{ErrorContext, LabError};
 
 /// `SHT_DYNSYM`.
 const SHT_DYNSYM: u32 = 11;

@@ -1,9 +1,8 @@
 //! The released interface for flipping a bit in a log or snapshot, which `damage` implements.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;

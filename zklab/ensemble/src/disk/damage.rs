@@ -3,12 +3,11 @@
 //! Damage is first planned, without changing anything, and then applied. Invariant: a plan always
 //! changes what the server reads, and its text names exactly those bytes.
 
-use std::fmt;
 use std::fs::{self, File};
-use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;

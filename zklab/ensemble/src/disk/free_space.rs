@@ -6,8 +6,7 @@ use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
-
-use crate::error::LabError;
+use zklab_base::error::LabError;
 
 /// Bytes that a server needs to start: its configuration, its server log and the first page of its
 /// data.

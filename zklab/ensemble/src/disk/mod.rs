@@ -17,27 +17,25 @@ mod interceptor;
 pub(crate) mod older_copies;
 mod power_loss;
 
-use std::fmt;
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
+use std::{fmt, fs, io};
 
 use nix::errno::Errno;
 use nix::libc;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use zkd_proto::prng::Prng;
+use zklab_base::error::LabError;
 
 use self::bad_blocks::BadBlocks;
 pub use self::bit_flip::{FlipTarget, FlippedBit};
 use self::durable_state::{DurableState, WRITE_BACK_DELAY};
 pub use self::power_loss::PowerLossReport;
 use crate::clock_skew::TimedWaitHandler;
-use crate::error::LabError;
 use crate::syscall::seccomp::{self, FilterOptions};
 
 /// Checks that this host supports disk faults.

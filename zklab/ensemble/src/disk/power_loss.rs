@@ -1,10 +1,9 @@
 //! Simulates a power loss by reverting a data directory to its durable state.
 
-use std::fmt;
 use std::fs::{self, File};
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;

@@ -6,14 +6,14 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::net::dissect::REPORT_DELAY_MAX;
 
 use super::{Ensemble, ServerStart};
 use crate::account::election_recorder::ElectionRecorder;
 use crate::account::state::EnsembleState;
 use crate::account::{Account, AccountBuilder, length_us};
-use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::id::NodeId;
-use crate::net::dissect::REPORT_DELAY_MAX;
 use crate::node::{EffectiveConfig, NodeSpec};
 
 /// Observer of a write pause that has not ended.

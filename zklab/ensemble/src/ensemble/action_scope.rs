@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::id::NodeId;
 
 use super::Ensemble;
-use crate::id::NodeId;
 
 tokio::task_local! {
     static CURRENT: Option<Arc<ActionScope>>;
@@ -24,7 +24,7 @@ pub(crate) struct ActionScope {
 /// The faults that one action has injected and healed, and the nodes that it has selected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FaultChanges {
-    pub(crate) injected: Vec<crate::event::FaultDetails>,
+    pub(crate) injected: Vec<zklab_base::event::FaultDetails>,
     pub(crate) healed_ids: Vec<String>,
     /// The nodes of each selector.
     pub(crate) selections: BTreeMap<String, Vec<NodeId>>,

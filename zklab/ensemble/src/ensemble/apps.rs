@@ -15,15 +15,15 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::process::Child;
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
+use zklab_base::event::{EventSource, FaultKind, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::net::matrix::FIRST_NON_NODE_ENDPOINT;
 
 use super::select::is_node_selector;
 use super::target::Target;
 use super::{Ensemble, ProcessExit};
-use crate::clock::now_us;
-use crate::error::LabError;
-use crate::event::{EventSource, FaultKind, LabEventKind};
-use crate::id::NodeId;
-use crate::net::matrix::FIRST_NON_NODE_ENDPOINT;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::tls::{self, ClientFiles};
 

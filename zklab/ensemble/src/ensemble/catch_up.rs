@@ -8,16 +8,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
+use zklab_base::clock::now_us;
+use zklab_base::event::election::count_between;
+use zklab_base::event::{EventSource, HexZxid, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::probe::four_letter;
 
 use super::Ensemble;
 use super::poll::{POLL_INTERVAL_MIN, POLL_INTERVAL_UNSETTLED_MAX, POLL_TIMEOUT};
 use crate::account::is_heal;
 use crate::account::state::{EnsembleState, has_reached};
-use crate::clock::now_us;
-use crate::event::election::count_between;
-use crate::event::{EventSource, HexZxid, LabEventKind};
-use crate::id::NodeId;
-use crate::probe::four_letter;
 
 /// Server that has not caught up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,9 +11,8 @@
 use std::collections::BTreeMap;
 
 use zkd_proto::ids::Zxid;
-
-use crate::event::{EventSource, LabEventKind, Role};
-use crate::id::NodeId;
+use zklab_base::event::{EventSource, LabEventKind, Role};
+use zklab_base::id::NodeId;
 
 /// Set of the epochs that have been reported.
 #[derive(Debug, Default)]
@@ -109,8 +108,9 @@ fn established_epoch(kind: &LabEventKind) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::HexZxid;
+
     use super::*;
-    use crate::event::HexZxid;
 
     fn serving(role: Role, epoch: i64) -> LabEventKind {
         let zxid = HexZxid(epoch << 32);

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use tokio::sync::watch;
-
-use crate::clock::now_us;
-use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::id::NodeId;
+use zklab_base::clock::now_us;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
 
 /// Maximum number of events kept. A subscriber that falls further behind misses the oldest.
 const EVENTS_MAX: usize = 200_000;

@@ -8,16 +8,16 @@
 use std::collections::BTreeMap;
 
 use zkd_proto::prng::Prng;
+use zklab_base::clock::now_us;
+use zklab_base::event::fault_outcome::{DiskEffect, FaultOutcome};
+use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEventKind};
+use zklab_base::id::NodeId;
 
 use super::Ensemble;
 use super::action_scope::ActionScope;
 use super::target::Target;
-use crate::clock::now_us;
 use crate::clock_skew::Skew;
 use crate::disk::DiskFaultConfig;
-use crate::event::fault_outcome::{DiskEffect, FaultOutcome};
-use crate::event::{EventSource, FaultDetails, FaultKind, LabEventKind};
-use crate::id::NodeId;
 
 /// Description of a fault, whether planned, active or healed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 
 use std::sync::{Arc, Mutex};
 
+use zklab_base::id::NodeId;
+
 use super::Ensemble;
-use crate::id::NodeId;
 use crate::node::{NodeSpec, ServerKind, Settings};
 
 /// The nodes of a lab.

@@ -35,6 +35,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use zkd_proto::event::FeedLine;
 use zkd_proto::log;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
+use zklab_base::id::NodeId;
+use zklab_net::net::Network;
+use zklab_net::probe::feed::FeedReader;
+use zklab_net::probe::login::Login;
+use zklab_net::relay::Relay;
 
 use self::account::LiveAccount;
 pub(crate) use self::account::WaitSource;
@@ -45,19 +53,11 @@ use self::faults::FaultRegistry;
 use self::members::LabNodes;
 use self::node_settings::NodeSettings;
 use self::target::Target;
-use crate::clock::now_us;
 use crate::clock_skew::{self, Skew, TimedWaitHandler};
 use crate::disk::older_copies::OlderCopies;
 use crate::disk::{InterceptMode, NodeDisk};
-use crate::error::{ErrorContext, LabError};
-use crate::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
-use crate::id::NodeId;
-use crate::net::Network;
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::{EffectiveConfig, NodeSpec, ServerKind, Settings, VotingRole, config};
-use crate::probe::feed::FeedReader;
-use crate::probe::login::Login;
-use crate::relay::Relay;
 
 /// Grace period for the processes of a start script to exit after the script itself has exited.
 const DESCENDANT_EXIT_TIMEOUT: Duration = Duration::from_secs(8);

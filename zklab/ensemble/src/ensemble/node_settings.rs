@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::MutexGuard;
 
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::id::NodeId;
+
 use super::Ensemble;
-use crate::error::{ErrorContext, LabError};
-use crate::id::NodeId;
 use crate::node::{NodeSpec, SettingChanges, Settings, config, credentials};
 
 /// The settings of a node whose `zoo.cfg` has been written.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use zklab_base::clock::now_us;
+use zklab_base::event::{EventSource, HexZxid, LabEventKind, Role};
+use zklab_base::id::NodeId;
+use zklab_net::probe::{ProbeResult, four_letter};
 
 use super::Ensemble;
-use crate::clock::now_us;
-use crate::event::{EventSource, HexZxid, LabEventKind, Role};
-use crate::id::NodeId;
 use crate::node::process::ProcessHandle;
-use crate::probe::{ProbeResult, four_letter};
 
 /// Interval between two polls after an event. It grows while nothing happens.
 pub(super) const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);

@@ -3,10 +3,11 @@
 //!
 //! A server reports its old role until a timeout expires, so its own report is not enough.
 
+use zklab_base::id::{NodeId, VotingRole};
+
 use super::Ensemble;
 use super::status::{NodeState, NodeStatus};
 use crate::account::state::separates_servers;
-use crate::id::{NodeId, VotingRole};
 
 /// Returns the number of voters in the leader's quorum, and adds a note to each server that reports
 /// a role that it cannot fill. `obstacle` returns what separates a learner from the leader.

@@ -10,19 +10,19 @@ use std::sync::{Arc, Weak};
 use nix::sys::signal::Signal;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
+use zklab_net::net::UnconnectedSocket;
+use zklab_net::net::port_forward::PortStatus;
+use zklab_net::net::programs::ProgramTable;
+use zklab_net::relay::{
+    ClientGroup, OTHER_CLIENTS_APP_NAME, Relay, RelayHost, RelayInfo, WORKLOAD_APP_NAME,
+};
 
 use super::Ensemble;
 use super::target::Target;
-use crate::clock::now_us;
-use crate::error::{ErrorContext, LabError};
-use crate::event::FaultKind;
-use crate::id::NodeId;
-use crate::net::UnconnectedSocket;
-use crate::net::port_forward::PortStatus;
-use crate::net::programs::ProgramTable;
-use crate::relay::{
-    ClientGroup, OTHER_CLIENTS_APP_NAME, Relay, RelayHost, RelayInfo, WORKLOAD_APP_NAME,
-};
 
 /// Number of ports that are tried to find one that is free at all nodes.
 const SHARED_PORT_ATTEMPTS: usize = 100;

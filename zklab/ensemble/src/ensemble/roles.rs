@@ -4,11 +4,12 @@
 //! older epoch until the first write. With `leaderServes=no`, a leader responds like a server
 //! without a leader.
 
+use zklab_base::error::LabError;
+use zklab_base::event::Role;
+use zklab_base::id::NodeId;
+use zklab_net::probe::ProbeResult;
+
 use super::{Ensemble, ReportedState};
-use crate::error::LabError;
-use crate::event::Role;
-use crate::id::NodeId;
-use crate::probe::ProbeResult;
 
 impl Ensemble {
     /// Corrects the role and the epoch in a server's response with the lab's other observations.

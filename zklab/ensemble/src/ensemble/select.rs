@@ -3,12 +3,13 @@
 //! Roles are resolved from a new probe of the nodes, never from cached state. The supervisor and
 //! the command line accept the same selectors.
 
+use zklab_base::error::{Exit, LabError, closest_match};
+use zklab_base::event::Role;
+use zklab_base::id::{NodeId, VotingRole};
+
 use super::Ensemble;
 use super::apps::ALL_APPS_SELECTOR;
 use super::status::{NodeStatus, Status};
-use crate::error::{Exit, LabError, closest_match};
-use crate::event::Role;
-use crate::id::{NodeId, VotingRole};
 
 /// The characters between the names in a selector.
 pub(crate) const SEPARATORS: [char; 3] = [':', '>', ','];

@@ -6,15 +6,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use zkd_proto::ids::Zxid;
+use zklab_base::clock::now_us;
+use zklab_base::event::{FaultKind, HexZxid, Role};
+use zklab_base::id::NodeId;
+use zklab_net::probe::{self, Digest, ProbeResult};
 
 use super::apps::AppStatus;
 use super::faults::Fault;
 use super::{Ensemble, ReportedState, quorum};
-use crate::clock::now_us;
-use crate::event::{FaultKind, HexZxid, Role};
-use crate::id::NodeId;
 use crate::node::VotingRole;
-use crate::probe::{self, Digest, ProbeResult};
 
 /// Timeout for probing one node.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1000);

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError, closest_match};
+use zklab_base::id::NodeId;
+use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
 use super::action_scope::ActionScope;
 use super::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR, network_slot};
 use super::status::Status;
 use super::{Ensemble, select};
-use crate::clock::now_us;
-use crate::error::{Exit, LabError, closest_match};
-use crate::id::NodeId;
-use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 use crate::node::process::ProcessHandle;
 
 /// Part of a lab that a command or a fault can name.

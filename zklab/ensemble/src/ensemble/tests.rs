@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use zklab_net::net::Loopback;
+
 use super::*;
-use crate::net::Loopback;
 use crate::node::VotingRole;
 
 /// Fake server that reports serving just before it dies, and leaves a child that later tries to

@@ -1,11 +1,11 @@
 //! Helpers for actions on nodes: resolving selectors and reporting the results.
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::{Exit, LabError};
+use zklab_base::id::NodeId;
 
 use crate::ensemble::status::{self, Status};
 use crate::ensemble::{Ensemble, target};
-use crate::error::{Exit, LabError};
-use crate::id::NodeId;
 
 /// Result of an action on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@
 //! Random choices are therefore identical on every host, and can be saved without loss.
 
 use zkd_proto::prng::Prng;
+use zklab_base::clock;
 
 use super::links::change;
-use crate::clock;
 
 /// Unit of an amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

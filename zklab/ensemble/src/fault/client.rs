@@ -6,6 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::FaultKind;
+use zklab_net::relay::spec::parse_times;
+use zklab_net::relay::{
+    ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, RuleStatus, SessionStatus, WORKLOAD_APP_NAME,
+};
 
 use super::Request;
 use super::amount::Unit;
@@ -13,14 +20,7 @@ use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     us_to_ms_ceil, validate_node,
 };
-use crate::clock::now_us;
 use crate::ensemble::{Ensemble, select, status};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::FaultKind;
-use crate::relay::spec::parse_times;
-use crate::relay::{
-    ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, RuleStatus, SessionStatus, WORKLOAD_APP_NAME,
-};
 
 /// Entry of the client faults in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

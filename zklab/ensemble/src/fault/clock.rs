@@ -3,6 +3,10 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
 
 use super::action::{ActionReport, NodeAction, build_action_report, select_nodes};
 use super::description::describe;
@@ -11,14 +15,10 @@ use super::step_parser::{
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };
 use super::{HealTimer, Request};
-use crate::clock::{ms, now_us};
 use crate::clock_skew::{self, RATE_MAX, Skew};
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::FaultEffect;
 use crate::ensemble::target::Target;
-use crate::error::{ErrorContext, LabError};
-use crate::event::FaultKind;
-use crate::id::NodeId;
 
 /// Entry of the clock fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -5,15 +5,15 @@
 use std::io;
 
 use zkd_proto::prng::Prng;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::event::fault_outcome::DiskEffect;
+use zklab_base::id::NodeId;
 
 use super::action::{ActionReport, build_action_report, node_action};
-use crate::clock::now_us;
 use crate::disk::damage::{self, DamageKind, FileDamage};
 use crate::ensemble::Ensemble;
-use crate::error::{ErrorContext, LabError};
-use crate::event::FaultKind;
-use crate::event::fault_outcome::DiskEffect;
-use crate::id::NodeId;
 
 /// Damage to the data of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,12 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::FaultKind;
+pub use zklab_base::event::fault_outcome::DiskEffect;
+use zklab_base::event::fault_outcome::FaultOutcome;
+use zklab_base::id::NodeId;
 
 use super::action::{ActionReport, NodeAction, build_action_report, node_action, select_nodes};
 use super::amount::Unit;
@@ -18,17 +24,11 @@ use super::step_parser::{
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };
 use super::{HealTimer, Request, description};
-use crate::clock::now_us;
 use crate::disk::damage::{DamageKind, DataFile, FileDamage};
 use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk, PowerLossReport};
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::FaultEffect;
 use crate::ensemble::target::Target;
-use crate::error::{ErrorContext, LabError};
-use crate::event::FaultKind;
-pub use crate::event::fault_outcome::DiskEffect;
-use crate::event::fault_outcome::FaultOutcome;
-use crate::id::NodeId;
 
 /// Entry of the disk fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

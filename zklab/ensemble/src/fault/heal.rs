@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{Exit, LabError, closest_match};
+use zklab_base::event::FaultKind;
+use zklab_base::event::fault_class::{FaultGroup, FaultImpact};
+use zklab_base::id::NodeId;
 
 use super::links::partition::LinkEnds;
 use super::links::selector::SelectorResolver;
@@ -14,15 +19,10 @@ use super::step_parser::{
 };
 use super::{FaultContext, Request, clock, disk, message, network, signal};
 use crate::account::Account;
-use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::catch_up::{LaggingNode, ZxidPoller};
 use crate::ensemble::faults::Fault;
 use crate::ensemble::target::Target;
-use crate::error::{Exit, LabError, closest_match};
-use crate::event::FaultKind;
-use crate::event::fault_class::{FaultGroup, FaultImpact};
-use crate::id::NodeId;
 
 /// Entry of `heal` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

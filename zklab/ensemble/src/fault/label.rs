@@ -4,8 +4,9 @@
 //! of an application is the name of one. A scenario's executor replaces each label by a name, so no
 //! fault knows about labels.
 
+use zklab_base::event::Role;
+
 use crate::ensemble::select::SEPARATORS;
-use crate::event::Role;
 
 /// Label in a step, such as `leader@A`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,6 +8,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::fault_outcome::FaultOutcome;
+use zklab_base::event::{DeliveryStatus, FaultKind, HexZxid, LabEventKind, WireMessageDetails};
+use zklab_base::id::NodeId;
+use zklab_net::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
+use zklab_net::net::emulator::Emulator;
 
 use super::description::describe;
 use super::heal::{self, HealReport, HealScope};
@@ -18,15 +25,8 @@ use super::step_parser::{
     validate_nodes,
 };
 use super::{FaultContext, Request};
-use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::faults::Fault;
-use crate::error::{Exit, LabError};
-use crate::event::fault_outcome::FaultOutcome;
-use crate::event::{DeliveryStatus, FaultKind, HexZxid, LabEventKind, WireMessageDetails};
-use crate::id::NodeId;
-use crate::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
-use crate::net::emulator::Emulator;
 
 /// Entry of `drop` and `hold` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
@@ -619,7 +619,7 @@ mod tests {
     #[test]
     fn events_show_whether_a_rule_matched() {
         for has_matched in [false, true] {
-            let fault = crate::event::FaultDetails {
+            let fault = zklab_base::event::FaultDetails {
                 id: "h1".to_owned(),
                 fault: "drop ACK".to_owned(),
                 what: FaultKind::Drop,

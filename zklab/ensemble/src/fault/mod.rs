@@ -34,6 +34,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use zkd_proto::log;
+use zklab_base::error::LabError;
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
 
 use self::clock::ClockRequest;
 use self::disk::DiskRequest;
@@ -46,11 +49,7 @@ use self::network::NetworkRequest;
 use self::process::FailureMode;
 use crate::ensemble::Ensemble;
 use crate::ensemble::target::Target;
-use crate::error::LabError;
-use crate::event::FaultKind;
-use crate::id::NodeId;
-use crate::node::SettingChanges;
-use crate::node::{NamedServer, ServerKind};
+use crate::node::{NamedServer, ServerKind, SettingChanges};
 
 /// An ensemble together with the state needed to inject and heal its faults.
 #[derive(Debug)]

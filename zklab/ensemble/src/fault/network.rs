@@ -6,6 +6,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
+use zklab_net::net::ForwardState;
+use zklab_net::net::emulator::{Emulator, LinkTraffic};
+use zklab_net::net::link::LinkFaults;
+use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
 use super::amount::Unit;
 use super::description::describe;
@@ -25,17 +33,9 @@ use super::step_parser::{
 };
 use super::syntax::word_to_path;
 use super::{FaultContext, Request};
-use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR};
 use crate::ensemble::faults::Fault;
-use crate::error::{Exit, LabError};
-use crate::event::FaultKind;
-use crate::id::NodeId;
-use crate::net::ForwardState;
-use crate::net::emulator::{Emulator, LinkTraffic};
-use crate::net::link::LinkFaults;
-use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
 /// Entry of `link` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -5,11 +5,11 @@
 //! replaces both by the application's name, so no fault knows about owners.
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::owner::ZnodeOwner;
 
 use super::step_parser::{StepOptions, StepParseError};
 use crate::ensemble::select::SEPARATORS;
-use crate::error::{Exit, LabError};
-use crate::event::owner::ZnodeOwner;
 
 /// The keyword before the path, and the name of the owner in a link.
 pub const OWNER: &str = "owner";

@@ -6,14 +6,23 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use zkd_proto::prng::Prng;
+use zklab_base::error::{Exit, LabError, closest_match};
+use zklab_base::event::{EventSource, FaultKind, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
 use super::amount::Unit;
 use super::description::{action_of, describe};
 use super::links::active::{FaultLayer, LinkEffect};
 use super::links::applications::describe_remaining_links;
 use super::links::partition::{self, LATER_NODE, LinkEnds};
-use super::links::selector::SelectorResolver;
-use super::links::selector::link_names;
+// These items were released in this module.
+#[doc(hidden)]
+pub use super::links::partition::{
+    PARTITION_KIND_NAMES, between, bridge_partition_links, draw_flap_delay_ms, one_way,
+    random_half, ring_partition_links,
+};
+use super::links::selector::{SelectorResolver, link_names};
 use super::links::{ClientScope, PartitionStyle};
 use super::network::{
     FaultDuration, FaultReport, NetworkRequest, emulator, endpoint_nodes, fault_report, inject,
@@ -26,17 +35,6 @@ use super::step_parser::{
 use super::{FaultContext, Request};
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, select};
-use crate::error::{Exit, LabError, closest_match};
-use crate::event::{EventSource, FaultKind, LabEventKind};
-use crate::id::NodeId;
-use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
-
-// These items were released in this module.
-#[doc(hidden)]
-pub use super::links::partition::{
-    PARTITION_KIND_NAMES, between, bridge_partition_links, draw_flap_delay_ms, one_way,
-    random_half, ring_partition_links,
-};
 
 /// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -7,6 +7,10 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
 
 use super::action::{
     ActionReport, NodeAction, build_action_report, node_action, running_voters, select_nodes,
@@ -19,18 +23,12 @@ use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, take_flag,
     us_to_ms_ceil, validate_nodes_or_apps,
 };
-use super::syntax::take_server;
-use super::syntax::take_setting_changes;
-use super::syntax::{fatal_signal, take_last_value};
+use super::syntax::{fatal_signal, take_last_value, take_server, take_setting_changes};
 use super::{FaultContext, HealTimer, Request};
-use crate::clock::{ms, now_us};
 use crate::disk::InterceptMode;
 use crate::ensemble::status::{NodeState, Status};
 use crate::ensemble::target::{self, Target};
 use crate::ensemble::{Ensemble, select};
-use crate::error::{Exit, LabError};
-use crate::event::FaultKind;
-use crate::id::NodeId;
 use crate::node::{NamedServer, SettingChanges};
 
 /// Entry of the process faults in the fault table.

@@ -2,11 +2,12 @@
 //!
 //! The matches here are exhaustive, so that a new kind of request must state each property.
 
+use zklab_net::relay::spec::ClientAction;
+
 use super::Request;
 use super::client::ClientRequest;
 use super::network::NetworkRequest;
 use super::partition::is_list_of_groups;
-use crate::relay::spec::ClientAction;
 
 /// Condition under which a request that has succeeded also has an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use zkd_proto::log;
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
 
 use super::description::with_targets;
 use super::process::{FailureMode, STOP_TIMEOUT};
 use super::{FaultContext, network};
-use crate::clock::now_us;
 use crate::ensemble::Ensemble;
 use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::faults::{Fault, FaultEffect};
 use crate::ensemble::select::is_node_selector;
 use crate::ensemble::target::Target;
-use crate::error::LabError;
-use crate::event::FaultKind;
-use crate::id::NodeId;
 
 /// Maximum time for a killed process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);

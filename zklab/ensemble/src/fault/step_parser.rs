@@ -1,10 +1,11 @@
 //! The types and helpers with which each fault parses its scenario steps.
 
+use zklab_base::error::{LabError, closest_match};
+use zklab_base::id::NodeId;
+
 use super::Request;
 use crate::disk::InterceptMode;
 use crate::ensemble::select;
-use crate::error::{LabError, closest_match};
-use crate::id::NodeId;
 
 /// Describes one kind of fault to the step parser and the scenario generator.
 #[derive(Debug)]

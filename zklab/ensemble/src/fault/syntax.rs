@@ -5,6 +5,7 @@
 //! the one that the command line's parser reads.
 
 use nix::sys::signal::Signal;
+use zklab_base::error::{LabError, closest_match};
 
 use super::amount::Unit;
 use super::client::ClientRequest;
@@ -14,7 +15,6 @@ use super::owner::OWNER;
 use super::step_parser::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
 use super::{Request, partition};
 use crate::ensemble::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
-use crate::error::{LabError, closest_match};
 use crate::node::SettingChanges;
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as

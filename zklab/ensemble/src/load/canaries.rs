@@ -18,6 +18,12 @@ use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::prng::Prng;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ReplyHeader, SetDataRequest, xid};
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_check::history::OpKind;
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::SessionError;
 
 use super::client::CONNECT_TIMEOUT;
 use super::connection::{self, Connection};
@@ -25,12 +31,6 @@ use super::monitors::{MonitorClient, MonitorContext};
 use super::request::LoadRequest;
 use super::session_log::{ClientRole, SessionRecorder};
 use super::{LoadHandle, READY_TIMEOUT, SubtreeClient};
-use crate::clock::now_us;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::history::OpKind;
-use crate::id::NodeId;
-use crate::probe::login::Login;
-use crate::probe::session::SessionError;
 
 /// Interval between two writes of one canary, and the longest time between checks of its timers.
 pub const WRITE_INTERVAL: Duration = Duration::from_millis(200);

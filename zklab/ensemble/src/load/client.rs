@@ -17,6 +17,12 @@ use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ReplyHeader, WatcherEvent, xid};
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_check::history::{
+    EventLine, HistoryLine, OpKind, OpLine, Outcome, SessionLine, WatchEventType,
+};
+use zklab_net::probe::session::SessionError;
 
 use super::access::ConnectionSettings;
 use super::connection::{Connection, describe};
@@ -26,12 +32,6 @@ use super::mix::{OpMix, WorkloadOp};
 use super::recorder::Recorder;
 use super::request::{LoadRequest, ResponseBody};
 use super::watches::ActiveWatches;
-use crate::clock::now_us;
-use crate::error::{Exit, LabError};
-use crate::history::{
-    EventLine, HistoryLine, OpKind, OpLine, Outcome, SessionLine, WatchEventType,
-};
-use crate::probe::session::SessionError;
 
 /// Maximum number of requests in flight per client.
 pub(super) const IN_FLIGHT_MAX: usize = 4;

@@ -3,8 +3,7 @@
 use std::fmt;
 
 use clap::ValueEnum;
-
-use crate::error::{LabError, closest_match};
+use zklab_base::error::{LabError, closest_match};
 
 /// Client implementation that a workload uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -10,12 +10,12 @@ use zkd_proto::ids::{ConnId, Xid};
 use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ConnectResponse, ReplyHeader};
+use zklab_base::clock::now_us;
+use zklab_net::probe::login::{RequestChannel, add_identity, log_in_with_sasl};
+use zklab_net::probe::session::SessionError;
 
 use super::access::ConnectionSettings;
 use super::transport::{TimedFrame, Transport};
-use crate::clock::now_us;
-use crate::probe::login::{RequestChannel, add_identity, log_in_with_sasl};
-use crate::probe::session::SessionError;
 
 /// Client connection with an established and authenticated session.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use zkd_proto::prng::Prng;
+use zklab_check::history::OpKind;
 
 use super::mix::WorkloadOp;
 use super::request::{LoadRequest, RequestPart};
-use crate::history::OpKind;
 
 /// Number of registers, which are created during setup and never deleted.
 pub(super) const REGISTER_COUNT: u64 = 16;

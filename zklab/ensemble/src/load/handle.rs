@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use zklab_base::clock::now_us;
 
 use super::READY_TIMEOUT;
-use crate::clock::now_us;
 
 /// Sender of write pauses, each with its period in µs and whether it has not ended yet.
 type PauseSender = Sender<(Range<u64>, bool)>;

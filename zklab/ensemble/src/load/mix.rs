@@ -1,8 +1,7 @@
 //! Operation mix of a workload, such as `cas=3,set=3,get=3,watch=1,create`.
 
 use zkd_proto::prng::Prng;
-
-use crate::error::{LabError, closest_match};
+use zklab_base::error::{LabError, closest_match};
 
 /// Kind of operation in a workload's mix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,6 +33,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
 use zkd_proto::prng::Prng;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_check::history::OpKind;
 
 pub use self::access::ConnectionSettings;
 use self::client::BuiltinClient;
@@ -44,9 +47,6 @@ use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
 pub use self::subtree::{LeftoverEphemeral, SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
-use crate::clock::{ms, now_us};
-use crate::error::{ErrorContext, LabError};
-use crate::history::OpKind;
 
 /// Time for all attempts of one request during setup and while reading the final state.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);

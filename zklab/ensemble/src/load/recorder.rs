@@ -4,17 +4,16 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use zkd_proto::error::ErrorCode;
 use zkd_proto::record::data::Stat;
+use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
 
 use super::handle::LoadHandle;
 use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]

@@ -10,8 +10,7 @@ use zkd_proto::record::proto::{
     OptPathRequest, PathResponse, PathVersionRequest, PathWatchRequest, SetDataRequest, SetWatches,
     SetWatches2,
 };
-
-use crate::history::{OpKind, OpLine, Outcome, PartLine};
+use zklab_check::history::{OpKind, OpLine, Outcome, PartLine};
 
 /// Length of written data: small enough for any size limit, but not trivial.
 const DATA_LENGTH: usize = 32;

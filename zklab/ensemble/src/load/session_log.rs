@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::ids::SessionId;
-
-use crate::event::HexZxid;
-use crate::id::NodeId;
-use crate::relay::HexSessionId;
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
+use zklab_net::relay::HexSessionId;
 
 /// Purpose of the client that owns a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

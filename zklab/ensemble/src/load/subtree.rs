@@ -18,6 +18,11 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{
     AddWatchRequest, CreateRequest, DataResponse, OptPathRequest, PathWatchRequest,
 };
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
+use zklab_check::history::{FinalLine, HistoryLine, OpKind};
+use zklab_net::probe::login::{Login, is_lockout};
+use zklab_net::probe::session::SessionError;
 
 use super::access::ConnectionSettings;
 use super::client::{BuiltinClient, CONNECT_TIMEOUT};
@@ -26,12 +31,7 @@ use super::generator::OpGenerator;
 use super::recorder::Recorder;
 use super::request::{self, LoadRequest, RequestPart};
 use super::{LoadHandle, READY_TIMEOUT};
-use crate::clock::now_us;
-use crate::error::LabError;
-use crate::history::{FinalLine, HistoryLine, OpKind};
 use crate::node::credentials::lockout_error;
-use crate::probe::login::{Login, is_lockout};
-use crate::probe::session::SessionError;
 
 /// Name prefix of the workload's root znode, which is created as a sequential znode.
 const ROOT_PREFIX: &str = "load-";

@@ -27,6 +27,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{SessionId, Zxid};
 use zkd_proto::record::data::Stat;
+use zklab_base::clock::now_us;
+use zklab_check::history::{EventLine, HistoryLine, OpKind, Outcome, SessionLine, WatchEventType};
+use zklab_net::probe::login::Login;
 use zookeeper_client::{
     Acls, Client, Connector, CreateMode, Error, EventType, MultiWriteError, MultiWriteResult,
     OneshotWatcher, SessionInfo, SessionState, StateWatcher, WatchedEvent,
@@ -38,9 +41,6 @@ use super::handle::LoadHandle;
 use super::mix::{OpMix, WorkloadOp};
 use super::recorder::Recorder;
 use super::request::{self, LoadRequest, ResponseBody};
-use crate::clock::now_us;
-use crate::history::{EventLine, HistoryLine, OpKind, Outcome, SessionLine, WatchEventType};
-use crate::probe::login::Login;
 
 /// Connection number recorded for all connections of a session.
 const RECORDED_CONNECTION_NUMBER: u32 = 1;

@@ -12,10 +12,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use zkd_proto::client::FrameDecoder;
 use zkd_runtime::runtime::{SecureStream, TlsClient};
+use zklab_base::clock::now_us;
+use zklab_net::probe::session::read_frame;
 
 use super::access::ConnectionSettings;
-use crate::clock::now_us;
-use crate::probe::session::read_frame;
 
 /// Capacity of the queue of received frames. The reader waits while it is full.
 const FRAMES_MAX: usize = 1024;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use zkd_proto::ids::Zxid;
+use zklab_check::history::{OpKind, WatchEventType};
 
 use super::request::{LoadRequest, RequestPart};
-use crate::history::{OpKind, WatchEventType};
 
 /// Active watches of one client, by kind and path.
 #[derive(Debug, Default)]

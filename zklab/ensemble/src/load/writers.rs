@@ -18,17 +18,17 @@ use tokio::time::Instant;
 use zkd_proto::client::SessionState;
 use zkd_proto::ids::Zxid;
 use zkd_proto::log;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::LabError;
+use zklab_base::event::{EventSource, HexZxid, Role};
+use zklab_base::id::NodeId;
+use zklab_net::probe::login::is_lockout;
+use zklab_net::probe::session::{Session, SessionError};
 
 use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
-use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
-use crate::error::LabError;
-use crate::event::{EventSource, HexZxid, Role};
-use crate::id::NodeId;
 use crate::node::credentials::lockout_error;
-use crate::probe::login::is_lockout;
-use crate::probe::session::{Session, SessionError};
 
 /// Session timeout, chosen to be much longer than an election.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(40);

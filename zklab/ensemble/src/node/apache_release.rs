@@ -1,7 +1,8 @@
 //! Provides the jars of an Apache ZooKeeper release, for `--server apache:VERSION`.
 
+use zklab_base::error::LabError;
+
 use super::maven::{Artifact, Repository};
-use crate::error::LabError;
 
 const GROUP: &str = "org.apache.zookeeper";
 /// Group, version and names of the server's libraries. All releases since 3.4 run with these.

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_net::net::Network;
+
 use super::tls::NodeEntries;
 use super::{NodeSpec, Settings, VotingRole, private_files};
-use crate::error::{ErrorContext, LabError};
-use crate::net::Network;
 
 /// `user:password` of the super user as which the lab's own clients log in.
 pub const SUPER_USER: &str = "zklab:zklab";
@@ -229,9 +230,10 @@ fn in_syntax_of_3_4(config: &str, node: &NodeSpec) -> String {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::id::NodeId;
+    use zklab_net::net::Loopback;
+
     use super::*;
-    use crate::id::NodeId;
-    use crate::net::Loopback;
     use crate::node::ServerKind;
 
     fn spec(number: u8, membership: VotingRole) -> NodeSpec {

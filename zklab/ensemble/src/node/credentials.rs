@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use zkd_config::config::Jaas;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_net::probe::login::Credentials;
+use zklab_net::probe::session::SessionError;
 
 use super::Settings;
 use super::config::SUPER_USER;
-use crate::error::{ErrorContext, LabError};
-use crate::probe::login::Credentials;
-use crate::probe::session::SessionError;
 
 /// The system property that names a JAAS file.
 const JAAS_PROPERTY: &str = "java.security.auth.login.config";

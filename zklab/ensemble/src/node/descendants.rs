@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::process_stat::{ProcessStat, StatField, processes};
+use zklab_base::process_stat::{ProcessStat, StatField, processes};
 
 /// Name of the environment variable that marks the processes of a lab.
 const MARKER_VAR: &str = "ZKLAB_SERVER_OF";

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::LabError;
+use zklab_net::net::proxy::LOOKUP_PORT_VAR;
 
 use super::{Settings, apache_release};
-use crate::error::LabError;
-use crate::net::proxy::LOOKUP_PORT_VAR;
 
 /// A server program.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

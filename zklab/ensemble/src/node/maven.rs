@@ -15,9 +15,9 @@ use std::{env, fs, io};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use sha1::{Digest, Sha1};
+use zklab_base::error::{ErrorContext, LabError};
 
 use self::settings::MavenSettings;
-use crate::error::{ErrorContext, LabError};
 
 const CENTRAL_URL: &str = "https://repo.maven.apache.org/maven2";
 const MIRROR_VAR: &str = "ZKLAB_MAVEN_MIRROR";
@@ -212,7 +212,11 @@ struct WorkDir(PathBuf);
 impl WorkDir {
     fn create(cache: &Path) -> Result<Self, LabError> {
         // Containers that share the cache can have the same thread ids.
-        let name = format!("{}-{}.part", nix::unistd::gettid(), crate::clock::now_us());
+        let name = format!(
+            "{}-{}.part",
+            nix::unistd::gettid(),
+            zklab_base::clock::now_us()
+        );
         let dir = cache.join(name);
         fs::create_dir_all(&dir)
             .doing(|| format!("cannot write to {}", cache.display()))

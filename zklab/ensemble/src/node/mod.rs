@@ -19,14 +19,14 @@ pub mod tls;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::id::NodeId;
+pub use zklab_base::id::VotingRole;
 
 pub use self::effective_config::EffectiveConfig;
 pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
 pub use self::named_server::NamedServer;
 pub use self::setting_changes::SettingChanges;
 pub use self::settings::Settings;
-use crate::id::NodeId;
-pub use crate::id::VotingRole;
 
 /// Specification of one node of a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

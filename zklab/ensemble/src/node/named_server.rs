@@ -1,9 +1,9 @@
 //! The words of a restart's `--server` whose programs only the lab knows.
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::LabError;
 
 use super::ServerKind;
-use crate::error::LabError;
 
 /// A server program that a restart selects by its part in an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

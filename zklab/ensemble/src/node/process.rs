@@ -17,15 +17,15 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, getppid};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::process_stat::ProcessStat;
+use zklab_base::rlimit;
+use zklab_net::net::Network;
 
 use super::{NodeSpec, SERVER_JVMFLAGS, Settings, config, descendants};
-use crate::clock::now_us;
 use crate::clock_skew::TimedWaitHandler;
 use crate::disk::NodeDisk;
-use crate::error::{ErrorContext, LabError};
-use crate::net::Network;
-use crate::process_stat::ProcessStat;
-use crate::rlimit;
 
 /// A newly started server process.
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! Changes to the `zoo.cfg` entries of running nodes.
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::LabError;
 
 use super::Settings;
 use super::config::SERVER_DEFAULTS;
 use super::settings::{is_member_list_key, parse_setting};
-use crate::error::LabError;
 
 /// The options `--set` and `--unset` of a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

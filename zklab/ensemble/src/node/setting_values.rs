@@ -4,8 +4,9 @@
 
 use std::path::Path;
 
+use zklab_base::error::LabError;
+
 use super::Settings;
-use crate::error::LabError;
 
 /// Endings of the keys whose values are files that a server only reads.
 const FILE_KEY_SUFFIXES: [&str; 5] = [

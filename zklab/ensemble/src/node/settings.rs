@@ -10,11 +10,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use zkd_config::config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties};
+use zklab_base::error::LabError;
 
 use super::SERVER_JVMFLAGS;
 use super::secrets::{HIDDEN, conceal};
 use super::tls::NodeEntries;
-use crate::error::LabError;
 
 /// Settings of a server, in the order in which they were given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use zkd_config::config::{Secret, StoreFile};
 use zkd_runtime::runtime::trusted_certificates;
+use zklab_base::error::{ErrorContext, LabError};
 
 use self::authority::{Authority, CA_FILE, CLIENT_FILE, KeyAlgorithm};
 use super::{NodeSpec, ServerKind, Settings};
-use crate::error::{ErrorContext, LabError};
 
 /// The `secureClientPort` of `--tls`, and of an imported configuration.
 pub(crate) const SECURE_CLIENT_PORT: u16 = 2281;
@@ -238,9 +238,9 @@ impl<'a> NodeEntries<'a> {
 mod tests {
     use zkd_config::config::Config;
     use zkd_runtime::runtime::tls_problems;
+    use zklab_base::id::NodeId;
 
     use super::*;
-    use crate::id::NodeId;
     use crate::node::{ServerKind, VotingRole};
 
     /// Returns the configuration of a node with these entries and flags, in the lab `dir`.

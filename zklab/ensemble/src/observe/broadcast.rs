@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use zkd_proto::record::quorum::packet;
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
+use zklab_net::net::dissect::{Observation, ObservationKind};
+use zklab_net::net::link::LinkFaults;
 
 use crate::account::write_pause::NOTABLE_PAUSE_US;
-use crate::event::HexZxid;
-use crate::id::NodeId;
-use crate::net::dissect::{Observation, ObservationKind};
-use crate::net::link::LinkFaults;
 
 /// Traffic in one direction between a leader and a learner.
 #[derive(Clone, Copy, Debug, Default)]

@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 use zkd_proto::record::quorum::packet;
-
-use crate::event::{DeliveryStatus, HexZxid, LabEventKind, Role, WireMessageDetails, node_name};
-use crate::id::NodeId;
-use crate::net::dissect::{
+use zklab_base::event::{
+    DeliveryStatus, HexZxid, LabEventKind, Role, WireMessageDetails, node_name,
+};
+use zklab_base::id::NodeId;
+use zklab_net::net::dissect::{
     Ballot, CloseKind, MessageType, Observation, ObservationKind, VoteState,
 };
 
@@ -475,11 +476,12 @@ pub fn matches_message(obs: &Observation, message_type: MessageType, zxid: Optio
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use zkd_proto::record::quorum::packet::{
         ACK, ACKEPOCH, COMMIT, DIFF, FOLLOWERINFO, LEADERINFO, NEWLEADER, OBSERVERINFO, PROPOSAL,
         SNAP, UPTODATE,
     };
+
+    use super::*;
 
     const E2: i64 = 2 << 32;
 

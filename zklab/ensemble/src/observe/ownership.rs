@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::event::owner::{OwnerChange, ZnodeOwner};
-use crate::event::{LabEvent, LabEventKind};
-use crate::relay::spec::is_glob_match;
+use zklab_base::event::owner::{OwnerChange, ZnodeOwner};
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_net::relay::spec::is_glob_match;
 
 /// Returns the changes of each path's owner in time order, with their times on the event timeline.
 #[must_use]
@@ -47,8 +47,9 @@ pub fn gaps(changes: &[(u64, OwnerChange)], period: &Range<u64>) -> Vec<Range<u6
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::owner::OwnerChangeCause;
+
     use super::*;
-    use crate::event::owner::OwnerChangeCause;
 
     #[test]
     fn gaps_are_the_longest_runs_without_a_live_owner() {

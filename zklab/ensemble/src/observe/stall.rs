@@ -10,8 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::clock::now_us;
+use zklab_base::clock::now_us;
 
 /// Duration of each sleep of the meter's thread.
 const SLEEP_INTERVAL: Duration = Duration::from_millis(2);

@@ -14,9 +14,8 @@ use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ChildrenStatResponse, DataResponse};
 use zklab_check::check::trees::{TreeCopy, Znode};
-
-use crate::probe::login::Login;
-use crate::probe::session::{Session, SessionError};
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::{Session, SessionError};
 
 /// The `NoNode` error code.
 const NO_NODE: i32 = -101;

@@ -9,10 +9,9 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use zkd_proto::ids::Zxid;
 use zkd_proto::record::quorum::packet;
-
-use crate::event::{DeliveryStatus, HexZxid};
-use crate::id::NodeId;
-use crate::net::dissect::{MessageType, Observation, ObservationKind};
+use zklab_base::event::{DeliveryStatus, HexZxid};
+use zklab_base::id::NodeId;
+use zklab_net::net::dissect::{MessageType, Observation, ObservationKind};
 
 /// Maximum number of stored messages, at 24 bytes each. The oldest are evicted first.
 const MESSAGES_MAX: usize = 1 << 20;

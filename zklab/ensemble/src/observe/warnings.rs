@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use crate::event::LabEventKind;
-use crate::id::NodeId;
+use zklab_base::event::LabEventKind;
+use zklab_base::id::NodeId;
 
 /// Number of bytes that one call reads of one server log, at most.
 const READ_BYTES_MAX: u64 = 1 << 20;

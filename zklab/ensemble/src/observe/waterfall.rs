@@ -9,14 +9,13 @@
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
-
-use crate::clock::ms;
-use crate::event::election::ElectionRecord;
-use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
-use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
+use zklab_base::clock::ms;
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
 
 pub use crate::account::join_names;
+use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
 
 /// Durations of the phases of a re-election, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -467,8 +466,9 @@ pub fn last_leader(events: &[LabEvent]) -> Option<(NodeId, i64)> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::EventSource;
+
     use super::*;
-    use crate::event::EventSource;
 
     fn event(t_us: u64, node: u8, kind: LabEventKind) -> LabEvent {
         LabEvent {

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use nix::sys::signal::Signal;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::FaultKind;
 
 use super::protocol::{ActionReport, AppAction, Fault};
 use super::{Lab, lifecycle};
-use crate::clock::{ms, now_us};
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, select};
-use crate::error::{Exit, LabError};
-use crate::event::FaultKind;
 use crate::fault::process::FailureMode;
 use crate::fault::signal::{self, Termination};
 use crate::fault::{FaultContext, HealTimer, action};

@@ -10,14 +10,14 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::LabEvent;
+use zklab_base::id::NodeId;
+use zklab_net::net::{self, NamespacedNetwork, NetKind};
 
 use super::lab_dir::RuntimeDir;
 use super::protocol::{Frame, ProgressMessage, Request};
 use super::reaper::{REAPER_SUBCOMMAND, SupervisorAndReaperPidfds};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::LabEvent;
-use crate::id::NodeId;
-use crate::net::{self, NamespacedNetwork, NetKind};
 use crate::node::SERVER_JVMFLAGS;
 
 /// Hidden subcommand that runs the supervisor.

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::LabError;
+use zklab_base::event::FaultDetails;
+use zklab_base::id::NodeId;
+use zklab_net::relay::spec::is_glob_match;
 
 use super::Lab;
 use super::protocol::{Fault, UpRequest};
 use crate::ensemble::Ensemble;
 use crate::ensemble::action_scope::ActionScope;
 pub use crate::ensemble::action_scope::RoleSnapshot;
-use crate::error::LabError;
-use crate::event::FaultDetails;
 use crate::fault::description::action_of;
 use crate::fault::label::replace_names;
 use crate::fault::owner::OwnerReport;
-use crate::id::NodeId;
 use crate::node::EffectiveConfig;
 use crate::node::secrets::conceal_action;
-use crate::relay::spec::is_glob_match;
 
 /// Maximum number of actions in the log. Later ones are only counted.
 const ACTIONS_MAX: usize = 10_000;

@@ -13,11 +13,12 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+use zklab_base::error::LabError;
+
 use self::entries::{Entry, EntrySource};
 use self::files::ConfigDir;
 pub use self::shape::EnsembleShape;
 use super::import::ImportSource;
-use crate::error::LabError;
 use crate::node::Settings;
 use crate::node::config::SERVER_DEFAULTS;
 use crate::node::setting_values::names_file;

@@ -4,11 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use zklab_base::clock::now_us;
+use zklab_base::event::{EventSource, LabEventKind};
+use zklab_net::net::dissect::REPORT_DELAY_MAX;
 
-use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::event::{EventSource, LabEventKind};
-use crate::net::dissect::REPORT_DELAY_MAX;
 
 /// Time after an election within which learners still count as catching up with it.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::Value;
+use zklab_base::error::{ErrorContext, LabError};
 
 use super::protocol::{ActionReport, Fault, NetworkRequest, ProgressMessage};
 use super::{CommandConnection, Lab, ProgressSink, apps, first_use, lifecycle, members};
 use crate::ensemble::action_scope::ActionScope;
-use crate::error::{ErrorContext, LabError};
 use crate::fault::disk::PowerCutOptions;
 use crate::fault::network::{FaultDuration, LinkSpec};
 use crate::fault::process::KillOptions;

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
+use zklab_base::error::LabError;
+use zklab_base::event::FaultKind;
+use zklab_net::relay::TRACE_FILE;
 
 use super::Lab;
 use super::lifecycle::{await_startup, restart_targets};
@@ -15,13 +18,10 @@ use super::protocol::{ActionReport, INTERCEPTION_NOTE};
 use crate::disk::{InterceptMode, check_host_support};
 use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::target;
-use crate::error::LabError;
-use crate::event::FaultKind;
 use crate::fault::action::select_nodes;
 use crate::fault::client::{self, ClientRequest};
 use crate::fault::disk::{self, DiskRequest};
 use crate::fault::process::SERVE_TIMEOUT;
-use crate::relay::TRACE_FILE;
 
 /// Longest time to wait for the clients to reconnect through the new relay.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use zkd_replication::storage::{RETAIN_MIN, RealDisk, Storage, StorageError, StorageOptions};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::HexZxid;
 
 use super::protocol::ImportedData;
-use crate::clock::{ms, now_us};
 use crate::disk::free_space;
-use crate::error::{ErrorContext, LabError};
-use crate::event::HexZxid;
 use crate::node::private_files;
 
 /// Subdirectory of `dataDir` and `dataLogDir` that contains the data.

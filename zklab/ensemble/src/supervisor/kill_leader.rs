@@ -7,23 +7,23 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_net::net::emulator::Emulator;
 
 use super::election_results::CATCH_UP_TIMEOUT;
 use super::protocol::{Fault, KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
-use crate::clock::{ms, now_us};
 use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::status::{DigestStatus, NodeState, Status};
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, status};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::election::ElectionRecord;
-use crate::event::{EventSource, LabEvent, LabEventKind, Role};
 use crate::fault::signal::{self, Termination};
 use crate::fault::{HealTimer, process};
-use crate::id::{NodeId, VotingRole};
 use crate::load::writers::{ContinuousWriters, ReadBack};
-use crate::net::emulator::Emulator;
 use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
 
 /// Maximum time to wait for the clients' first acknowledged write, before any kill.

@@ -20,13 +20,13 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::{AccessFlags, Pid, Uid, User, access, getuid};
 use serde::{Deserialize, Serialize};
+use zklab_base::error::{ErrorContext, LabError, closest_match};
+use zklab_base::id::NodeId;
+use zklab_base::process_stat;
+use zklab_net::probe::login::Login;
 
 use crate::disk::free_space::writable_bytes;
-use crate::error::{ErrorContext, LabError, closest_match};
-use crate::id::NodeId;
 use crate::node::descendants;
-use crate::probe::login::Login;
-use crate::process_stat;
 
 /// Overrides the root directory, for tests.
 pub const RUNTIME_DIR_ENV_VAR: &str = "ZKLAB_RUNTIME_DIR";

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::event::{EventSource, LabEventKind};
 
 use super::Lab;
 use crate::ensemble::Ensemble;
 pub use crate::ensemble::ServerStart;
-use crate::event::{EventSource, LabEventKind};
 use crate::fault::LinkProfile;
 pub use crate::fault::links::history::LinkState;
 

@@ -6,16 +6,19 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError, closest_match};
+use zklab_base::id::NodeId;
+use zklab_net::net::NamespacePaths;
+use zklab_net::net::programs::ProgramTable;
 
 use super::members::stop_writers_get_pause_ms;
 use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage};
 use super::{Lab, ProgressSink};
-use crate::clock::{ms, now_us};
 use crate::ensemble::action_scope::ActionScope;
 use crate::ensemble::status::Status;
 use crate::ensemble::target::{self, Target};
 use crate::ensemble::{Ensemble, ServerStart};
-use crate::error::{ErrorContext, Exit, LabError, closest_match};
 use crate::fault::FaultContext;
 use crate::fault::action::{
     build_action_report, node_action, running_voters, select_nodes, was_leader,
@@ -23,10 +26,7 @@ use crate::fault::action::{
 use crate::fault::links::selector::SelectorResolver;
 use crate::fault::process::SERVE_TIMEOUT;
 use crate::fault::signal::{self, Termination};
-use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
-use crate::net::NamespacePaths;
-use crate::net::programs::ProgramTable;
 use crate::node::{NamedServer, ServerKind, SettingChanges, Settings, descendants};
 
 /// Options for restarting nodes.

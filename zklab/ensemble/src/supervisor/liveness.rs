@@ -10,17 +10,17 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use zkd_proto::ids::Zxid;
 use zkd_proto::log;
+use zklab_base::clock::now_us;
+use zklab_base::event::{EventSource, FaultKind, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::probe::four_letter;
 
 use super::packet_events::PacketObserverState;
 use crate::account::state::{EnsembleState, Obstacle};
-use crate::clock::now_us;
 use crate::ensemble::target::Target;
 use crate::ensemble::{Ensemble, WaitSource};
-use crate::event::{EventSource, FaultKind, LabEventKind};
-use crate::id::NodeId;
 use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
-use crate::probe::four_letter;
 
 /// Interval between two checks, in microseconds.
 const CHECK_INTERVAL_US: u64 = 50_000;

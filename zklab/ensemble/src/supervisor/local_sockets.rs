@@ -4,18 +4,17 @@
 //! client address. The supervisor offers one for each forwarded address, in the lab's private
 //! directory, and connects it to the socket of the node's current process.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::{fs, io};
 
 use tokio::net::{UnixListener, UnixStream};
 use zkd_proto::log;
 use zkd_runtime::runtime::local_socket_name;
+use zklab_base::id::NodeId;
 
 use super::Lab;
 use crate::ensemble::Ensemble;
-use crate::id::NodeId;
 
 /// Offers the sockets of a node until the lab stops.
 pub(super) fn forward(lab: &Lab, node: NodeId) {

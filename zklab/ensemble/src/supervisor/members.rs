@@ -17,19 +17,19 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::{EventSource, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::net::emulator::Emulator;
 
 use super::protocol::{AddRequest, MemberReport, NodeAction, ProgressMessage, SyncDetails};
 use super::{Lab, ProgressSink, lifecycle, local_sockets};
-use crate::clock::{ms, now_us};
 use crate::ensemble::Ensemble;
 use crate::ensemble::status::{self, NodeState, Status};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::{EventSource, LabEventKind};
 use crate::fault::links::active::HealOutcome;
 use crate::fault::{action, network};
-use crate::id::NodeId;
 use crate::load::writers::ContinuousWriters;
-use crate::net::emulator::Emulator;
 use crate::node::{NodeSpec, tail};
 
 /// Maximum time for a server to shut down gracefully.

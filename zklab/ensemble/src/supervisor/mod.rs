@@ -51,6 +51,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use zkd_proto::log;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::{EventSource, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::net::{self, NetKind};
+use zklab_net::probe::open_sockets;
 
 use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
 use self::owner::OwnerProcess;
@@ -58,20 +64,13 @@ use self::packet_events::PacketObserverState;
 use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
-use crate::clock::{ms, now_us};
-use crate::ensemble::WaitSource;
-use crate::ensemble::{Ensemble, catch_up, status};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::{EventSource, LabEventKind};
+use crate::ensemble::{Ensemble, WaitSource, catch_up, status};
 use crate::fault::network::new_link_fault_set;
 use crate::fault::takeover::add_owner_gaps;
 use crate::fault::{FaultContext, LinkProfile};
-use crate::id::NodeId;
-use crate::net::{self, NetKind};
 use crate::node::descendants;
 use crate::node::tls::ClientFiles;
 use crate::observe::stall::StallMeter;
-use crate::probe::open_sockets;
 
 /// Shortest host stall that is recorded as an event.
 const RECORDED_HOST_STALL_MIN: Duration = Duration::from_millis(20);
@@ -109,7 +108,7 @@ pub struct Lab {
 pub fn run() -> Result<(), LabError> {
     // This process outlives the shell, so it must not keep the shell's lock files and pipes open.
     close_inherited();
-    crate::rlimit::raise_open_files();
+    zklab_base::rlimit::raise_open_files();
     grow_descriptor_table();
 
     let context = || "cannot start the supervisor".to_owned();
@@ -394,7 +393,7 @@ impl Lab {
             if let Some(port) = request.publish {
                 let _ = ensemble.relay().published_port.set(port);
             }
-            ensemble.enable_relay(&dir.log_file().with_file_name(crate::relay::TRACE_FILE))?;
+            ensemble.enable_relay(&dir.log_file().with_file_name(zklab_net::relay::TRACE_FILE))?;
         }
 
         if ensemble.net.kind().has_namespaces() {

@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_net::net::port_forward::{LocalhostPorts, PortRequest};
+use zklab_net::net::proxy::ProxyNetwork;
+use zklab_net::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
+
 use super::protocol::UpRequest;
 use crate::ensemble::Ensemble;
-use crate::error::LabError;
-use crate::id::NodeId;
-use crate::net::port_forward::{LocalhostPorts, PortRequest};
-use crate::net::proxy::ProxyNetwork;
-use crate::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
 use crate::node::ServerKind;
 
 /// Creates the best available network of the requested kind. If that has no links, also returns

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::error::LabError;
-use crate::process_stat::{ProcessStat, StatField};
+use zklab_base::error::LabError;
+use zklab_base::process_stat::{ProcessStat, StatField};
 
 /// Interval between two checks of the owner.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use zkd_proto::log;
+use zklab_base::error::LabError;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind, WireMessageDetails};
+use zklab_base::id::NodeId;
+use zklab_net::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
+use zklab_net::net::emulator::Emulator;
 
 use super::protocol::{Frame, MessageSelection, WriteTraceReport, WriteTraceRequest};
 use super::{CommandConnection, Lab};
 use crate::ensemble::Ensemble;
-use crate::error::LabError;
-use crate::event::{EventSource, LabEvent, LabEventKind, WireMessageDetails};
 use crate::fault::message::{
     InterceptRules, MessageFilter, record_interception, require_decoding_emulator, resolve_filter,
 };
-use crate::id::NodeId;
-use crate::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
-use crate::net::emulator::Emulator;
 use crate::node::NodeSpec;
 use crate::observe::broadcast::{BroadcastTracker, LinkState};
 use crate::observe::elections::{ElectionEventInferrer, matches_message};

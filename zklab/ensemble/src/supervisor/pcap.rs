@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_net::net::capture::{CaptureBatch, CaptureReceiver};
+use zklab_net::net::matrix::HOST_CLIENTS_ENDPOINT;
+use zklab_net::net::pcapng::PcapngWriter;
 
 use super::protocol::{PcapReport, PcapRequest};
 use super::{CommandConnection, Lab};
-use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::error::{Exit, LabError};
 use crate::fault::links::selector::SelectorResolver;
-use crate::net::capture::{CaptureBatch, CaptureReceiver};
-use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
-use crate::net::pcapng::PcapngWriter;
 
 /// Time for which packets are batched before they are sent.
 const BATCH_DELAY: Duration = Duration::from_millis(10);

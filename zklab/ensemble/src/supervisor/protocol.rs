@@ -11,67 +11,43 @@ mod pcap;
 mod seed;
 
 use std::net::SocketAddr;
-
 use std::ops::Range;
-
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
 use serde_json::Value;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::{HexZxid, LabEvent, Role};
+use zklab_base::id::NodeId;
+use zklab_net::net::{NamespacePaths, NetKind};
+use zklab_net::relay::RelayInfo;
 
-use crate::clock::now_us;
-
+pub use self::members::{MemberReport, SyncDetails};
+pub use self::pcap::{PcapReport, PcapRequest};
+pub use self::seed::HexSeed;
 use crate::disk::InterceptMode;
-
 use crate::ensemble::apps::{AppRequest, AppStatus, address_variable};
-
-use crate::event::{LabEvent, Role};
-
-use crate::error::{ErrorContext, Exit, LabError};
-
 use crate::fault::LinkProfile;
-
-use crate::id::NodeId;
-
-use crate::load::writers::WriterStats;
-
-use crate::net::{NamespacePaths, NetKind};
-
-use crate::node::tls::{self, ClientFiles};
-
-use crate::node::{ServerKind, Settings, VotingRole};
-
-use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
-
-use crate::observe::waterfall::Reelection;
-
-use crate::relay::RelayInfo;
-
-use crate::supervisor::lab_dir::DataLocation;
-
-use crate::supervisor::import::ImportSource;
-
 pub use crate::fault::Request as Fault;
 pub use crate::fault::action::{ActionReport, AppAction, NodeAction};
 pub use crate::fault::clock::ClockRequest;
 pub use crate::fault::disk::DiskRequest;
 pub use crate::fault::heal::HealReport;
+pub use crate::fault::members::AddRequest;
 pub use crate::fault::message::{
     DropOrHoldReport, DropOrHoldRequest, InterceptedMessage, MessageSelection,
 };
 pub use crate::fault::network::{FaultReport, LinkReport, LinksReport, NetworkRequest};
 pub use crate::fault::partition::PartitionRequest;
 pub use crate::fault::process::FailureMode;
-
-use crate::event::HexZxid;
-
-pub use self::members::{MemberReport, SyncDetails};
-pub use crate::fault::members::AddRequest;
-
-pub use self::pcap::{PcapReport, PcapRequest};
-
-pub use self::seed::HexSeed;
+use crate::load::writers::WriterStats;
+use crate::node::tls::{self, ClientFiles};
+use crate::node::{ServerKind, Settings, VotingRole};
+use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
+use crate::observe::waterfall::Reelection;
+use crate::supervisor::import::ImportSource;
+use crate::supervisor::lab_dir::DataLocation;
 
 /// Message for the user after [`Request::InterceptDisks`] or the first disk fault.
 pub const INTERCEPTION_NOTE: &str = "the servers were restarted once to intercept their disk calls";

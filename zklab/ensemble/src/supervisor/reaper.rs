@@ -9,24 +9,23 @@
 //! As the parent, it also reaps the supervisor. In many containers, init does that late or never,
 //! and the zombie would look like a running supervisor.
 
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::{Pid, dup2_stdin, setsid};
+use zklab_base::process_stat::{StatField, stat_field};
+use zklab_net::probe::open_sockets;
 
 use super::client::SUPERVISE_SUBCOMMAND;
 use super::lab_dir::RuntimeDir;
-use crate::probe::open_sockets;
-use crate::process_stat::{StatField, stat_field};
 
 /// Hidden subcommand that runs the reaper. Its argument is the lab's kind of network.
 pub const REAPER_SUBCOMMAND: &str = "__guard";

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use zklab_base::error::LabError;
+
 use crate::ensemble::Ensemble;
-use crate::error::LabError;
 use crate::node::tail;
 
 /// Number of lines at the end of a server log that are searched.

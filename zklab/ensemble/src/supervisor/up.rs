@@ -14,6 +14,14 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
+use zklab_net::net::{self, Network};
+use zklab_net::probe::four_letter;
+use zklab_net::probe::login::{Login, is_lockout};
+use zklab_net::probe::session::{Session, SessionError};
 
 use super::lab_dir::{DataLocation, RuntimeDir};
 use super::protocol::{
@@ -21,18 +29,10 @@ use super::protocol::{
     UpReport, UpRequest,
 };
 use super::{Lab, ProgressSink, network_setup, start_failure};
-use crate::clock::{ms, now_us};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::ensemble::{Ensemble, LabSpec, apps};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
-use crate::net::{self, Network};
 use crate::node::credentials::lockout_error;
 use crate::node::{NodeSpec, ServerKind, VotingRole, tls};
-use crate::probe::four_letter;
-use crate::probe::login::{Login, is_lockout};
-use crate::probe::session::{Session, SessionError};
 use crate::syscall::seccomp;
 
 /// Path of the znode that the first write creates.

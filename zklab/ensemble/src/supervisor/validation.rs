@@ -3,15 +3,15 @@
 //! The commands call this to show the warnings and to fail early. The supervisor calls it too,
 //! because any program can send it a request.
 
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_net::net::NetKind;
+
 use super::import;
 use super::lab_dir::DataLocation;
 use super::protocol::UpRequest;
 use crate::ensemble::apps;
-use crate::error::LabError;
-use crate::id::NodeId;
-use crate::net::NetKind;
-use crate::node::ServerKind;
-use crate::node::credentials;
+use crate::node::{ServerKind, credentials};
 
 impl UpRequest {
     /// Validates the options, and returns the warnings about the settings.

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
+use zklab_base::clock::now_us;
 
 use super::checksum::VIRTIO_HEADER;
 use super::matrix::FIRST_NON_NODE_ENDPOINT;
-use crate::clock::now_us;
 
 /// Maximum number of bytes in a capture queue.
 pub const QUEUE_BYTES_MAX: usize = 16 << 20;

@@ -13,6 +13,8 @@ use std::thread::JoinHandle;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
 
 use super::capture::{self, CaptureReceiver, CaptureSender};
 use super::device::Device;
@@ -20,8 +22,6 @@ use super::dissect::{DecoderThread, MessageRule, Observation, Tap};
 use super::forwarder::Forwarder;
 use super::matrix::LinkMatrix;
 use super::proxy::StreamCarrier;
-use crate::clock::now_us;
-use crate::error::{ErrorContext, LabError};
 
 /// Packet counters of one link since the lab started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::time::TimeSpec;
 use zkd_proto::log;
+use zklab_base::clock::now_us;
 
 use super::capture::{CaptureSender, Disposition};
 use super::checksum::{self, VIRTIO_HEADER};
@@ -24,7 +25,6 @@ use super::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 use super::namespaced::{CLIENT_ADDRESS_PREFIX, NODE_PREFIX, SERVICE_ADDRESS_PREFIX};
 use super::proxy::StreamCarrier;
 use super::tcp_state::{TcpConnections, is_between_servers, is_server_connection_attempt};
-use crate::clock::now_us;
 
 /// Maximum frame size: a 64 KiB segment with its headers.
 const FRAME_MAX: usize = 66 << 10;

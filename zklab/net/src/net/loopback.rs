@@ -12,11 +12,11 @@ use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener};
 use std::sync::Arc;
 
 use tokio::process::{Child, Command};
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
 
 use super::programs::ProgramTable;
 use super::{CLIENT_PORT, ELECTION_PORT, NetKind, Network, QUORUM_PORT, port_candidates};
-use crate::error::LabError;
-use crate::id::NodeId;
 
 /// Network that uses the loopback addresses 127.0.N.1 and up.
 #[derive(Debug)]

@@ -3,8 +3,9 @@
 //! A change copies the matrix and replaces it atomically, so that a partition starts and ends on
 //! all links at once.
 
+use zklab_base::id::NodeId;
+
 use super::link::LinkFaults;
-use crate::id::NodeId;
 
 /// First endpoint index after those of the nodes. Endpoints from here on are clients and
 /// applications.

@@ -36,6 +36,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
+use zklab_base::error::{LabError, closest_match};
+use zklab_base::id::NodeId;
 
 use self::emulator::Emulator;
 use self::link::LinkFaults;
@@ -46,8 +48,6 @@ pub use self::port_forward::ForwardState;
 use self::port_forward::PortForwarder;
 use self::programs::ProgramTable;
 pub use self::system::mount_own_proc;
-use crate::error::{LabError, closest_match};
-use crate::id::NodeId;
 
 /// Port on which servers accept clients.
 pub const CLIENT_PORT: u16 = 2181;

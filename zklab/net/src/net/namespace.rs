@@ -11,13 +11,12 @@
 //! other threads.
 
 use std::ffi::CStr;
-use std::fmt;
 use std::fs::{self, File};
-use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, mpsc};
+use std::{fmt, io};
 
 use nix::fcntl::OFlag;
 use nix::sched::{CloneFlags, setns, unshare};
@@ -25,12 +24,11 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, setsockopt, socket, so
 use nix::sys::stat::Mode;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, getgid, getuid, pipe2};
+use zklab_base::error::{ErrorContext, LabError};
 
-use super::NetKind;
 use super::device::{Device, PacketSocket};
 use super::rtnetlink::{RouteSocket, VethEnd};
-use super::system;
-use crate::error::{ErrorContext, LabError};
+use super::{NetKind, system};
 
 /// Name of each node's network interface.
 pub(super) const INTERFACE: &str = "zk0";

@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::id::NodeId;
 
 use super::emulator::Emulator;
 use super::loopback::claim_name;
@@ -33,8 +35,6 @@ use super::port_forward::{LocalhostPorts, PortForwarder, PortRequest};
 use super::rtnetlink::RouteSocket;
 use super::sock_diag::{self, destroy_connections};
 use super::{NetKind, Network, UnconnectedSocket, system};
-use crate::error::{ErrorContext, LabError};
-use crate::id::NodeId;
 
 /// First two octets of node addresses.
 pub(super) const NODE_PREFIX: [u8; 2] = [127, 77];

@@ -23,12 +23,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use zklab_base::error::{ErrorContext, LabError};
 
 use super::gate::{GateState, GatedListener};
 use super::matrix::HOST_CLIENTS_ENDPOINT;
 use super::programs::ProgramTable;
 use super::{CLIENT_PORT, UnconnectedSocket, port_candidates};
-use crate::error::{ErrorContext, LabError};
 
 /// Size of the copy buffer for each direction of a connection.
 const BUFFER_BYTES: usize = 32 << 10;

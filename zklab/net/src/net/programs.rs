@@ -17,10 +17,10 @@ use std::os::unix::fs::DirEntryExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::TcpStream;
+use zklab_base::process_stat::{StatField, processes, stat_field};
+use zklab_base::tcp_table::socket_inodes;
 
 use super::sock_diag;
-use crate::process_stat::{StatField, processes, stat_field};
-use crate::tcp_table::socket_inodes;
 
 /// Environment variable whose value is the supervisor's process id and the endpoint.
 const MARKER_VAR: &str = "ZKLAB_ENDPOINT_OF";

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use zkd_proto::ids::Zxid;
+use zklab_base::event::{HexZxid, Role};
 
 use super::{Digest, ProbeResult};
-use crate::event::{HexZxid, Role};
 use crate::net::UnconnectedSocket;
 
 /// Maximum number of bytes read from a response; more than any `mntr` output.

@@ -20,9 +20,9 @@ use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{AuthPacket, SaslToken, xid};
 use zkd_proto::sasl::{CLIENT_REALM, digest_md5};
+use zklab_base::clock::now_us;
 
 use super::session::{Session, SessionError};
-use crate::clock::now_us;
 
 /// What a client presents to the servers. It has no `Debug`, because it contains passwords.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,8 +13,8 @@ use std::io;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::event::{HexZxid, Role};
 
-use crate::event::{HexZxid, Role};
 use crate::net::UnconnectedSocket;
 
 /// State that a server reports through `mntr` and `srvr`.

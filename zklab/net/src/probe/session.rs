@@ -3,10 +3,9 @@
 //! To keep measurements exact, it never reconnects, retries or pings on its own. It uses zkd's
 //! record types. Other access to the ensemble goes through an independent client (`command::cli`).
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};

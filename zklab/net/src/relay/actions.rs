@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use zklab_base::error::{Exit, LabError};
 
 use super::process::StoppedProcesses;
 use super::record::HexSessionId;
 use super::rules::RuleHit;
 use super::spec::{ClientAction, ClientFault};
 use super::{Relay, lock};
-use crate::error::{Exit, LabError};
 
 /// Time for which a client stays paused after its session has ended, so that another client can
 /// take over first, in milliseconds.

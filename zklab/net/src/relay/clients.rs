@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
+use zklab_base::id::NodeId;
 
 use super::record::{HexSessionId, TraceKind, TraceRecord};
 use super::rules::RuleHit;
 use super::{Relay, lock};
-use crate::id::NodeId;
 
 /// Time for which a session without a connection is remembered after its timeout, in microseconds.
 /// A session outlives its timeout while the ensemble has no quorum.

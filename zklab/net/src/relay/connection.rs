@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
+use zklab_base::id::NodeId;
 
 use super::clients::{ConnectionHandle, FaultIdAndAction};
 use super::pipe::{ConnectionDirection, HeldMessage};
@@ -19,7 +20,6 @@ use super::record::{TraceKind, TraceRecord};
 use super::rules::RuleHit;
 use super::spec::ClientAction;
 use super::{ClientGroup, Relay, actions, decode, lock, origin};
-use crate::id::NodeId;
 
 /// Lengths of a first frame that are taken as a connect request.
 const CONNECT_REQUEST_LENGTHS: std::ops::RangeInclusive<usize> = 28..=1024;

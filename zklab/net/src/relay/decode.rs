@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 
 use zkd_proto::error::ErrorCode;
 use zkd_proto::jute::{DecodeError, Reader};
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
 
 use super::record::{HexSessionId, TraceOp, TraceRecord};
-use crate::event::HexZxid;
-use crate::id::NodeId;
 
 /// Opcodes with their names. Variants of one operation share a name and are adjacent. Those from
 /// 500 on are ClickHouse Keeper's.

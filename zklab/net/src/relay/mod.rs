@@ -30,6 +30,8 @@ use serde::{Deserialize, Serialize};
 use socket2::SockRef;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use zklab_base::clock::now_us;
+use zklab_base::id::NodeId;
 
 use self::clients::ClientTable;
 use self::process::ProcessPause;
@@ -40,8 +42,6 @@ pub use self::sessions::SessionStatus;
 pub use self::spec::{ClientAction, ClientFault};
 use self::trace::TraceWriter;
 pub use self::trace::read_trace;
-use crate::clock::now_us;
-use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
 use crate::net::gate::{GatedListener, host_socket};
 use crate::net::port_forward::PortStatus;

@@ -7,9 +7,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use tokio::net::TcpStream;
+use zklab_base::id::NodeId;
 
 use super::{ClientGroup, OTHER_CLIENTS_APP_NAME, Relay};
-use crate::id::NodeId;
 
 /// Returns the group of a connection that a port of `group` has accepted. A connection that has
 /// bypassed its link is instead forwarded over that link until it closes, with the result `None`.

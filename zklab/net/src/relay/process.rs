@@ -7,12 +7,12 @@ use std::sync::Arc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::sync::Notify;
+use zklab_base::process_stat::{StatField, processes, stat_field};
+use zklab_base::tcp_table::socket_inodes;
 
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
 use crate::probe::open_sockets;
-use crate::process_stat::{StatField, processes, stat_field};
-use crate::tcp_table::socket_inodes;
 
 /// One pause of a client's processes.
 #[derive(Debug)]

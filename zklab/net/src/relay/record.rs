@@ -5,9 +5,8 @@ use std::ops::Not;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-
-use crate::event::HexZxid;
-use crate::id::NodeId;
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
 
 /// Session id, written in hexadecimal as in ZooKeeper's logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

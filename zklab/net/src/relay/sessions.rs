@@ -10,12 +10,12 @@ use tokio::time::timeout;
 use zkd_proto::client::SessionState;
 use zkd_proto::ids::SessionId;
 use zkd_proto::password::session_password;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::id::NodeId;
 
 use super::owners::{first_owned, parse_clients, parse_dump};
 use super::record::HexSessionId;
 use super::{Relay, lock};
-use crate::error::{Exit, LabError};
-use crate::id::NodeId;
 use crate::net::UnconnectedSocket;
 use crate::probe::four_letter;
 use crate::probe::login::{Login, is_lockout};

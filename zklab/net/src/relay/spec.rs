@@ -3,10 +3,10 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::closest_match;
 
 use super::decode::{CREATE_MODES, OPCODE_NAMES};
 use super::record::{HexSessionId, TraceKind, TraceRecord};
-use crate::error::closest_match;
 
 /// Longest duration that a fault accepts, in milliseconds.
 const DURATION_MAX_MS: u64 = 24 * 3_600_000;

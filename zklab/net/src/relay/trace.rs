@@ -162,8 +162,9 @@ impl TraceFollower {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::id::NodeId;
+
     use super::*;
-    use crate::id::NodeId;
     use crate::relay::TraceKind;
 
     #[test]

@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
 
 use super::sessions::{completes_handshake, is_expiry};
 use super::{count_noun, is_application_request, op};
-use crate::event::{FaultKind, LabEvent, LabEventKind};
 use crate::relay::{HexSessionId, TraceKind, TraceRecord};
 
 /// Time after the end of a fault in which a server may still close connections because of it, in

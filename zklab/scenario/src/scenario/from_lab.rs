@@ -10,22 +10,23 @@ mod targets;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::client::ClientRequest;
+use zklab_ensemble::fault::description::server_argument;
+use zklab_ensemble::fault::message::matched_fault_id;
+use zklab_ensemble::fault::registry::{self, ParsedStep, StepOptions};
+use zklab_ensemble::fault::syntax::has_wait;
+use zklab_ensemble::node::Settings;
+use zklab_ensemble::supervisor::command_log::{AppPresence, CommandsReport, LoggedAction};
+use zklab_ensemble::supervisor::lab_dir::DataLocation;
+use zklab_ensemble::supervisor::protocol::{Fault, NetworkRequest, UpRequest};
+
 use self::outcomes::LabOutcomes;
 use self::targets::TargetWriter;
 use super::spec::LEADER_GAP_KEY;
 use super::spec::lab::LabDescription;
 use super::spec::setup::{LabSetup, quoted};
-use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
-use crate::fault::amount::Unit;
-use crate::fault::client::ClientRequest;
-use crate::fault::description::server_argument;
-use crate::fault::message::matched_fault_id;
-use crate::fault::registry::{self, ParsedStep, StepOptions};
-use crate::fault::syntax::has_wait;
-use crate::node::Settings;
-use crate::supervisor::command_log::{AppPresence, CommandsReport, LoggedAction};
-use crate::supervisor::lab_dir::DataLocation;
-use crate::supervisor::protocol::{Fault, NetworkRequest, UpRequest};
 
 /// Longest time for which a scenario waits after the lab's last change of state.
 const IDLE_MAX_US: u64 = 3_000_000;
@@ -587,12 +588,13 @@ fn is_change_of_state(event: &LabEvent) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::EventSource;
+    use zklab_base::id::NodeId;
+    use zklab_ensemble::node::ServerKind;
+    use zklab_ensemble::supervisor::command_log::RoleSnapshot;
+
     use super::*;
-    use crate::event::EventSource;
-    use crate::id::NodeId;
-    use crate::node::ServerKind;
     use crate::scenario::spec::Scenario;
-    use crate::supervisor::command_log::RoleSnapshot;
 
     /// Records a script. Each line has a time in seconds, an action or `-`, and its effects: `+ID`
     /// injects a fault, `-ID` heals one, `!` is a change of a server's state, and `^NODE` an

@@ -11,28 +11,27 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 
 use zkd_proto::prng::Prng;
+use zklab_base::error::LabError;
+use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::label::Label;
+use zklab_ensemble::fault::members::is_add_step;
+use zklab_ensemble::fault::network::NetworkRequest;
+use zklab_ensemble::fault::registry::{ParsedStep, RequiredLabFeatures, StepOptions};
+use zklab_ensemble::fault::{Request, registry as words};
+use zklab_ensemble::load::ClientKind;
+use zklab_ensemble::load::canaries::CanaryConfig;
+use zklab_ensemble::node::secrets::conceal_action;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_net::net::NetKind;
+use zklab_net::net::link::LinkFaults;
 
 use super::spec::condition::{AfterTrigger, WhenCondition};
 use super::spec::expect::{EnabledChecks, Expectations};
 use super::spec::lab::LabDescription;
 use super::spec::setup::LabSetup;
 use super::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep, action, paths};
-use crate::disk::InterceptMode;
-use crate::error::LabError;
-use crate::fault::Request;
-use crate::fault::amount::Unit;
-use crate::fault::label::Label;
-use crate::fault::members::is_add_step;
-use crate::fault::network::NetworkRequest;
-use crate::fault::registry as words;
-use crate::fault::registry::{ParsedStep, RequiredLabFeatures, StepOptions};
-use crate::load::ClientKind;
-use crate::load::canaries::CanaryConfig;
-use crate::net::NetKind;
-use crate::net::link::LinkFaults;
-use crate::node::secrets::conceal_action;
 use crate::scenario::spec::private;
-use crate::supervisor::protocol::HexSeed;
 
 /// A scenario with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,16 +11,18 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_ensemble::ensemble::status::NodeState;
+use zklab_ensemble::node::process::ExitReason;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_net::relay::TraceRecord;
+use zklab_net::traffic::warnings::{self, TrafficWarning};
 
 use super::cause::FailureCause;
 use super::error_output::has_failed_thread;
 use super::faults::{ArmedFaults, FaultEffects};
 use super::injection::{Injection, RequestFault};
-use crate::clock::{ms, now_us};
-use crate::ensemble::status::NodeState;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::node::process::ExitReason;
-use crate::relay::TraceRecord;
 use crate::scenario::Case;
 use crate::scenario::artifacts::output::{OutputLine, OutputRecorder};
 use crate::scenario::artifacts::record::ProgramResult;
@@ -29,8 +31,6 @@ use crate::scenario::runner::program::{ProgramRunner, signal_group};
 use crate::scenario::runner::service::VERIFICATION;
 use crate::scenario::runner::test_options::TestOptions;
 use crate::scenario::runner::user_command::{ScratchDir, UserCommand};
-use crate::supervisor::protocol::{LabInfo, Request};
-use crate::traffic::warnings::{self, TrafficWarning};
 
 /// Time between SIGTERM and SIGKILL for a command that is stopped.
 const SIGTERM_GRACE: Duration = Duration::from_millis(500);

@@ -16,12 +16,12 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use serde::Serialize;
+use zklab_net::relay::{TraceKind, TraceRecord};
+use zklab_net::traffic::{self, pattern};
 
 use super::case::{CaseRun, CommandEnd};
 use super::error_output::{self, ErrorChain, UsualOutput, any_of, without_numbers};
 use super::uncaught;
-use crate::relay::{TraceKind, TraceRecord};
-use crate::traffic::{self, pattern};
 
 /// The names that client libraries give to the errors that the faults cause.
 static CONNECTION_ERROR: LazyLock<Regex> = LazyLock::new(|| {
@@ -229,9 +229,10 @@ fn retry_time_us(trace: &[TraceRecord]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_net::traffic::test_trace::TestTrace;
+
     use super::FailureKind::{GaveUp, Misbehaved};
     use super::*;
-    use crate::traffic::test_trace::TestTrace;
 
     const FRAMES: &str = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    f()";
     const LOSS: &str = "kazoo.exceptions.ConnectionLoss";

@@ -30,6 +30,12 @@ use std::io::{BufRead, Write};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use zklab_base::clock::ms;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_net::relay::TraceKind;
+use zklab_net::traffic::count_noun;
+use zklab_net::traffic::sessions::longest_timeout;
 
 use super::case::{CaseRun, CommandEnd};
 use super::cause::{FailureCause, FailureKind};
@@ -39,16 +45,10 @@ use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
 use super::shared_lab::{self, SharedLab, StartState};
 use super::{CaseFilter, FailurePolicy, block_on, case_time_limit, plan};
-use crate::clock::ms;
-use crate::error::{ErrorContext, LabError};
-use crate::relay::TraceKind;
 use crate::scenario::ExistingLab;
 use crate::scenario::artifacts::output::OutputLine;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::runner::lab::Lab;
-use crate::supervisor::protocol::{LabInfo, Request};
-use crate::traffic::count_noun;
-use crate::traffic::sessions::longest_timeout;
 
 /// Hidden subcommand that runs [`serve`].
 pub const SUBCOMMAND: &str = "__sweep";

@@ -4,9 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use zklab_ensemble::fault::amount::Unit;
+use zklab_net::relay::{ClientAction, ClientFault};
+
 use super::kind::RequestKind;
-use crate::fault::amount::Unit;
-use crate::relay::{ClientAction, ClientFault};
 use crate::scenario::runner::application_faults::{ABSENCE_MAX, outage_duration};
 
 /// How long a disconnected session cannot reconnect, in milliseconds.
@@ -134,7 +135,7 @@ impl Injection {
     pub(super) fn usual_fix(&self) -> Option<&'static str> {
         let mode = self.kind.mode.as_deref();
         Some(match self.fault {
-            RequestFault::DropResponse if crate::traffic::is_sequential(mode) => {
+            RequestFault::DropResponse if zklab_net::traffic::is_sequential(mode) => {
                 "A retry creates a second znode. Put a unique id in the name, and look for it first."
             }
             RequestFault::DropResponse => {

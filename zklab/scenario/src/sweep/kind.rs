@@ -4,10 +4,10 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::str::FromStr;
 
-use crate::error::closest_match;
-use crate::relay::spec::has_path;
-use crate::relay::{ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, TraceRecord};
-use crate::traffic::{self, pattern};
+use zklab_base::error::closest_match;
+use zklab_net::relay::spec::has_path;
+use zklab_net::relay::{ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, TraceRecord};
+use zklab_net::traffic::{self, pattern};
 
 /// Maximum number of sibling znodes whose requests remain separate kinds.
 const DISTINCT_SIBLINGS_MAX: usize = 4;

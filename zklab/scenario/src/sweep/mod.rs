@@ -32,6 +32,8 @@ use nix::sys::time::TimeValLike;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_net::traffic::sessions::longest_timeout;
 
 pub use self::case::CaseTemplate;
 use self::case::{CaseRun, CommandEnd, RunRequest};
@@ -43,9 +45,7 @@ pub use self::outcome::{FailedRun, FailureGroup, SweepOutcome};
 use self::outcome::{Observations, OutcomeWriter};
 pub use self::plan::CaseFilter;
 use self::queue::{CaseQueue, CaseResults, Job};
-use crate::error::{ErrorContext, LabError};
 use crate::scenario::runner::user_command::Signals;
-use crate::traffic::sessions::longest_timeout;
 
 /// Time that a case may take in addition to a multiple of the baseline's duration.
 const CASE_TIME_LIMIT_EXTRA: Duration = Duration::from_secs(10);

@@ -4,6 +4,13 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use serde::Serialize;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::LabError;
+use zklab_net::relay::TRACE_FILE;
+use zklab_net::traffic::experience::{
+    ExperiencedFaultCounts, FaultPeriods, run_limitation_notices,
+};
+use zklab_net::traffic::warnings::TrafficWarning;
 
 use super::SweepConfig;
 use super::case::{CaseRun, CommandEnd};
@@ -12,16 +19,11 @@ use super::error_output::{UsualOutput, without_numbers};
 use super::injection::{Injection, describe};
 use super::plan::{self, Coverage};
 use super::queue::{CaseResults, FailedCase};
-use crate::clock::{ms, now_us};
-use crate::error::LabError;
-use crate::relay::TRACE_FILE;
 use crate::scenario::artifacts::output;
 use crate::scenario::artifacts::read::SWEEP_FILE_PLACEHOLDER;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::runner::service::VERIFICATION;
 use crate::scenario::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
-use crate::traffic::experience::{ExperiencedFaultCounts, FaultPeriods, run_limitation_notices};
-use crate::traffic::warnings::TrafficWarning;
 
 /// Notice for a sweep whose passed cases show nothing about the command's results.
 const UNCHECKED_NOTICE: &str = "the command gave up under every fault, so its checks never ran; \

@@ -7,12 +7,12 @@
 use std::collections::{HashMap, HashSet};
 
 use serde::Serialize;
+use zklab_net::relay::{HexSessionId, TraceKind, TraceRecord};
+use zklab_net::traffic::sessions::{Ephemerals, histories};
+use zklab_net::traffic::{self, pattern};
 
 use super::injection::{Injection, RequestFault, SHORT_ABSENCE};
 use super::kind::RequestKind;
-use crate::relay::{HexSessionId, TraceKind, TraceRecord};
-use crate::traffic::sessions::{Ephemerals, histories};
-use crate::traffic::{self, pattern};
 
 /// The user's restrictions of a sweep.
 #[derive(Clone, Debug)]
@@ -418,8 +418,9 @@ pub(super) fn retarget_missed_injection(
 
 #[cfg(test)]
 mod tests {
+    use zklab_net::traffic::test_trace::TestTrace;
+
     use super::*;
-    use crate::traffic::test_trace::TestTrace;
 
     fn filter(only: &[&str]) -> CaseFilter {
         CaseFilter {

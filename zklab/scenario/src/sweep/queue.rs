@@ -6,15 +6,16 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
+use zklab_net::relay::TraceRecord;
+use zklab_net::traffic::count_noun;
+use zklab_net::traffic::sessions::longest_timeout;
+
 use super::case::{CaseRun, CommandEnd};
 use super::cause::{FailureCause, FailureKind, FailurePolicy};
 use super::error_output::UsualOutput;
 use super::injection::{Injection, RequestFault, SHORT_ABSENCE, describe};
 use super::kind::RequestKind;
 use super::plan::{self, CaseFilter, Coverage};
-use crate::relay::TraceRecord;
-use crate::traffic::count_noun;
-use crate::traffic::sessions::longest_timeout;
 
 /// Number of runs after which a fault that never took effect is given up.
 const UNFIRED_ATTEMPTS_MAX: u32 = 4;
@@ -384,9 +385,10 @@ impl Job {
 
 #[cfg(test)]
 mod tests {
+    use zklab_net::traffic::test_trace::TestTrace;
+
     use super::super::faults::FaultPeriod;
     use super::*;
-    use crate::traffic::test_trace::TestTrace;
 
     fn filter_for(fault: RequestFault) -> CaseFilter {
         CaseFilter {

@@ -19,9 +19,8 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{
     AclResponse, CreateRequest, PathRequest, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
-
-use crate::probe::login::Login;
-use crate::probe::session::{Session, SessionError};
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::{Session, SessionError};
 
 /// Timeout of the lab's sessions and of each request.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use zkd_proto::ids::SessionId;
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::client::{ClientRequest, RulesReport, SessionsReport};
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_net::probe::session::SessionError;
+use zklab_net::relay::{HexSessionId, SessionStatus, TraceRecord};
+use zklab_net::traffic;
 
 use super::injection::{Injection, RequestFault};
 use super::saved_tree::{Fidelity, SavedTree, TreeEditor};
-use crate::error::LabError;
-use crate::fault::client::{ClientRequest, RulesReport, SessionsReport};
-use crate::probe::session::SessionError;
-use crate::relay::{HexSessionId, SessionStatus, TraceRecord};
 use crate::scenario::ExistingLab;
 use crate::scenario::runner::lab::Lab;
-use crate::supervisor::protocol::{Fault, LabInfo, Request};
-use crate::traffic;
 
 /// Longest wait for the servers to serve again, or for the clients to reconnect.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);

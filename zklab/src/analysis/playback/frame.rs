@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use zkd_proto::event::SyncMode;
+use zklab_base::event::election::CatchUp;
+use zklab_base::event::{DeliveryStatus, HexZxid, Role, WireMessageDetails};
+use zklab_base::id::NodeId;
 
 use super::state::{EnsembleState, ServerState, Stage, Topic};
 use super::{Scene, Step, narration};
-use crate::event::election::CatchUp;
-use crate::event::{DeliveryStatus, HexZxid, Role, WireMessageDetails};
-use crate::id::NodeId;
 
 /// Time for reading one word: 200 words a minute.
 const WORD_MS: usize = 300;

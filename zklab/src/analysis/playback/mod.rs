@@ -15,14 +15,14 @@ mod tests;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::event::{EventSource, HexZxid, LabEventKind, WireMessageDetails};
+use zklab_base::id::NodeId;
+use zklab_scenario::scenario::artifacts::read::RecordedEvent;
 
 use self::frame::{Frame, Phase};
 use self::state::{Action, EnsembleState, Topic};
 use super::elections::{Election, ElectionOutcome};
-use crate::event::election::ElectionRecord;
-use crate::event::{EventSource, HexZxid, LabEventKind, WireMessageDetails};
-use crate::id::NodeId;
-use crate::scenario::artifacts::read::RecordedEvent;
 
 /// The frames of one election, rejoin or vote without a result.
 #[derive(Debug, Serialize)]

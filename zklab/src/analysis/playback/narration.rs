@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
+use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
+use zklab_base::event::{DeliveryStatus, FaultDetails, FaultKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::account::server_links;
 
 use super::state::{Cause, EnsembleState, Stage, Topic};
 use super::{Scene, Step};
-use crate::account::server_links;
 use crate::analysis::elections::ElectionOutcome;
-use crate::event::election::{CatchUp, Criterion, ElectionRecord};
-use crate::event::{DeliveryStatus, FaultDetails, FaultKind};
-use crate::id::NodeId;
 
 type Servers = BTreeSet<NodeId>;
 

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
-
-use super::ParsedEvent;
-use crate::account::fault_periods::{FaultChange, FaultPeriods};
-use crate::account::server_links;
-use crate::event::election::{CatchUp, Criterion, ElectionRecord};
-use crate::event::{
+use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
+use zklab_base::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
     WireMessageDetails,
 };
-use crate::id::{NodeId, VotingRole};
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_ensemble::account::fault_periods::{FaultChange, FaultPeriods};
+use zklab_ensemble::account::server_links;
+
+use super::ParsedEvent;
 
 /// Subject of a step. A node in a variant is the candidate or the leader, and a number its epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use zklab_scenario::scenario::artifacts::read::RunData;
 
 use super::frame::ServerCard;
 use super::*;
 use crate::analysis::elections;
-use crate::scenario::artifacts::read::RunData;
 
 /// n3 leads and is cut off with two transactions of its own. n1 lags, and n4 is an observer.
 const FAILOVER: &str = r#"

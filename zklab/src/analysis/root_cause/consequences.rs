@@ -10,12 +10,11 @@ use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
+use zklab_check::check::{Rule, logs};
+use zklab_check::history::HistoryLine;
+use zklab_scenario::scenario::{CheckResult, RunDir};
 
 use super::{Evidence, zxids};
-use crate::check::{Rule, logs};
-use crate::history::HistoryLine;
-use crate::scenario::CheckResult;
-use crate::scenario::RunDir;
 
 /// Consecutive transactions that a server, or the whole ensemble, has lost.
 pub(super) struct MissingTxns {

@@ -1,12 +1,12 @@
 //! Finds the error with which a server exited by itself.
 
 use serde::Deserialize;
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_scenario::scenario::unexpected_exit;
 
 use super::protocol::Action;
 use super::{Evidence, Finding};
 use crate::analysis::time_text::format_time_since_start;
-use crate::event::{LabEvent, LabEventKind};
-use crate::scenario::unexpected_exit;
 
 /// Maximum number of characters quoted from an error.
 const ERROR_LENGTH_MAX: usize = 300;

@@ -19,6 +19,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zklab_base::event::{HexZxid, LabEventKind};
+use zklab_scenario::scenario::CheckResult;
+use zklab_scenario::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
 
 use self::consequences::MissingTxns;
 use self::disk::SavedDisks;
@@ -32,9 +35,6 @@ use super::rule_text;
 use super::time_text::format_time_since_start;
 use super::timeline::RunTimeline;
 use super::witness::WitnessEntry;
-use crate::event::{HexZxid, LabEventKind};
-use crate::scenario::CheckResult;
-use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
 
 /// Reason for analyzing a write: it was acknowledged and then lost.
 const REASON_LOST_WRITE: &str = "the acknowledged write that was later lost";

@@ -6,15 +6,15 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 
 use zkd_proto::ids::Zxid;
+use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
+use zklab_ensemble::fault::disk::DiskEffect;
+use zklab_scenario::scenario::artifacts::read::RecordedEvent;
 
 use super::servers::withheld;
 use super::{Evidence, Finding, decode};
 use crate::analysis::history_entry::{EntryKind, HistoryEntry, or_unknown};
 use crate::analysis::time_text::format_duration;
 use crate::analysis::witness::describe_response_briefly;
-use crate::event::{FaultDetails, FaultKind, LabEventKind};
-use crate::fault::disk::DiskEffect;
-use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Number of steps above which less important ones are dropped.
 const STEPS_MAX: usize = 42;

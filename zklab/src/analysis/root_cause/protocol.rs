@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
+use zklab_base::event::{DeliveryStatus, LabEventKind, Role, WireMessageDetails};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::disk::DiskEffect;
+use zklab_scenario::scenario::artifacts::read::RecordedEvent;
 
 use super::decode;
-use crate::event::{DeliveryStatus, LabEventKind, Role, WireMessageDetails};
-use crate::fault::disk::DiskEffect;
-use crate::id::NodeId;
-use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Something that one server did, or that happened to it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
+use zklab_base::event::DeliveryStatus;
+use zklab_ensemble::observe::txn_trace::TxnMessage;
 
 use super::disk::TxnPresence;
 use super::protocol::{Action, Step};
 use super::{Evidence, Finding};
 use crate::analysis::time_text::format_time_since_start as time;
-use crate::event::DeliveryStatus;
-use crate::observe::txn_trace::TxnMessage;
 
 /// A rule of Zab: its name in signatures, and what a server did that broke it.
 pub(super) type ZabRule = (&'static str, &'static str);

@@ -1,10 +1,11 @@
 //! The history of the write on each server, for the report's table.
 
+use zklab_base::event::DeliveryStatus;
+use zklab_ensemble::observe::txn_trace::TxnMessage;
+
 use super::disk::TxnPresence;
 use super::{Evidence, narrative};
 use crate::analysis::time_text::format_time_since_start;
-use crate::event::DeliveryStatus;
-use crate::observe::txn_trace::TxnMessage;
 
 /// History of the write on one server.
 #[derive(Clone, Debug, Default)]
@@ -100,9 +101,10 @@ impl Evidence<'_> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::HexZxid;
+    use zklab_base::id::NodeId;
+
     use super::*;
-    use crate::event::HexZxid;
-    use crate::id::NodeId;
 
     #[test]
     fn withheld_message_is_marked() {

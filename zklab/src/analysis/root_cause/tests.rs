@@ -3,11 +3,11 @@
 
 use serde_json::{Value, json};
 use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zklab_check::check::logs::{LoggedTxn, OnDiskState};
+use zklab_ensemble::observe::txn_trace::TraceCoverage;
+use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
 
 use super::*;
-use crate::check::logs::{LoggedTxn, OnDiskState};
-use crate::observe::txn_trace::TraceCoverage;
-use crate::scenario::artifacts::load_series::LoadSeries;
 
 /// n3 leads epoch 1, and both followers have joined it.
 const START: &str = "n1 starts; n2 starts; n3 starts; n3 leads 1 0.0 0; \

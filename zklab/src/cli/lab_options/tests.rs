@@ -4,17 +4,17 @@ use std::fs;
 use std::path::Path;
 
 use zkd_proto::prng::Prng;
+use zklab_ensemble::fault::syntax::word_to_path;
+use zklab_ensemble::supervisor::import::ImportSource;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_scenario::scenario::spec::discover;
+use zklab_scenario::scenario::{LabDescription, Plan, RunDir, ServerSelection};
 
 use super::*;
 use crate::cli::bench::BenchArgs;
 use crate::cli::{
     ChaosArgs, ReplayArgs, RunArgs, ShrinkArgs, TestArgs, UpArgs, command_with_grouped_help,
 };
-use crate::fault::syntax::word_to_path;
-use crate::scenario::spec::discover;
-use crate::scenario::{LabDescription, Plan, RunDir, ServerSelection};
-use crate::supervisor::import::ImportSource;
-use crate::supervisor::protocol::HexSeed;
 
 /// The commands that start labs, each with its required arguments.
 const COMMANDS: [&str; 7] = [
@@ -263,7 +263,7 @@ fn every_option_reaches_the_request_and_the_saved_scenario_of_every_command() {
 
         let [old, new] = [old, new].map(|plan| {
             let mut servers = ServerSelection::kinds_of(&plan.own);
-            servers.server = crate::node::ServerKind::Zkd(servers.word.clone().into());
+            servers.server = zklab_ensemble::node::ServerKind::Zkd(servers.word.clone().into());
             let mut lab = plan.lab();
             // The default location is one of the two that the option can name.
             lab.data = lab.data.replace("auto", "/default");

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use zklab_scenario::scenario::artifacts::record::ProgramResult;
+use zklab_scenario::scenario::{RunRecord, Verdict};
+
 use crate::report::run as page;
-use crate::scenario::artifacts::record::ProgramResult;
-use crate::scenario::{RunRecord, Verdict};
 
 /// How a run has failed, if it has.
 #[derive(Debug)]

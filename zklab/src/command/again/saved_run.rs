@@ -6,15 +6,15 @@
 use std::path::Path;
 
 use serde_json::Value;
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::LinkProfile;
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::spec::discover;
+use zklab_scenario::scenario::{Plan, RunDir, RunRecord, ServerSelection};
 
 use crate::cli::lab_options::LabArgs;
 use crate::command::Context;
 use crate::command::run::best_network;
-use crate::error::LabError;
-use crate::fault::LinkProfile;
-use crate::net::NetKind;
-use crate::scenario::spec::discover;
-use crate::scenario::{Plan, RunDir, RunRecord, ServerSelection};
 
 /// A finished run, and the plan that repeats it on this host.
 pub(super) struct SavedRun {

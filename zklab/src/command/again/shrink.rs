@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use serde_json::json;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_scenario::scenario::plan::shrink as smaller;
+use zklab_scenario::scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
 
 use super::case;
 use super::failure::FailureIdentity;
 use super::saved_run::SavedRun;
 use crate::cli::ShrinkArgs;
 use crate::command::{Context, interrupt};
-use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::run::{self as page, RunData, SUMMARY_FILE};
 use crate::report::terminal::progress::Progress;
-use crate::scenario::plan::shrink as smaller;
-use crate::scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
 
 /// Name of the result's directory, inside the run directory.
 const REPORT_DIR: &str = "bug-report";
@@ -187,7 +187,7 @@ impl<'a> Shrinker<'a> {
         dir.clone_into(&mut case.folder);
         let own = case.clone();
         let attempt = thread::Builder::new()
-            .spawn(move || crate::scenario::run(&own))
+            .spawn(move || zklab_scenario::scenario::run(&own))
             .ok()?;
         while !attempt.is_finished() {
             // The lab stops when this process exits.

@@ -3,16 +3,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use zklab_base::error::{ErrorContext as _, LabError};
+use zklab_bench::bench::baseline::{RelayMode, Relays};
+use zklab_bench::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_scenario::scenario::LabDescription;
+
 use super::load;
-use crate::bench::baseline::{RelayMode, Relays};
-use crate::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload};
 use crate::cli::bench::{BenchArgs, BenchMode};
 use crate::command::Context;
-use crate::error::{ErrorContext as _, LabError};
 use crate::report::bench::{BenchReport, ComparedServer, Metric, Round, Unit};
 use crate::report::terminal::progress::Progress;
-use crate::scenario::LabDescription;
-use crate::supervisor::lab_dir::RuntimeDir;
 
 /// Upper limits for the measurement and warm-up of each relay mode. A relay only has caches to warm
 /// up.

@@ -5,16 +5,17 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::event::Role;
+use zklab_bench::bench;
+use zklab_ensemble::supervisor::protocol::NodeInfo;
+
 use super::target::{BenchTarget, start, version_2_dir};
 use super::tree::{measure_tree_creation, tree_plan};
 use super::{run_rounds, with_background_clients};
-use crate::bench;
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::event::Role;
 use crate::report::bench::{BenchReport, Metric, Round, Unit};
-use crate::supervisor::protocol::NodeInfo;
 
 pub(super) fn measure(
     context: &Context,

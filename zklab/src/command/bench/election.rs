@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_bench::bench::{self, BenchPlan, FailoverLoad, Workload};
+use zklab_ensemble::supervisor::protocol::{FailureMode, KillLeaderRequest, KillReport, Request};
+
 use super::target::BenchTarget;
 use super::{run_rounds, warm_up};
-use crate::bench::{self, BenchPlan, FailoverLoad, Workload};
 use crate::cli::bench::BenchArgs;
 use crate::command::{Context, call_supervisor};
-use crate::error::{Exit, LabError};
 use crate::report::bench::{BenchReport, Metric, MinMedianMax, Round, Unit};
-use crate::supervisor::protocol::{FailureMode, KillLeaderRequest, KillReport, Request};
 
 /// Pause between two kills, so that the killed server can restart and synchronize.
 const KILL_INTERVAL_MS: u64 = 500;

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use zklab_base::error::LabError;
+use zklab_ensemble::supervisor::lab_dir::DataLocation;
+use zklab_ensemble::supervisor::protocol::UpRequest;
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::{LabDescription, ServerSelection};
+
 use super::start::DEFAULT_SIZES;
 use super::target::ServerSource;
 use crate::cli::bench::{BenchArgs, BenchMode};
 use crate::command::Context;
 use crate::command::up::{TICK_US, find_servers};
-use crate::error::LabError;
-use crate::net::NetKind;
-use crate::scenario::{LabDescription, ServerSelection};
-use crate::supervisor::lab_dir::DataLocation;
-use crate::supervisor::protocol::UpRequest;
 
 /// Startup timeout of an ensemble.
 const STARTUP_TIMEOUT_MS: u64 = 120_000;

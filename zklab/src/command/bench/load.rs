@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::process;
 
-use super::processes;
-use super::target::BenchTarget;
-use super::{background_metrics, baseline, put_background_stats, run_rounds, warm_up};
-use crate::bench::contention::{amdahl_speedup, driver_and_client_cpu_ns};
-use crate::bench::{
+use zklab_base::error::LabError;
+use zklab_bench::bench::contention::{amdahl_speedup, driver_and_client_cpu_ns};
+use zklab_bench::bench::{
     self, BackgroundClients, BenchPlan, Measurement, Milestone, MntrResponses, PendingMntr,
     ResourceUsage, WarmUpDetector, Workload,
 };
+
+use super::target::BenchTarget;
+use super::{background_metrics, baseline, processes, put_background_stats, run_rounds, warm_up};
 use crate::cli::bench::{BenchArgs, BenchMode};
 use crate::command::Context;
-use crate::error::LabError;
 use crate::report::bench::{BenchReport, Metric, Round, Unit, UsagePerOp};
 
 /// Key, column heading and description of each metric of `--connections-on`.

@@ -14,13 +14,13 @@ mod warm_up;
 use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_bench::bench::{BackgroundClients, BackgroundStats, HostLoadMeter};
 
 pub(super) use self::processes::{WORKER_COMMAND, run_worker};
 use self::target::{BenchTarget, ServerSource};
 use super::Context;
-use crate::bench::{BackgroundClients, BackgroundStats, HostLoadMeter};
 use crate::cli::bench::{BenchArgs, BenchMode};
-use crate::error::{ErrorContext as _, Exit, LabError};
 use crate::report::bench::{BenchReport, ComparedServer, Metric, Round, Unit, charts, page};
 use crate::report::run::write;
 use crate::report::terminal::progress::Progress;
@@ -214,7 +214,8 @@ fn background_metrics() -> Vec<Metric> {
 }
 
 fn put_background_stats(round: &mut Round, stats: BackgroundStats) {
-    let worse = |of: fn(&crate::bench::Latency) -> f64| of(&stats.reads).max(of(&stats.writes));
+    let worse =
+        |of: fn(&zklab_bench::bench::Latency) -> f64| of(&stats.reads).max(of(&stats.writes));
     round.put("others_p99", worse(|latency| latency.p99_us));
     round.put("others_max", worse(|latency| latency.max_us));
     round.put("late_beats", stats.late as f64);

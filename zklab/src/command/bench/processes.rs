@@ -10,10 +10,10 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use nix::sys::resource::{Resource, getrlimit};
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_bench::bench::{self, BenchPlan, Measurement, Milestone, PerProcessResult};
 
 use super::{RESERVED_FDS, raise_fd_limit};
-use crate::bench::{self, BenchPlan, Measurement, Milestone, PerProcessResult};
-use crate::error::{ErrorContext as _, Exit, LabError};
 
 /// Internal subcommand that runs a worker process.
 pub(in crate::command) const WORKER_COMMAND: &str = "__bench-part";
@@ -201,8 +201,9 @@ pub(in crate::command) fn run_worker() -> Result<(), LabError> {
 mod tests {
     use std::time::Duration;
 
+    use zklab_bench::bench::Workload;
+
     use super::*;
-    use crate::bench::Workload;
 
     #[test]
     fn worker_plans_cover_all_clients() {

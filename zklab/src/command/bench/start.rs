@@ -3,11 +3,12 @@
 use std::thread;
 use std::time::Duration;
 
+use zklab_base::error::LabError;
+use zklab_bench::bench::{HostLoadMeter, ResourceUsage};
+
 use super::target::{BenchTarget, ServerSource};
-use crate::bench::{HostLoadMeter, ResourceUsage};
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
-use crate::error::LabError;
 use crate::report::bench::{BenchReport, ComparedServer, Metric, Round, Unit};
 use crate::report::terminal::progress::Progress;
 

@@ -4,18 +4,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::supervisor::client::Connection;
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{
+    ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport,
+};
+
 use super::labs::BenchLab;
 use crate::cli::bench::{BenchArgs, BenchMode};
 use crate::command::{Context, call_supervisor};
-use crate::ensemble::status::Status;
-use crate::error::{Exit, LabError};
-use crate::id::NodeId;
 use crate::report::terminal::progress::Progress;
-use crate::supervisor::client::Connection;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{
-    ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport,
-};
 
 /// Source of the servers to benchmark.
 #[derive(Clone, Debug)]

@@ -2,20 +2,20 @@
 //! client latency during snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_bench::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload, usage};
 
 use super::target::{BenchTarget, start, version_2_dir};
 use super::{run_rounds, warm_up};
-use crate::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload, usage};
 use crate::cli::bench::BenchArgs;
 use crate::command::Context;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::id::NodeId;
 use crate::report::bench::{BenchReport, Metric, Round, Unit};
 
 /// Timeout for the first read after a restart.

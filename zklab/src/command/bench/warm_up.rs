@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use zklab_base::error::LabError;
+use zklab_bench::bench::{self, BenchPlan, WarmUp, WarmUpDetector, Workload};
+
 use super::target::BenchTarget;
-use crate::bench::{self, BenchPlan, WarmUp, WarmUpDetector, Workload};
 use crate::cli::bench::{BenchArgs, BenchMode};
-use crate::error::LabError;
 
 /// Minimum seconds for a server that has run this workload before.
 const ALREADY_WARM_SECONDS_MIN: usize = 3;

@@ -6,16 +6,16 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
+use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_scenario::scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
+use zklab_scenario::scenario::artifacts::timestamp::to_unix_ms;
+use zklab_scenario::scenario::runner::host_monitor::describe_host;
 
-use crate::clock::now_us;
 use crate::command::{Context, events};
-use crate::ensemble::status::{NodeState, Status};
-use crate::error::LabError;
 use crate::report::run::{LoadSeries, RecordedEvent, RecordedSample, RunData, RunJson};
-use crate::scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
-use crate::scenario::artifacts::timestamp::to_unix_ms;
-use crate::scenario::runner::host_monitor::describe_host;
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Returns what has happened in the lab so far, in the form of a run. The account is complete, even
 /// if only the last `events_max` events are fetched.

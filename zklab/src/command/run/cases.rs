@@ -7,15 +7,16 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::artifacts::planned::{PlannedScenario, PlannedServer};
+use zklab_scenario::scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
+
 use super::{nothing_started_error, supported_network_for_plan};
 use crate::cli::run::{FirstSeed, RunArgs};
 use crate::command::queue::{CaseStream, QueuedCase};
-use crate::error::{Exit, LabError};
-use crate::net::NetKind;
-use crate::scenario::artifacts::planned::{PlannedScenario, PlannedServer};
-use crate::scenario::runner::kubernetes::ClusterTarget;
-use crate::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
-use crate::supervisor::protocol::HexSeed;
 
 /// Number of seeds of each scenario that are validated before anything starts.
 const SEEDS_VALIDATED_UP_FRONT: u64 = 100;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::json;
+use zklab_base::error::LabError;
+use zklab_scenario::scenario::{RunDir, RunRecord, Verdict};
 
 use super::accept::{self, KnownBug};
 use crate::analysis::root_cause::{Finding, RootCause};
-use crate::error::LabError;
 use crate::report::Printer;
-use crate::scenario::{RunDir, RunRecord, Verdict};
 
 /// Name of the group of the finds with a harm that has no cause.
 const UNKNOWN: &str = "unknown cause";

@@ -3,11 +3,12 @@
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_scenario::scenario::runner::kubernetes::{ClusterTarget, TargetOptions};
+
 use super::cases::CaseGenerator;
 use crate::cli::run::RunArgs;
 use crate::command::Context;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::scenario::runner::kubernetes::{ClusterTarget, TargetOptions};
 
 /// Inspects the StatefulSet that `--kubernetes` names, if any. `new_lab_options` lists the given
 /// options that describe a lab.

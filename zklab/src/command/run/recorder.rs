@@ -6,19 +6,19 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use serde_json::json;
+use zklab_base::error::LabError;
+use zklab_scenario::scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::scenario::{Case, HostMonitor, RunDir, RunRecord, Verdict, shell_path};
 
 use super::workers::{SharedQueue, WorkerEvent, lock};
 use super::{ResultLog, RunOptions};
 use crate::cli::run::{InconclusiveAs, KeepPolicy};
 use crate::command::queue::{CaseQueue, QueuedCase};
 use crate::command::{Context, interrupt, target_lab};
-use crate::error::LabError;
 use crate::report::Printer;
 use crate::report::run::{self as page, CaseEntry, InconclusiveMapping, RunJson};
 use crate::report::terminal::cases as report;
 use crate::report::terminal::progress::Progress;
-use crate::scenario::artifacts::planned::PlannedScenario;
-use crate::scenario::{Case, HostMonitor, RunDir, RunRecord, Verdict, shell_path};
 
 /// Interval at which the runner checks for Ctrl-C.
 const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -8,17 +8,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext as _, LabError};
+use zklab_scenario::scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::scenario::artifacts::record::Summary;
+use zklab_scenario::scenario::{RunRecord, Verdict};
 
 use super::RunOptions;
 use super::staged_file::StagedFile;
 use crate::cli::run::InconclusiveAs;
-use crate::clock::{ms, now_us};
 use crate::command::interrupt;
-use crate::error::{ErrorContext as _, LabError};
 use crate::report::run::{self as page, CaseEntry, RunJson, SUMMARY_FILE};
-use crate::scenario::artifacts::planned::PlannedScenario;
-use crate::scenario::artifacts::record::Summary;
-use crate::scenario::{RunRecord, Verdict};
 
 /// Minimum time between two saves for each full hundred of results, in microseconds. A save rewrites
 /// all results, and must not take a long run's time.

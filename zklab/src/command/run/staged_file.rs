@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::error::LabError;
+use zklab_base::error::LabError;
+
 use crate::report::run as page;
 
 /// New contents of a file, which are in a hidden file next to it until they replace it.

@@ -1,20 +1,20 @@
 //! The threads that take cases from the queue and run them.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
-use std::thread;
+use std::{fs, thread};
+
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext as _, LabError};
+use zklab_scenario::scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::scenario::{Case, RunRecord, Verdict};
 
 use super::{ChaosRound, RunOptions, skipped_record};
-use crate::clock::now_us;
 use crate::command::queue::{CaseQueue, QueuedCase};
 use crate::command::{interrupt, target_lab};
-use crate::error::{ErrorContext as _, LabError};
 use crate::report::run::SUMMARY_FILE;
-use crate::scenario::runner::kubernetes::ClusterTarget;
-use crate::scenario::{Case, RunRecord, Verdict};
 
 /// Start of the name of the subdirectory with a spoiled attempt.
 const ATTEMPT_PREFIX: &str = "attempt-";

@@ -2,18 +2,19 @@
 
 use std::str::FromStr;
 
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_ensemble::fault::client::ClientRequest;
+use zklab_ensemble::supervisor::protocol::{Fault, Request};
+use zklab_scenario::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
+use zklab_scenario::scenario::runner::service::ServiceChecks;
+use zklab_scenario::scenario::runner::test_options::TestOptions;
+use zklab_scenario::scenario::spec::chaos::ChaosSpec;
+use zklab_scenario::scenario::spec::{LabModel, discover};
+use zklab_scenario::scenario::{ExistingLab, Scenario};
+
 use super::super::{Context, call_supervisor};
 use crate::cli::TestArgs;
-use crate::error::LabError;
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::fault::client::ClientRequest;
-use crate::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
-use crate::scenario::runner::service::ServiceChecks;
-use crate::scenario::runner::test_options::TestOptions;
-use crate::scenario::spec::chaos::ChaosSpec;
-use crate::scenario::spec::{LabModel, discover};
-use crate::scenario::{ExistingLab, Scenario};
-use crate::supervisor::protocol::{Fault, Request};
 
 /// Default number of voters.
 const NODES: u8 = 3;

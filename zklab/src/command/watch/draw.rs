@@ -5,11 +5,11 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
+use zklab_ensemble::ensemble::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
 use super::model::{NodeLane, ViewModel};
 use crate::command::events;
-use crate::ensemble::status::{NodeStatus, Status};
 use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Column at which the lanes and plots start. Labels are to its left.

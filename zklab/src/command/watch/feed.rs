@@ -10,19 +10,19 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::LabEvent;
+use zklab_ensemble::account::Account;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::fault::registry::{StepOptions, parse};
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::{Session, SessionError};
 
-use crate::account::Account;
-use crate::clock::now_us;
 use crate::command::call_supervisor;
-use crate::ensemble::status::Status;
-use crate::error::{ErrorContext, LabError};
-use crate::event::LabEvent;
-use crate::fault::registry::{StepOptions, parse};
-use crate::probe::login::Login;
-use crate::probe::session::{Session, SessionError};
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval between two status requests.
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);

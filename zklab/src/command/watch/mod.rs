@@ -19,14 +19,14 @@ use std::time::{Duration, Instant};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event as TerminalEvent, KeyEventKind};
 use ratatui::crossterm::style;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
 use self::feed::Update;
 use self::model::{KeyAction, ViewModel};
 use super::{Context, hangup, scenario};
 use crate::cli::WatchArgs;
-use crate::clock::now_us;
-use crate::error::{ErrorContext as _, Exit, LabError};
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Interval between two redraws.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);

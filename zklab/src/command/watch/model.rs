@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::event::{FaultKind, HexZxid, LabEvent, LabEventKind, Role};
+use zklab_ensemble::account::{Account, IncidentStep};
+use zklab_ensemble::ensemble::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use super::feed::Update;
-use crate::account::{Account, IncidentStep};
-use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::event::election::ElectionRecord;
-use crate::event::{FaultKind, HexZxid, LabEvent, LabEventKind, Role};
 use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
-use crate::supervisor::protocol::LabInfo;
 
 /// Maximum length of each history buffer. Older entries are dropped.
 const HISTORY_MAX: usize = 4_000;

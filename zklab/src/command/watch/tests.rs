@@ -4,16 +4,16 @@ use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, json};
+use zklab_base::error::LabError;
 
 use super::draw;
 use super::feed::Update;
 use super::model::{KeyAction, ViewModel};
-use crate::error::LabError;
 
 /// Start time of the lab on the monotonic clock.
 const START_US: u64 = 1_000_000_000;
 
-fn info() -> crate::supervisor::protocol::LabInfo {
+fn info() -> zklab_ensemble::supervisor::protocol::LabInfo {
     let nodes: Vec<Value> = (1..=5)
         .map(|n| {
             json!({"id": format!("n{n}"), "addr": format!("127.0.1.{n}:2181"), "membership": "voter",

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tabled::builder::Builder;
+use zklab_base::error::{Exit, LabError};
 
 use super::metric::MinMedianMax;
 use super::{BenchReport, Metric, plots};
-use crate::error::{Exit, LabError};
 
 /// List of performance goals, as read from a TOML file.
 #[derive(Clone, Debug, PartialEq, Deserialize)]

@@ -11,15 +11,16 @@ use std::ops::RangeBounds;
 
 use serde::{Deserialize, Serialize};
 use tabled::builder::Builder;
-use tabled::settings::{Alignment, Style, object::Columns};
+use tabled::settings::object::Columns;
+use tabled::settings::{Alignment, Style};
+use zklab_base::error::Exit;
+use zklab_bench::bench::{BackgroundStats, HostLoad, Measurement, ResourceUsage, WarmUp};
+use zklab_scenario::scenario::utc_timestamp;
 
 pub use self::metric::{Metric, MinMedianMax, Unit};
 pub use self::page::page;
 pub use self::plots::{Chart, charts};
 use super::Printer;
-use crate::bench::{BackgroundStats, HostLoad, Measurement, ResourceUsage, WarmUp};
-use crate::error::Exit;
-use crate::scenario::utc_timestamp;
 
 /// Maximum number of metrics in the terminal table. The JSON and HTML reports have all of them.
 const COLUMNS_MAX: usize = 12;

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use zklab_bench::bench::Measurement;
+
 use super::metric::{MinMedianMax, Unit};
 use super::{BenchReport, ComparedServer};
-use crate::bench::Measurement;
 use crate::report::markup::{Markup, format_coordinate};
 
 const STYLE: &str = include_str!("plot.css");

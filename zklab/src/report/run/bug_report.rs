@@ -1,17 +1,18 @@
 //! Writes the `README.md` of the directory that `zklab shrink` leaves, for a reader who does not know
 //! zklab: the release, the cause and the steps in plain words.
 
+use zklab_ensemble::node::secrets::conceal;
+use zklab_scenario::scenario::artifacts::read::{RecordedAction, RunData};
+use zklab_scenario::scenario::plan::{PlannedStep, StepTrigger};
+use zklab_scenario::scenario::spec::condition::WhenCondition;
+use zklab_scenario::scenario::{Plan, shell_path};
+
 use super::markdown::{cell, code};
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::rule_text::capitalize;
 use crate::analysis::time_text::{format_duration, format_time_since_start};
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
-use crate::node::secrets::conceal;
-use crate::scenario::artifacts::read::{RecordedAction, RunData};
-use crate::scenario::plan::{PlannedStep, StepTrigger};
-use crate::scenario::spec::condition::WhenCondition;
-use crate::scenario::{Plan, shell_path};
 
 /// Words of an action, and what each means. Other actions are only quoted.
 const ACTION_WORDS: [(&str, &str); 22] = [

@@ -8,14 +8,15 @@
 
 use std::collections::{HashMap, HashSet};
 
+use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::scenario::artifacts::omission::Omission;
+use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::scenario::spec::matrix;
+
 use super::describe_attempts;
 use crate::analysis::witness;
 use crate::report::account::FailureAccount;
 use crate::report::markup::Markup;
-use crate::scenario::artifacts::load_series::LoadSeries;
-use crate::scenario::artifacts::omission::Omission;
-use crate::scenario::artifacts::read::{RunJson, RunOutcome};
-use crate::scenario::spec::matrix;
 
 /// Entry of one run in the JUnit report or the HTML index.
 #[derive(Clone, Debug, Default)]

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde_json::Value;
+use zklab_base::error::LabError;
+use zklab_scenario::scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, find, read_run};
 
 use super::InconclusiveMapping;
-use crate::error::LabError;
-use crate::scenario::artifacts::planned::PlannedScenario;
-use crate::scenario::artifacts::read::{RunData, RunJson, find, read_run};
 
 /// Name of the file that lists the cases of one command.
 pub(crate) const SUMMARY_FILE: &str = "summary.json";

@@ -1,20 +1,20 @@
 //! Writes verdicts as Markdown, for a CI job summary or a comment, and comparisons of runs as a
 //! table.
 
+use zklab_ensemble::account::{Account, format_time};
+use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::scenario::artifacts::record::ProgramResult;
+use zklab_scenario::scenario::artifacts::recovery::Recovery;
+
 use super::html::{ComparisonRow, rows, titles};
 use super::{InconclusiveMapping, Totals, describe_attempts, describe_networks};
-use crate::account::{Account, format_time};
 use crate::analysis::owners::takeovers_of;
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
-use crate::analysis::witness;
-use crate::analysis::{rule_text, time_text};
+use crate::analysis::{rule_text, time_text, witness};
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
 use crate::report::takeover::describe_outcome;
 use crate::report::{capitalize, format_ms};
-use crate::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
-use crate::scenario::artifacts::record::ProgramResult;
-use crate::scenario::artifacts::recovery::Recovery;
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
 pub(super) fn cell(text: &str) -> String {

@@ -18,6 +18,15 @@ mod totals;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use zklab_base::error::{ErrorContext, LabError};
+pub use zklab_scenario::scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
+pub use zklab_scenario::scenario::artifacts::read::{
+    DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
+    discarded_runs, find, read_run,
+};
+use zklab_scenario::scenario::{RunRecord, Verdict};
+use zklab_scenario::sweep::SweepOutcome;
+
 pub(crate) use self::bug_report::bug_report;
 pub(crate) use self::html::page_at_epoch;
 pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
@@ -34,14 +43,6 @@ pub use crate::analysis::timeline::{
     TimelineLane,
 };
 pub use crate::analysis::witness::WitnessEntry;
-use crate::error::{ErrorContext, LabError};
-pub use crate::scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
-pub use crate::scenario::artifacts::read::{
-    DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
-    discarded_runs, find, read_run,
-};
-use crate::scenario::{RunRecord, Verdict};
-use crate::sweep::SweepOutcome;
 
 /// Writes `report.html` into a run directory and returns its path.
 ///

@@ -4,9 +4,9 @@ use ratatui::crossterm::terminal;
 use tabled::builder::Builder;
 use tabled::settings::peaker::Priority;
 use tabled::settings::{Padding, Style, Width};
+use zklab_scenario::scenario::artifacts::read::RunData;
 
 use super::markdown::comparison;
-use crate::scenario::artifacts::read::RunData;
 
 /// Table width if the terminal's width is unknown.
 const WIDTH: usize = 100;

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+
 use super::InconclusiveMapping;
-use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
 /// Numbers of cases by their result.
 #[derive(Clone, Copy, Debug, Default)]

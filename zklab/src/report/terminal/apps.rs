@@ -1,9 +1,10 @@
 //! Terminal output for the applications that run in a lab.
 
+use zklab_ensemble::ensemble::apps::AppStatus;
+use zklab_ensemble::supervisor::protocol::{AppAction, UpReport};
+
 use super::ensemble::table;
-use crate::ensemble::apps::AppStatus;
 use crate::report::{Printer, format_ms, format_uptime};
-use crate::supervisor::protocol::{AppAction, UpReport};
 
 /// Prints a table of the applications' status, or nothing if there are none.
 pub fn status(out: &Printer, apps: &[AppStatus]) {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tabled::builder::Builder;
 use tabled::settings::Style;
+use zklab_scenario::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
+use zklab_scenario::scenario::{Case, RunDir, RunRecord};
 
 use crate::report::Printer;
-use crate::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
-use crate::scenario::{Case, RunDir, RunRecord};
 
 const LEGEND: &str = "\
 no writes: longest time without an acknowledged write; > means until the final heal

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use serde_json::json;
+use zklab_net::net::NetKind;
+use zklab_scenario::scenario::artifacts::omission::Omission;
+use zklab_scenario::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
+use zklab_scenario::scenario::spec::expect::NO_OWNER_MAX;
+use zklab_scenario::scenario::{Plan, RunRecord, Verdict, shell_path};
 
 use crate::analysis::root_cause::RootCause;
-use crate::net::NetKind;
 use crate::report::account::FailureAccount;
 use crate::report::run::{self, LoadSeries, RunData, RunJson, Totals, WitnessEntry};
 use crate::report::{Printer, format_ms, takeover};
-use crate::scenario::artifacts::omission::Omission;
-use crate::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
-use crate::scenario::spec::expect::NO_OWNER_MAX;
-use crate::scenario::{Plan, RunRecord, Verdict, shell_path};
 
 /// Maximum number of faults listed for a failed case. The run directory has all of them.
 const FAULTS_SHOWN_MAX: usize = 6;

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::event::EventSource;
-use crate::event::election::ElectionRecord;
-use crate::id::NodeId;
-use crate::load::writers::WriterStats;
-use crate::observe::waterfall::{Reelection, join_names};
+use zklab_base::event::EventSource;
+use zklab_base::event::election::ElectionRecord;
+use zklab_base::id::NodeId;
+use zklab_ensemble::load::writers::WriterStats;
+use zklab_ensemble::observe::waterfall::{Reelection, join_names};
+use zklab_ensemble::supervisor::protocol::{FailureMode, KillReport};
+
 use crate::report::{Printer, format_ms};
-use crate::supervisor::protocol::{FailureMode, KillReport};
 
 /// Width of the waterfall's bars in columns.
 const BAR_WIDTH: f64 = 14.0;

@@ -3,19 +3,19 @@
 use tabled::builder::Builder;
 use tabled::settings::object::{Columns, Rows};
 use tabled::settings::{Alignment, Modify, Padding, Style};
-
-use super::apps;
-use crate::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
-use crate::error::Exit;
-use crate::event::{FaultDetails, FaultKind, Role};
-use crate::id::NodeId;
-use crate::node::VotingRole;
-use crate::observe::waterfall::join_names;
-use crate::report::{Printer, format_bytes, format_ms, format_uptime};
-use crate::supervisor::protocol::{
+use zklab_base::error::Exit;
+use zklab_base::event::{FaultDetails, FaultKind, Role};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
+use zklab_ensemble::node::VotingRole;
+use zklab_ensemble::observe::waterfall::join_names;
+use zklab_ensemble::supervisor::protocol::{
     ActionReport, DownReport, ImportedData, MemberReport, NodeStateAfterStart, StateAfterNodeStart,
     UpReport,
 };
+
+use super::apps;
+use crate::report::{Printer, format_bytes, format_ms, format_uptime};
 
 /// Formats a borderless table with two spaces between columns. The columns in `right` are
 /// right-aligned.
@@ -212,7 +212,7 @@ pub fn format_startup_step(out: &Printer, step: &StateAfterNodeStart) -> String 
         names.join(" ")
     };
 
-    let took = format_ms(crate::clock::ms(step.took_us));
+    let took = format_ms(zklab_base::clock::ms(step.took_us));
     let me = step.running.iter().find(|node| node.id == step.node);
     let text = match (step.leader, me) {
         (Some(leader), Some(me)) if me.id == leader => format!(
@@ -463,7 +463,10 @@ pub fn labs(out: &Printer, labs: &[Status]) {
 
 /// Formats the result of an action on one node.
 #[must_use]
-pub fn format_action(out: &Printer, action: &crate::supervisor::protocol::NodeAction) -> String {
+pub fn format_action(
+    out: &Printer,
+    action: &zklab_ensemble::supervisor::protocol::NodeAction,
+) -> String {
     let leader = if action.leader { " (leader)" } else { "" };
     let took = action
         .ms

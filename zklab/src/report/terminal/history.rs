@@ -1,10 +1,10 @@
 //! Terminal output for workloads, history checks and transaction log comparisons.
 
 use serde_json::json;
+use zklab_check::check::Verdict;
+use zklab_check::check::logs::LogsVerdict;
+use zklab_ensemble::load::LoadSummary;
 
-use crate::check::Verdict;
-use crate::check::logs::LogsVerdict;
-use crate::load::LoadSummary;
 use crate::report::{Printer, format_ms};
 
 /// Formats a number with thousands separators, such as `19,884`.

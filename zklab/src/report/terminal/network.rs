@@ -1,15 +1,16 @@
 //! Terminal output for network faults.
 
-use super::ensemble::table;
-use crate::error::Exit;
-use crate::fault::links::change::{format_duration, format_rate, percent};
-use crate::report::{Printer, account, format_bytes, format_ms};
-use crate::supervisor::protocol::{
+use std::io::Write as _;
+use std::path::Path;
+
+use zklab_base::error::Exit;
+use zklab_ensemble::fault::links::change::{format_duration, format_rate, percent};
+use zklab_ensemble::supervisor::protocol::{
     DropOrHoldReport, FaultReport, HealReport, LinkReport, LinksReport, PcapReport,
 };
 
-use std::io::Write as _;
-use std::path::Path;
+use super::ensemble::table;
+use crate::report::{Printer, account, format_bytes, format_ms};
 
 /// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Printer, report: &FaultReport) {
@@ -237,15 +238,16 @@ fn format_us(us: u64) -> String {
     if us < 1000 {
         format!("{us} µs")
     } else {
-        format_ms(crate::clock::ms(us))
+        format_ms(zklab_base::clock::ms(us))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use zklab_net::net::emulator::LinkTraffic;
+    use zklab_net::net::link::LinkFaults;
+
     use super::*;
-    use crate::net::emulator::LinkTraffic;
-    use crate::net::link::LinkFaults;
 
     #[test]
     fn link_settings_use_command_line_units() {

@@ -1,8 +1,9 @@
 //! Terminal output for client faults, sessions and the traffic trace.
 
+use zklab_ensemble::fault::client::{ClientFaultReport, RulesReport, SessionsReport};
+use zklab_net::relay::{TraceKind, TraceRecord};
+
 use super::ensemble::table;
-use crate::fault::client::{ClientFaultReport, RulesReport, SessionsReport};
-use crate::relay::{TraceKind, TraceRecord};
 use crate::report::Printer;
 
 /// Maximum number of znodes in one line.

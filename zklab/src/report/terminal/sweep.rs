@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use zklab_net::traffic::count_noun;
+use zklab_scenario::scenario::Verdict;
+use zklab_scenario::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
+
 use super::progress::Progress;
 use super::test::experience_line;
 use crate::report::{Printer, format_ms};
-use crate::scenario::Verdict;
-use crate::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
-use crate::traffic::count_noun;
 
 /// Number of further cases that are listed for one group of failures.
 const SIMILAR_CASES_MAX: usize = 3;

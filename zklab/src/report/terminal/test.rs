@@ -5,23 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::json;
+use zklab_ensemble::fault::takeover::{FaultImpact, TakeoverOutcome};
+use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
+use zklab_net::traffic::count_noun;
+use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
+use zklab_net::traffic::summary::TrafficSummary;
+use zklab_net::traffic::warnings::TrafficWarning;
+use zklab_scenario::scenario::artifacts::omission::Omission;
+use zklab_scenario::scenario::runner::application_faults::count_lost_responses;
+use zklab_scenario::scenario::runner::service::{UnreachedFaults, VERIFICATION};
+use zklab_scenario::scenario::runner::test_options::TestOptions;
+use zklab_scenario::scenario::spec::expect;
+use zklab_scenario::scenario::{Case, RunRecord, Verdict};
 
 use super::test_failure::FailureContext;
-use crate::fault::takeover::{FaultImpact, TakeoverOutcome};
-use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::report::account::FailureAccount;
 use crate::report::run::{ElectionOutcome, RunData, RunJson, RunTimeline};
 use crate::report::{Printer, format_ms, takeover};
-use crate::scenario::artifacts::omission::Omission;
-use crate::scenario::runner::application_faults::count_lost_responses;
-use crate::scenario::runner::service::{UnreachedFaults, VERIFICATION};
-use crate::scenario::runner::test_options::TestOptions;
-use crate::scenario::spec::expect;
-use crate::scenario::{Case, RunRecord, Verdict};
-use crate::traffic::count_noun;
-use crate::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
-use crate::traffic::summary::TrafficSummary;
-use crate::traffic::warnings::TrafficWarning;
 
 /// An election that produced a leader.
 struct WonElection {
@@ -358,7 +358,7 @@ fn won_elections(timeline: &RunTimeline) -> Vec<WonElection> {
             } => Some(WonElection {
                 leader: leader.clone(),
                 epoch: *epoch,
-                ms: crate::clock::ms(at_us.saturating_sub(election.from_us)),
+                ms: zklab_base::clock::ms(at_us.saturating_sub(election.from_us)),
             }),
             _ => None,
         })
@@ -397,7 +397,7 @@ mod tests {
 
     #[test]
     fn command_is_judged_separately_from_applications() {
-        let mut trace = crate::traffic::test_trace::TestTrace::default();
+        let mut trace = zklab_net::traffic::test_trace::TestTrace::default();
         trace
             .connect(1)
             .push_lost_response(1, "delete /a")
@@ -414,7 +414,7 @@ mod tests {
                 app.clone_into(&mut record.app);
                 text += &(serde_json::to_string(record).unwrap() + "\n");
             }
-            std::fs::write(dir.path().join(crate::relay::TRACE_FILE), text).unwrap();
+            std::fs::write(dir.path().join(zklab_net::relay::TRACE_FILE), text).unwrap();
             ApplicationSummary {
                 is_service,
                 ..ApplicationSummary::read(dir.path(), true)

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use zklab_scenario::scenario::runner::program;
+use zklab_scenario::scenario::{RunRecord, Verdict};
+
 use super::sweep::printable;
 use crate::analysis::time_text::format_duration;
 use crate::analysis::timeline::FaultSpan;
 use crate::report::Printer;
-use crate::scenario::runner::program;
-use crate::scenario::{RunRecord, Verdict};
 
 /// Maximum number of healed faults that are named.
 const HEALED_MAX: usize = 3;

@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::error::{ErrorContext as _, LabError};
 
 use self::log::DurabilityMode;
 pub use self::relay::relay;
 use super::{BenchPlan, Workload};
-use crate::error::{ErrorContext as _, LabError};
 
 /// First command-line argument that makes this program run as a [`relay()`].
 pub const RELAY_SUBCOMMAND: &str = "__relay";

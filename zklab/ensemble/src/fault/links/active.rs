@@ -9,17 +9,17 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::{oneshot, watch};
 use zkd_proto::prng::Prng;
+use zklab_base::clock::now_us;
+use zklab_base::id::NodeId;
+use zklab_net::net::link::LinkFaults;
+use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
+use zklab_net::net::{ForwardState, Network};
 
 use super::change::LinkChange;
 use super::history::{LinkHistory, LinkState};
 use super::partition::{ClientScope, LATER_NODE, LinkEnds, PartitionStyle};
 use super::profile::LinkProfile;
 use crate::account::state::separates_servers;
-use crate::clock::now_us;
-use crate::id::NodeId;
-use crate::net::link::LinkFaults;
-use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
-use crate::net::{ForwardState, Network};
 
 /// Effect of a fault on one link.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -427,8 +427,9 @@ fn ids(layers: Vec<FaultLayer>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_net::net::Loopback;
+
     use super::*;
-    use crate::net::Loopback;
 
     fn delay(us: u64) -> LinkEffect {
         LinkEffect::Set(LinkChange {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::id::NodeId;
+use zklab_net::net::ForwardState;
+use zklab_net::net::link::LinkFaults;
+use zklab_net::net::matrix::{HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
 use super::partition::LinkEnds;
-use crate::id::NodeId;
-use crate::net::ForwardState;
-use crate::net::link::LinkFaults;
-use crate::net::matrix::{HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
 /// Maximum number of states kept. The oldest are evicted first.
 const STATES_MAX: usize = 20_000;

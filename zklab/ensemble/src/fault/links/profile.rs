@@ -17,11 +17,11 @@ use std::fmt;
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::Spanned;
+use zklab_base::clock::duration;
+use zklab_base::error::{LabError, closest_match};
+use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 
 use super::change::{LINK_SETTING_NAMES, LINK_SETTINGS, LinkChange};
-use crate::clock::duration;
-use crate::error::{LabError, closest_match};
-use crate::net::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 
 /// Names and TOML sources of the built-in profiles.
 const BUILT_IN: [(&str, &str); 3] = [

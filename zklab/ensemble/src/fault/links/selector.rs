@@ -4,13 +4,14 @@
 //! An endpoint can also be a role, an application (`web:n1`), `apps` for all applications, or
 //! `clients` for all connections from the host.
 
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+
 use super::partition::{self, LATER_NODE, LinkEnds};
 use crate::ensemble::Ensemble;
 use crate::ensemble::apps::ALL_APPS_SELECTOR;
 use crate::ensemble::status::{self, Status};
 use crate::ensemble::target::{self, Target};
-use crate::error::LabError;
-use crate::id::NodeId;
 
 /// Resolver of node and link selectors. It probes the nodes only if a selector uses a role.
 #[derive(Debug)]

@@ -15,10 +15,10 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::duration;
+use zklab_base::error::{ErrorContext, LabError};
 
 use super::change::{self, LinkChange};
-use crate::clock::duration;
-use crate::error::{ErrorContext, LabError};
 
 /// Timed sequence of link settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

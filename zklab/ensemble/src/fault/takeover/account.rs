@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use zklab_base::event::LabEvent;
+use zklab_base::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+
 use super::{Takeover, TakeoverOutcome};
 use crate::account::{Account, IncidentStep, OwnerGap, length_us};
-use crate::event::LabEvent;
-use crate::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
 use crate::observe::ownership::{changes_by_path, gaps};
 
 /// Adds the owners' gaps from `from_us` on: each takeover to its fault, and any other gap after an

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_net::relay::{ClientAction, ClientFault};
 
 use super::{Hit, OwnerTerm};
-use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use crate::fault::client::parse_text;
 use crate::observe::ownership::is_selected;
-use crate::relay::{ClientAction, ClientFault};
 
 /// Effect of a fault on the owner of a znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,13 +16,13 @@ mod tests;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::ms;
+use zklab_base::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+use zklab_base::event::{FaultKind, LabEvent};
 
 pub use self::account::add_owner_gaps;
 pub use self::impact::FaultImpact;
 use self::impact::{FaultHistory, FaultPeriod};
-use crate::clock::ms;
-use crate::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
-use crate::event::{FaultKind, LabEvent};
 use crate::observe::ownership::changes_by_path;
 
 /// What followed one fault for the owner of one path. Times in milliseconds count from the fault.

@@ -9,16 +9,16 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{SessionId, Xid};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::xid;
+use zklab_base::clock::now_us;
+use zklab_base::id::NodeId;
+use zklab_net::probe::session::SessionError;
+use zklab_net::relay::HexSessionId;
 
 use super::MonitorContext;
-use crate::clock::now_us;
-use crate::id::NodeId;
 use crate::load::client::CONNECT_TIMEOUT;
 use crate::load::connection::{Connection, Response};
 use crate::load::request::LoadRequest;
 use crate::load::session_log::{ClientRole, SessionIndex};
-use crate::probe::session::SessionError;
-use crate::relay::HexSessionId;
 
 /// Client that connects only when it is asked to.
 #[derive(Debug)]

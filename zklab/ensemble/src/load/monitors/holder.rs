@@ -12,16 +12,16 @@ use tokio::time::sleep;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::proto::ChildrenStatResponse;
+use zklab_base::clock::now_us;
+use zklab_base::event::HexZxid;
+use zklab_check::history::OpKind;
+use zklab_net::probe::session::SessionError;
+use zklab_net::relay::HexSessionId;
 
 use super::client::MonitorClient;
 use super::{LOCKS_PATH, MonitorContext, StartToken};
-use crate::clock::now_us;
-use crate::event::HexZxid;
-use crate::history::OpKind;
 use crate::load::request::LoadRequest;
 use crate::load::session_log::{ClientRole, LockListing};
-use crate::probe::session::SessionError;
-use crate::relay::HexSessionId;
 
 /// Delay after a failed attempt to connect, and between two checks of a silent holder's lock.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

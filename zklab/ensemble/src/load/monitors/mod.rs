@@ -16,14 +16,14 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use zklab_base::id::NodeId;
+use zklab_net::probe::login::Login;
 
 pub(super) use self::client::MonitorClient;
 use super::LoadHandle;
 use super::client::CONNECT_TIMEOUT;
 use super::session_log::{ClientRole, SessionRecorder};
-use crate::id::NodeId;
 use crate::load::ConnectionSettings;
-use crate::probe::login::Login;
 
 /// Interval between two writes of all writers together. It is the resolution of a write pause.
 pub const WRITE_INTERVAL: Duration = Duration::from_millis(20);

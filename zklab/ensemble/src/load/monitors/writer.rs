@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use zkd_proto::error::ErrorCode;
+use zklab_base::clock::now_us;
+use zklab_check::history::OpKind;
 
 use super::client::MonitorClient;
 use super::{MonitorContext, StartToken, WRITE_INTERVAL};
-use crate::clock::now_us;
-use crate::history::OpKind;
 use crate::load::request::LoadRequest;
 use crate::load::request_probe::ABSENT_PATH;
 

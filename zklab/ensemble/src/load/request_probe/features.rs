@@ -8,12 +8,12 @@ use std::time::Duration;
 use zkd_proto::jute::Reader;
 use zkd_proto::record::data::Acl;
 use zkd_proto::record::opcode::OpCode;
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::SessionError;
 
 use crate::ensemble::ServerStart;
 use crate::ensemble::status::NodeStatus;
 use crate::node::EffectiveConfig;
-use crate::probe::login::Login;
-use crate::probe::session::SessionError;
 
 /// The numbers of a release of Apache ZooKeeper.
 type Release = [u8; 3];
@@ -141,8 +141,9 @@ fn parse_release(version: &str) -> Release {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::id::{NodeId, VotingRole};
+
     use super::*;
-    use crate::id::{NodeId, VotingRole};
 
     /// Returns the features of nodes with these versions and lines of `zoo.cfg`.
     fn features(servers: &[(&str, &str)]) -> ServerFeatures {

@@ -13,13 +13,13 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{SessionId, Xid};
 use zkd_proto::jute::{DecodeError, Reader};
 use zkd_proto::record::opcode::OpCode;
+use zklab_check::history::OpKind;
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::{Session, SessionError};
 
 pub use self::features::ServerFeatures;
 pub use self::script_client::probe_semantics;
 use super::request::{LoadRequest, RequestPart};
-use crate::history::OpKind;
-use crate::probe::login::Login;
-use crate::probe::session::{Session, SessionError};
 
 /// A path without a parent. A write to it changes nothing and needs no permission, but the server
 /// responds only after a quorum has committed its error transaction.

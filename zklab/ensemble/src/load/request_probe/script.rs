@@ -10,6 +10,7 @@ use zkd_proto::error::ErrorCode::{
 };
 use zkd_proto::record::data::perms;
 use zkd_proto::record::opcode::OpCode;
+use zklab_check::history::WatchEventType::{self, Changed, Children, Created, Deleted};
 
 use self::ScriptAction::{Close, Reconnect, Request, SetWatches};
 use self::ScriptRequest::{
@@ -18,7 +19,6 @@ use self::ScriptRequest::{
     Ping, RemoveWatches, RestorePersistentWatch, RestrictToUser, SetAcl, SetData, Sync, WhoAmI,
 };
 use super::features::{RELEASE_3_5, RELEASE_3_6, Requirement};
-use crate::history::WatchEventType::{self, Changed, Children, Created, Deleted};
 
 /// Create flag of an ephemeral znode.
 pub(super) const EPHEMERAL: i32 = 1;

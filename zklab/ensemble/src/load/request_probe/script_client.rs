@@ -11,13 +11,13 @@ use zkd_proto::ids::{Xid, Zxid};
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ReplyHeader, SetWatches, WatcherEvent, xid};
+use zklab_check::history::WatchEventType;
+use zklab_net::probe::login::{Login, RequestChannel};
+use zklab_net::probe::session::{SessionError, handshake, read_frame};
 
 use super::model::{SubtreeModel, compare, verify_failed_multi};
 use super::script::{RelativePath, SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
 use super::{ProbeError, ProbeResult, ServerFeatures, has_lost_connection, probe_path};
-use crate::history::WatchEventType;
-use crate::probe::login::{Login, RequestChannel};
-use crate::probe::session::{SessionError, handshake, read_frame};
 
 /// The state `SyncConnected`, which every watch event of a server has.
 const SYNC_CONNECTED: i32 = 3;

@@ -1,10 +1,9 @@
 //! The lab's certificate authority (CA), which keeps its key and what it issues in one directory.
 
-use std::fs;
-use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};

@@ -8,9 +8,9 @@ use std::path::Path;
 use zkd_config::config::{
     Config, FLAG_VARIABLES, Script, ShellVariables, SourceLocation, system_properties,
 };
+use zklab_base::error::LabError;
 
 use super::files::ConfigDir;
-use crate::error::LabError;
 use crate::node::secrets::is_secret;
 
 /// The scripts that `zkEnv.sh` and Debian's service read, in their order.

@@ -8,8 +8,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
+use zklab_base::error::LabError;
+
 use super::entries::{self, Entry};
-use crate::error::LabError;
 use crate::supervisor::import::{ImportSource, has_data_file};
 
 /// The directory of a configuration file.

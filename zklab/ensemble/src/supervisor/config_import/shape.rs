@@ -5,10 +5,10 @@ use std::fmt;
 use std::path::Path;
 
 use zkd_config::config::{Config, Membership};
+use zklab_base::error::LabError;
 
 use super::entries::{self, Entry, EntrySource};
 use super::files::ConfigDir;
-use crate::error::LabError;
 
 /// The most voters, and the most observers, that a scenario can have.
 const COUNT_MAX: u8 = 25;

@@ -8,15 +8,15 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::jute::Record;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::ReconfigRequest;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::Role;
+use zklab_net::probe::session::SessionError;
 
 use super::{FIRST_WRITE_TIMEOUT, Lab, SERVE_TIMEOUT, stop_writers_get_pause_ms};
 use crate::ensemble::Ensemble;
-use crate::error::{Exit, LabError};
-use crate::event::Role;
 use crate::load::writers::ContinuousWriters;
 use crate::node::NodeSpec;
 use crate::node::config::server_line;
-use crate::probe::session::SessionError;
 
 /// Timeout of the session and of each request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,13 +1,12 @@
 //! Reports of the `add` and `rm` commands.
 
 use serde::{Deserialize, Serialize};
-
 use zkd_proto::event::SyncMode;
+use zklab_base::error::Exit;
+use zklab_base::event::Role;
+use zklab_base::id::NodeId;
 
 use super::NodeAction;
-use crate::error::Exit;
-use crate::event::Role;
-use crate::id::NodeId;
 use crate::node::VotingRole;
 
 /// Details of a learner synchronization.

@@ -1,8 +1,7 @@
 //! Request and report of the `pcap` command.
 
 use serde::{Deserialize, Serialize};
-
-use crate::error::Exit;
+use zklab_base::error::Exit;
 
 /// Request to capture packets.
 ///

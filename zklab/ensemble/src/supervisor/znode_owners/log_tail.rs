@@ -9,9 +9,9 @@ use zkd_proto::jute::Reader;
 use zkd_proto::record::persistence::FileHeader;
 use zkd_proto::record::txn::{Txn, TxnRecord};
 use zkd_replication::storage::LogRecord;
+use zklab_net::relay::HexSessionId;
 
 use super::table::Update;
-use crate::relay::HexSessionId;
 
 /// Transactions that [`LogTail::read`] has found.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -18,20 +18,20 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use zkd_proto::ids::Zxid;
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::{EventSource, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_net::probe::four_letter;
+use zklab_net::relay::HexSessionId;
+use zklab_net::relay::owners::{parse_clients, parse_dump};
 
 use self::log_tail::{LogTail, TxnBatch};
 use self::presence::PresenceLog;
 use self::table::{OwnerTable, SessionClient, Update};
 use super::command_log::AppPresence;
-use crate::clock::now_us;
 use crate::ensemble::Ensemble;
-use crate::error::{Exit, LabError};
-use crate::event::{EventSource, LabEventKind};
 use crate::fault::owner::OwnerReport;
-use crate::id::NodeId;
-use crate::probe::four_letter;
-use crate::relay::HexSessionId;
-use crate::relay::owners::{parse_clients, parse_dump};
 
 /// Interval at which the log is read. It limits the error of a time if the leader's clock is skewed.
 const READ_INTERVAL: Duration = Duration::from_millis(100);

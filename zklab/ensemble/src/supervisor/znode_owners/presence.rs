@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use zklab_net::relay::HexSessionId;
+
 use super::table::Update;
-use crate::relay::HexSessionId;
 use crate::supervisor::command_log::AppPresence;
 
 /// Number of ended periods at which the shorter half is discarded.

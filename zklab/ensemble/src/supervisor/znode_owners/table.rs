@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+use zklab_base::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+use zklab_net::relay::HexSessionId;
+use zklab_net::relay::owners::{first_owned, sequence_number};
+
 use crate::observe::ownership::is_selected;
-use crate::relay::HexSessionId;
-use crate::relay::owners::{first_owned, sequence_number};
 use crate::supervisor::kill_leader::format_utc_time_of_day;
 
 /// Number of followed paths from which on only named ones are added.

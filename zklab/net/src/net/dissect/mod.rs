@@ -28,11 +28,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use zkd_proto::record::quorum::packet;
+use zklab_base::error::closest_match;
 
 pub use self::rule::MessageRule;
 pub use self::tap::REPORT_DELAY_MAX;
 pub(super) use self::tap::{DecoderThread, ReleasedFrame, Tap, TapAction};
-use crate::error::closest_match;
 
 /// Type of a message between servers: a vote or a quorum packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

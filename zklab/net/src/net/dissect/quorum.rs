@@ -5,8 +5,7 @@ use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
 use zkd_proto::record::quorum::packet;
 
 use super::scan::{MessageHeader, ScanError, ScanItem, ScanStep, i32_at, i64_at};
-use super::snapshot;
-use super::{MessageType, ObservationKind};
+use super::{MessageType, ObservationKind, snapshot};
 
 /// Size of a packet header: type, zxid and payload length.
 pub(super) const HEADER_BYTES: usize = 16;

@@ -137,8 +137,9 @@ impl Reassembler {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use zkd_proto::prng::Prng;
+
+    use super::*;
 
     fn read(
         stream: &mut Reassembler,

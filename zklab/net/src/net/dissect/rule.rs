@@ -87,8 +87,9 @@ impl ActiveRule {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use zkd_proto::record::quorum::packet::{ACK, PROPOSAL};
+
+    use super::*;
 
     #[test]
     fn rule_counts_per_link_and_stops_at_count() {

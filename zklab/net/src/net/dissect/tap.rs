@@ -16,13 +16,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fmt, io};
 
+use zklab_base::clock::now_us;
+
 use super::decoder::{Decoder, FlowKey, SegmentInfo};
 use super::filter::MessageInterceptor;
 pub(in crate::net) use super::filter::ReleasedFrame;
 use super::rule::MessageRule;
 use super::segment::Segment;
 use super::{MessageType, Observation, ObservationKind};
-use crate::clock::now_us;
 
 /// Maximum number of payload bytes in the queue.
 pub(super) const QUEUE_BYTES_MAX: usize = 16 << 20;

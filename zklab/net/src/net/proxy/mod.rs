@@ -34,6 +34,8 @@ use std::sync::Arc;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::id::NodeId;
 
 pub(super) use self::carrier::StreamCarrier;
 use self::routes::{Routes, has_listener, server_ip};
@@ -43,8 +45,6 @@ use super::namespaced::SubnetClaim;
 use super::port_forward::{PortForwarder, PortRequest};
 use super::programs::ProgramTable;
 use super::{ELECTION_PORT, NetKind, Network, QUORUM_PORT, UnconnectedSocket, port_candidates};
-use crate::error::{ErrorContext, LabError};
-use crate::id::NodeId;
 
 /// Environment variable with the UDP port at which a process looks up addresses.
 pub const LOOKUP_PORT_VAR: &str = "ZKLAB_PROXY_PORT";

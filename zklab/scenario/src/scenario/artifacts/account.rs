@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
+use zklab_base::event::LabEvent;
+use zklab_ensemble::account::{Account, AccountBuilder};
+use zklab_ensemble::ensemble::ServerStart;
+use zklab_ensemble::fault::takeover::add_owner_gaps;
+
 use super::facts::RunFacts;
 use super::write_pauses::WritePauses;
-use crate::account::{Account, AccountBuilder};
-use crate::ensemble::ServerStart;
-use crate::event::LabEvent;
-use crate::fault::takeover::add_owner_gaps;
 
 /// The action in a run's schedule that restarts all servers after the last step.
 pub(crate) const RELOAD_ACTION: &str = "restart all hard";

@@ -1,8 +1,7 @@
 //! The part of `run.json` that concerns the user's applications.
 
 use serde::{Deserialize, Serialize};
-
-use crate::fault::takeover::Takeover;
+use zklab_ensemble::fault::takeover::Takeover;
 
 /// What a run observed about the user's applications.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -8,9 +8,8 @@ use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-
-use crate::error::{ErrorContext, LabError};
-use crate::id::NodeId;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::id::NodeId;
 
 /// The JSON files that are written again after the verdict.
 const RESULT_FILES: [&str; 2] = ["run.json", "summary.json"];

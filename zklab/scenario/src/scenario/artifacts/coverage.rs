@@ -6,10 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
-
-use crate::event::{DeliveryStatus, LabEvent, LabEventKind, Role, WireMessageDetails};
-use crate::fault::disk::DiskEffect;
-use crate::id::NodeId;
+use zklab_base::event::{DeliveryStatus, LabEvent, LabEventKind, Role, WireMessageDetails};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::disk::DiskEffect;
 
 /// Counts of the recoveries in one or more runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use zkd_proto::ids::Zxid;
-
-use crate::check::logs::OnDiskState;
+use zklab_check::check::logs::OnDiskState;
 
 /// Returns the first and the last zxid of each series of one epoch that one log has and another
 /// log skips.

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use zklab_base::event::LabEvent;
+use zklab_base::id::NodeId;
 
 use super::availability::Availability;
 use super::facts::{self, RunFacts};
 use super::record::{Sample, ScheduleLine};
 use super::upgrade::{self, RunFormat};
-use crate::event::LabEvent;
-use crate::id::NodeId;
 
 /// The record of a run. The history and the server logs are read only when they are needed.
 #[derive(Debug)]

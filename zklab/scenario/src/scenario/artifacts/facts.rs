@@ -9,17 +9,17 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::takeover::Takeover;
+use zklab_ensemble::load::LoadSummary;
+use zklab_ensemble::load::session_log::SessionLog;
+use zklab_ensemble::node::EffectiveConfig;
+use zklab_ensemble::observe::stall::LostTime;
+use zklab_ensemble::observe::txn_trace::ServerProgress;
+use zklab_ensemble::supervisor::lab_facts::LabFacts;
 
 use super::record::{CheckResult, ProgramResult};
-use crate::event::HexZxid;
-use crate::fault::takeover::Takeover;
-use crate::id::NodeId;
-use crate::load::LoadSummary;
-use crate::load::session_log::SessionLog;
-use crate::node::EffectiveConfig;
-use crate::observe::stall::LostTime;
-use crate::observe::txn_trace::ServerProgress;
-use crate::supervisor::lab_facts::LabFacts;
 
 /// Name of the file in the run directory.
 pub(crate) const FILE: &str = "facts.json";

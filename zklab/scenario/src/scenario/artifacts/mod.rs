@@ -29,8 +29,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use zklab_base::error::{ErrorContext, LabError};
 
-use crate::error::{ErrorContext, LabError};
 use crate::scenario::artifacts::record::RunRecord;
 
 /// Handle for writing the files of a run directory.

@@ -10,10 +10,10 @@ use std::thread::{self, JoinHandle};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
 
 use super::RunDir;
-use crate::clock::now_us;
-use crate::error::LabError;
 
 /// Name of the plain text file in a run directory.
 pub const COMMAND_LOG_FILE: &str = "command.log";

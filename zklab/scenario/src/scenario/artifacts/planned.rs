@@ -1,9 +1,9 @@
 //! The cases that a command has resolved before the first one starts.
 
 use serde::{Deserialize, Serialize};
+use zklab_ensemble::supervisor::protocol::HexSeed;
 
 use super::read::{RunJson, RunOutcome};
-use crate::supervisor::protocol::HexSeed;
 
 /// Number of a scenario's cases that reports list one by one if they have not started. The number
 /// of seeds has no limit.

@@ -13,6 +13,10 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::{HexZxid, LabEvent};
+use zklab_ensemble::account::{Account, AccountBuilder, length_us};
+use zklab_ensemble::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 
 use super::applications::ApplicationRecord;
 use super::availability::Availability;
@@ -24,10 +28,6 @@ use super::recovery::Recovery;
 use super::upgrade::{self, RunFormat};
 use super::write_pauses::{IDLE_TIME_NOTE, WritePauses};
 use super::{account, evidence, output};
-use crate::account::{Account, AccountBuilder, length_us};
-use crate::error::{Exit, LabError};
-use crate::event::{HexZxid, LabEvent};
-use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 use crate::scenario::spec::expect::{ExpectationResult, Timing};
 
 /// Value of `file` in the `run.json` of a sweep's case. Such a run has no scenario, workload or

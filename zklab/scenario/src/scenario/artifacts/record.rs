@@ -6,19 +6,19 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use zklab_base::error::Exit;
+use zklab_base::event::{HexZxid, Role};
+use zklab_base::id::NodeId;
+use zklab_ensemble::account::Account;
+use zklab_ensemble::supervisor::protocol::HexSeed;
 
 use super::applications::ApplicationRecord;
 use super::checksums::FileChecksum;
 use super::omission::Omission;
 use super::planned::PlannedScenario;
 use super::recovery::Recovery;
-use crate::account::Account;
-use crate::error::Exit;
-use crate::event::{HexZxid, Role};
-use crate::id::NodeId;
 use crate::scenario::spec::expect::ExpectationResult;
 use crate::scenario::spec::{checks, matrix};
-use crate::supervisor::protocol::HexSeed;
 
 /// Result of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

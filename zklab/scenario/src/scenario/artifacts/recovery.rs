@@ -3,12 +3,12 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::ms;
+use zklab_base::id::NodeId;
+use zklab_ensemble::account::{Account, format_ms};
+use zklab_ensemble::observe::waterfall::join_names;
 
 use super::coverage::RecoveryCoverage;
-use crate::account::{Account, format_ms};
-use crate::clock::ms;
-use crate::id::NodeId;
-use crate::observe::waterfall::join_names;
 
 /// Response of the ensemble to the steps of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,10 +121,10 @@ impl fmt::Display for Recovery {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use zklab_base::event::HexZxid;
+    use zklab_ensemble::account::AccountBuilder;
 
     use super::*;
-    use crate::account::AccountBuilder;
-    use crate::event::HexZxid;
     use crate::scenario::artifacts::upgrade::add_account_events;
 
     #[test]

@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::fault::LinkProfile;
+use zklab_ensemble::node::private_files;
+use zklab_ensemble::supervisor::import::ImportSource;
+
 use super::RunDir;
-use crate::error::{ErrorContext, LabError};
-use crate::fault::LinkProfile;
-use crate::node::private_files;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::lab::is_directory;
 use crate::scenario::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
 use crate::scenario::spec::private::{self, PRIVATE_DIR};
-use crate::supervisor::import::ImportSource;
 
 /// Last line of `scenario.toml`. Without it, deleting the last tables would look like a cut.
 const END_MARK: &str = "# Keep this last line: it shows that the file is complete.\n";

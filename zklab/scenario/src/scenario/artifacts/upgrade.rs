@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use zklab_base::event::fault_outcome::{DiskEffect, FaultOutcome};
+use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::node::Settings;
 
 use super::availability::Availability;
 use super::facts::{self, RunFacts};
-use crate::event::fault_outcome::{DiskEffect, FaultOutcome};
-use crate::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
-use crate::fault::amount::Unit;
-use crate::id::NodeId;
-use crate::node::Settings;
 use crate::scenario::spec::expect::{LimitNumbers, LimitUnit};
 
 /// What a run directory contains, depending on the release that wrote it.

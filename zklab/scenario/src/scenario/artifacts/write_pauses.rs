@@ -4,11 +4,12 @@
 use std::cmp::max_by_key;
 use std::ops::Range;
 
+use zklab_ensemble::account::length_us;
+use zklab_ensemble::account::write_pause::WriteWaits;
+use zklab_ensemble::load::session_log::ClientRole;
+use zklab_ensemble::load::{canaries, monitors};
+
 use super::facts::RunFacts;
-use crate::account::length_us;
-use crate::account::write_pause::WriteWaits;
-use crate::load::session_log::ClientRole;
-use crate::load::{canaries, monitors};
 
 /// Note for a write pause that was measured as a gap between the workload's writes.
 pub(crate) const IDLE_TIME_NOTE: &str =

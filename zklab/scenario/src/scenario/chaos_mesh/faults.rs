@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nix::errno::Errno;
 use serde_json::{Value, json};
+use zklab_ensemble::fault::clock::ClockRequest;
+use zklab_ensemble::fault::disk::DiskRequest;
+use zklab_ensemble::fault::links::change::{format_rate, percent};
+use zklab_ensemble::fault::links::partition::{self, LinkEnds};
+use zklab_ensemble::fault::network::NetworkRequest;
+use zklab_ensemble::fault::partition::{FLAP_PERIOD_MS, PartitionRequest};
+use zklab_ensemble::fault::process::FailureMode;
+use zklab_ensemble::fault::{ClientScope, LinkChange, LinkProfile, PartitionStyle, Request};
 
 use super::WorkflowBuilder;
-use crate::fault::clock::ClockRequest;
-use crate::fault::disk::DiskRequest;
-use crate::fault::links::change::{format_rate, percent};
-use crate::fault::links::partition::{self, LinkEnds};
-use crate::fault::network::NetworkRequest;
-use crate::fault::partition::{FLAP_PERIOD_MS, PartitionRequest};
-use crate::fault::process::FailureMode;
-use crate::fault::{ClientScope, LinkChange, LinkProfile, PartitionStyle, Request};
 
 const POD_KIND_AND_CATEGORY: (&str, &str) = ("Pod", "proc");
 /// Category of the link profile's base settings, which no `heal` ends.
@@ -137,7 +137,7 @@ impl WorkflowBuilder<'_> {
             .words
             .split_first()
             .ok_or("the partition has no kind")?;
-        if kind == crate::fault::partition::FIREWALL {
+        if kind == zklab_ensemble::fault::partition::FIREWALL {
             return Err("Chaos Mesh cannot block only new connections".into());
         }
 

@@ -14,12 +14,12 @@ mod tests;
 use serde::Serialize;
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::fault::{LinkProfile, Request};
 
 pub use self::pods::KubernetesTarget;
 use super::plan::{Plan, PlannedStep, StepTrigger};
-use crate::ensemble::status::Status;
-use crate::error::{Exit, LabError};
-use crate::fault::{LinkProfile, Request};
 
 /// Number of ticks by which an unhealed fault outlasts the last step; the usual `syncLimit`.
 const UNHEALED_FAULT_EXTRA_TICKS: u64 = 5;
@@ -174,7 +174,7 @@ impl<'a> WorkflowBuilder<'a> {
             .parse_action(self.plan.last_node())
             .map_err(|failure| failure.cause)?;
         let parsed = parsed.ok_or("local commands cannot run in the cluster")?;
-        crate::fault::syntax::check_portable(&parsed.request)?;
+        zklab_ensemble::fault::syntax::check_portable(&parsed.request)?;
         self.step_start_us = now;
         self.step_end_us = (parsed.lasts_us > 0).then(|| now.saturating_add(parsed.lasts_us));
         self.add_fault(&parsed.request)

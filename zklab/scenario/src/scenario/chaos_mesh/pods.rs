@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::fault::links::partition::{self, LinkEnds};
 
 use super::WorkflowBuilder;
-use crate::ensemble::select;
-use crate::fault::links::partition::{self, LinkEnds};
-use crate::id::NodeId;
 
 /// Description of the Kubernetes deployment that a Workflow targets.
 #[derive(Clone, Debug)]

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use zklab_base::id::NodeId;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+
 use super::{Export, KubernetesTarget, export};
-use crate::id::NodeId;
 use crate::scenario::{Plan, Scenario};
-use crate::supervisor::protocol::HexSeed;
 
 fn exported(steps: &str, leader: Option<u8>) -> Export {
     let text = format!("name = 'a'\nlab = {{ nodes = 3 }}\nstep = [{steps}]");

@@ -1,9 +1,9 @@
 //! Tests the steps that a saved lab has for its applications.
 
 use serde_json::json;
+use zklab_ensemble::node::ServerKind;
 
 use super::*;
-use crate::node::ServerKind;
 use crate::scenario::spec::Scenario;
 
 /// Saves a lab with the applications `a` and `b`, and returns the steps and the notes. Each line of
@@ -91,7 +91,7 @@ fn action(t_us: u64, request: Fault, pattern: Option<&str>) -> LoggedAction {
         request,
         begin_us: t_us,
         end_us: Some(t_us),
-        roles: crate::supervisor::command_log::RoleSnapshot::default(),
+        roles: zklab_ensemble::supervisor::command_log::RoleSnapshot::default(),
         selections: [].into(),
         healed_ids: Vec::new(),
         owner_pattern: pattern.map(str::to_owned),

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
+use zklab_ensemble::observe::ownership::is_selected;
+use zklab_ensemble::supervisor::command_log::CommandsReport;
+
 use super::paths::{self, OwnerTimeline};
-use crate::event::{LabEvent, LabEventKind};
-use crate::fault::amount::Unit;
-use crate::fault::takeover::{Takeover, TakeoverOutcome};
-use crate::observe::ownership::is_selected;
 use crate::scenario::spec::setup::quoted;
 use crate::scenario::verdict::exits::is_crash;
-use crate::supervisor::command_log::CommandsReport;
 
 /// The elections and takeovers of a lab. Times are in microseconds since its start.
 pub(super) struct LabOutcomes {

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::event::LabEvent;
-use crate::event::owner::{OwnerChange, ZnodeOwner};
-use crate::fault::client::ClientRequest;
-use crate::observe::ownership::{changes_by_path, is_selected};
-use crate::relay::owners::sequence_number;
-use crate::supervisor::command_log::{CommandsReport, LoggedAction};
-use crate::supervisor::protocol::Fault;
-use crate::traffic::pattern;
+use zklab_base::event::LabEvent;
+use zklab_base::event::owner::{OwnerChange, ZnodeOwner};
+use zklab_ensemble::fault::client::ClientRequest;
+use zklab_ensemble::observe::ownership::{changes_by_path, is_selected};
+use zklab_ensemble::supervisor::command_log::{CommandsReport, LoggedAction};
+use zklab_ensemble::supervisor::protocol::Fault;
+use zklab_net::relay::owners::sequence_number;
+use zklab_net::traffic::pattern;
 
 /// The application that owns a path from each time on, if its process is running.
 pub(super) type OwnerTimeline = Vec<(u64, Option<String>)>;

@@ -1,16 +1,17 @@
 //! Rewrites the targets of a lab's actions as the roles that they had at that moment, because a run
 //! elects its own leaders. Labels connect the steps that hit the same target.
 
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::description::action_of;
+use zklab_ensemble::fault::label::replace_names;
+use zklab_ensemble::fault::owner::OWNER;
+use zklab_ensemble::fault::partition::is_list_of_groups;
+use zklab_ensemble::supervisor::command_log::{CommandsReport, LoggedAction};
+use zklab_ensemble::supervisor::protocol::{Fault, NetworkRequest};
+
 use super::outcomes::LabOutcomes;
 use super::paths::named_pattern;
-use crate::event::FaultKind;
-use crate::fault::description::action_of;
-use crate::fault::label::replace_names;
-use crate::fault::owner::OWNER;
-use crate::fault::partition::is_list_of_groups;
-use crate::id::NodeId;
-use crate::supervisor::command_log::{CommandsReport, LoggedAction};
-use crate::supervisor::protocol::{Fault, NetworkRequest};
 
 /// Converter of a lab's actions, in their order, to the actions of steps.
 pub(super) struct TargetWriter<'a> {

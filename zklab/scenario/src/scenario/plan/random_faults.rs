@@ -1,11 +1,11 @@
 //! Draws a plan's random faults from the seed: their kinds, targets, start times and durations.
 
 use zkd_proto::prng::Prng;
+use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::registry::{self, StepOptions};
 
 use super::{Plan, PlannedStep};
-use crate::ensemble::select::expand_numbers;
-use crate::fault::amount::Unit;
-use crate::fault::registry::{self, StepOptions};
 use crate::scenario::spec::action::action_with_target;
 use crate::scenario::spec::{RandomFaultSpec, Scenario};
 

@@ -3,8 +3,9 @@
 //! Failures of real processes are not deterministic, so the caller decides how often to try each
 //! candidate and what counts as the same failure.
 
+use zklab_ensemble::load::ClientKind;
+
 use super::{Plan, PlannedStep, StepTrigger};
-use crate::load::ClientKind;
 use crate::scenario::spec::{FinalHeal, action};
 
 /// Result of shrinking a plan.
@@ -192,9 +193,10 @@ fn shrink_load(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> O
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use super::*;
     use crate::scenario::Scenario;
-    use crate::supervisor::protocol::HexSeed;
 
     fn plan() -> Plan {
         let text = r#"

@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
+use zklab_ensemble::fault::amount::Unit;
+
 use super::{Plan, PlannedStep, StepTrigger};
-use crate::fault::amount::Unit;
 use crate::scenario::spec::condition::WhenCondition;
 use crate::scenario::spec::expect::{EnabledChecks, Expectations};
 use crate::scenario::spec::limit_table::LIMITS;

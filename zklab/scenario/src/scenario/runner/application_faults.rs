@@ -16,23 +16,23 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use zkd_proto::prng::Prng;
+use zklab_base::error::LabError;
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::fault::client::{ClientRequest, RulesReport, SessionsReport};
+use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::supervisor::protocol::{Fault, Request};
+use zklab_net::relay::trace::TraceFollower;
+use zklab_net::relay::{
+    ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, SessionStatus, TraceKind,
+    TraceRecord, WORKLOAD_APP_NAME,
+};
+use zklab_net::traffic::sessions::{Ephemerals, completes_handshake, is_expiry};
+use zklab_net::traffic::{self, is_from_application};
 
 use super::executor::Executor;
 use super::lab::Lab;
 use super::service::UnreachedFaults;
-use crate::error::LabError;
-use crate::event::{LabEvent, LabEventKind};
-use crate::fault::client::{ClientRequest, RulesReport, SessionsReport};
-use crate::fault::registry::{self, StepOptions};
-use crate::relay::trace::TraceFollower;
-use crate::relay::{
-    ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, SessionStatus, TraceKind,
-    TraceRecord, WORKLOAD_APP_NAME,
-};
 use crate::scenario::artifacts::record::ScheduleLine;
-use crate::supervisor::protocol::{Fault, Request};
-use crate::traffic::sessions::{Ephemerals, completes_handshake, is_expiry};
-use crate::traffic::{self, is_from_application};
 
 /// Time for which a session does not expire after the response to its lock znode was lost. The
 /// expiry would delete an orphaned znode, and so hide the hang that it causes.
@@ -635,7 +635,7 @@ impl FaultInjector {
     /// Starts the expiry of the session that has most to lose. If `needs_state`, that session must
     /// have an ephemeral znode or a watch. Returns true if it has disconnected a client.
     async fn expire_most_stateful_session(&mut self, needs_state: bool) -> bool {
-        let now_us = crate::clock::now_us().saturating_sub(self.trace_origin_us());
+        let now_us = zklab_base::clock::now_us().saturating_sub(self.trace_origin_us());
         for id in self.sessions_by_state() {
             let session = &self.sessions[&id];
             let is_spared = session.orphan.as_ref().is_some_and(|orphan| {

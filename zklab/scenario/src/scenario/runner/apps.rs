@@ -3,22 +3,23 @@
 use std::fs;
 use std::ops::Range;
 
+use zklab_base::clock::ms;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::node::process::ExitReason;
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
+use zklab_net::traffic::count_noun;
+
 use super::effect::StepAttempt;
 use super::executor::Executor;
 use super::lab::Lab;
 use super::test_options::TestOptions;
 use super::{Case, program, reconnects};
-use crate::clock::ms;
-use crate::error::{ErrorContext, LabError};
-use crate::event::{LabEvent, LabEventKind};
-use crate::node::process::ExitReason;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::applications::ApplicationRecord;
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::expect::APPLICATION_PREFIX;
-use crate::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
-use crate::traffic::count_noun;
 
 /// Saves each application's output as `apps/NAME.log`, and records its first crash as a failed
 /// program. An exit with status 0, one that the lab caused, or one after which the lab restarts

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::{FaultDetails, FaultKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::account::fault_periods::FaultPeriods;
+use zklab_ensemble::load::canaries::{Canaries, CanaryResults, Disconnect};
+use zklab_ensemble::supervisor::protocol::LabInfo;
+
 use super::executor::Executor;
-use crate::account::fault_periods::FaultPeriods;
-use crate::clock::now_us;
-use crate::error::{Exit, LabError};
-use crate::event::{FaultDetails, FaultKind};
-use crate::id::NodeId;
-use crate::load::canaries::{Canaries, CanaryResults, Disconnect};
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::availability::{self, Availability};
 use crate::scenario::artifacts::facts::Convergence;
-use crate::supervisor::protocol::LabInfo;
 
 /// Time by which a client can notice a fault before the supervisor has recorded it.
 const FAULT_EVENT_LAG_US: u64 = 100_000;
@@ -158,8 +159,9 @@ fn summarize(results: &CanaryResults, faulty_since_us: &BTreeMap<NodeId, u64>) -
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::load::canaries::CanaryLog;
+
     use super::*;
-    use crate::load::canaries::CanaryLog;
 
     const SECOND_US: u64 = 1_000_000;
 

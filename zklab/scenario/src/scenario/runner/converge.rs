@@ -7,22 +7,22 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use zkd_proto::ids::Zxid;
+use zklab_base::event::HexZxid;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::ensemble::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::node::SettingChanges;
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
+use zklab_net::probe::login::Login;
+use zklab_net::probe::readiness;
 
 use super::executor::Executor;
 use super::tree_diff;
-use crate::ensemble::select;
-use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::event::HexZxid;
-use crate::id::NodeId;
-use crate::node::SettingChanges;
-use crate::probe::login::Login;
-use crate::probe::readiness;
 use crate::scenario::artifacts::account::RELOAD_ACTION;
 use crate::scenario::artifacts::facts::{Convergence, FinalWait, TreeComparison, WaitEnd};
 use crate::scenario::artifacts::record::ScheduleLine;
 use crate::scenario::spec::{FinalCondition, FinalHeal};
 use crate::scenario::verdict::exits;
-use crate::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
 
 /// Default time for the ensemble to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -3,21 +3,21 @@
 use serde_json::Value;
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_check::check::logs::SyncRecord;
+use zklab_ensemble::supervisor::protocol::{
+    FailureMode, Fault, Request, WriteTraceReport, WriteTraceRequest,
+};
 
 use super::executor::Executor;
 use super::log_comparison::check_logs;
 use super::violation_trace::node_exits;
-use crate::check::logs::SyncRecord;
-use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::id::NodeId;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::facts::RunFacts;
 use crate::scenario::artifacts::record::{CheckResult, EXISTING_LAB_SKIP_REASON};
 use crate::scenario::spec::checks::LOGS;
 use crate::scenario::verdict::exits;
-use crate::supervisor::protocol::{
-    FailureMode, Fault, Request, WriteTraceReport, WriteTraceRequest,
-};
 
 /// Adds the findings to `facts`. Comparing the transaction logs kills the servers.
 pub(super) async fn record(

@@ -7,22 +7,22 @@ use std::collections::{HashMap, HashSet};
 
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::event::{LabEvent, LabEventKind};
-use crate::fault::client::ClientRequest;
-use crate::fault::message::matched_fault_id;
-use crate::fault::registry::{ParsedStep, is_option_keyword};
-use crate::fault::request::EffectCondition;
-use crate::fault::syntax::has_wait;
-use crate::id::NodeId;
-use crate::relay::RuleStatus;
-use crate::scenario::artifacts::record::ScheduleLine;
-use crate::scenario::plan::{PlannedStep, random_faults};
-use crate::scenario::verdict::exits::has_disk_error;
-use crate::supervisor::protocol::{
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::client::ClientRequest;
+use zklab_ensemble::fault::message::matched_fault_id;
+use zklab_ensemble::fault::registry::{ParsedStep, is_option_keyword};
+use zklab_ensemble::fault::request::EffectCondition;
+use zklab_ensemble::fault::syntax::has_wait;
+use zklab_ensemble::supervisor::protocol::{
     ActionReport, DropOrHoldReport, Fault, FaultReport, HealReport, LinkReport, MemberReport,
     NetworkRequest,
 };
+use zklab_net::relay::RuleStatus;
+
+use crate::scenario::artifacts::record::ScheduleLine;
+use crate::scenario::plan::{PlannedStep, random_faults};
+use crate::scenario::verdict::exits::has_disk_error;
 
 /// Maximum number of ineffective steps that a verdict lists.
 const LISTED_MAX: usize = 5;
@@ -440,8 +440,9 @@ impl RunEvidence<'_> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::fault::registry::StepOptions;
+
     use super::*;
-    use crate::fault::registry::StepOptions;
 
     fn step(id: &str, action: &str, optional: bool) -> PlannedStep {
         PlannedStep {
@@ -522,7 +523,8 @@ mod tests {
             let rule = serde_json::json!({
                 "id": "q1", "fault": "", "active": true, "matched": 2, "fired": 2, "sessions": [],
             });
-            let parsed = crate::fault::registry::parse(action, &StepOptions::default(), 3).unwrap();
+            let parsed =
+                zklab_ensemble::fault::registry::parse(action, &StepOptions::default(), 3).unwrap();
             let step = step("s1", action, false);
             let effect = StepSummary::from_response(&parsed, &rule).effect;
             let mut attempt = StepAttempt::new(&step, 0, effect);

@@ -3,23 +3,23 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::ensemble::status::{FaultStatus, NodeState, Status};
+use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::node::ServerKind;
+use zklab_ensemble::supervisor::client::Connection;
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
+use zklab_net::net::NetKind;
 
 use super::{Case, ServerSelection};
-use crate::disk::InterceptMode;
-use crate::ensemble::select;
-use crate::ensemble::status::{FaultStatus, NodeState, Status};
-use crate::error::{Exit, LabError};
-use crate::event::fault_class::FaultGroup;
-use crate::event::{FaultKind, LabEvent, LabEventKind};
-use crate::fault::amount::AmountDistribution;
-use crate::id::{NodeId, VotingRole};
-use crate::net::NetKind;
-use crate::node::ServerKind;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::Scenario;
-use crate::supervisor::client::Connection;
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
 
 /// An already running lab, and its state before the run.
 #[derive(Clone, Debug)]
@@ -426,8 +426,9 @@ fn update_members(events: &mut [LabEvent], change: &LabEvent) {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::{EventSource, HexZxid, Role};
+
     use super::*;
-    use crate::event::{EventSource, HexZxid, Role};
 
     #[test]
     fn keeps_only_events_that_describe_current_state() {

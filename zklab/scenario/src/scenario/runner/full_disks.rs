@@ -1,10 +1,11 @@
 //! Makes a full disk take effect. A server reserves 64 MiB for its transaction log by default, and
 //! needs no more space in a short run.
 
+use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::supervisor::protocol::UpRequest;
+
 use super::Case;
-use crate::disk::InterceptMode;
 use crate::scenario::plan::{Plan, random_faults};
-use crate::supervisor::protocol::UpRequest;
 
 const KEY: &str = "preAllocSize";
 /// The value that the lab chooses, in KiB.
@@ -53,9 +54,10 @@ pub(super) fn note(case: &Case) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use super::*;
     use crate::scenario::spec::Scenario;
-    use crate::supervisor::protocol::HexSeed;
 
     fn plan(text: &str, seed: u64) -> Plan {
         Plan::from_scenario(&Scenario::parse("x.toml", text).unwrap(), HexSeed(seed)).unwrap()

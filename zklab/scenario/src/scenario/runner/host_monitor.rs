@@ -10,9 +10,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::sync::watch;
-
-use crate::clock::now_us;
-use crate::observe::stall::{LostTime, StallMeter};
+use zklab_base::clock::now_us;
+use zklab_ensemble::observe::stall::{LostTime, StallMeter};
 
 /// Interval between two readings of the servers' waits for a CPU.
 const CPU_WAIT_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use zklab_base::error::{Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::status::{NodeState, Status};
 
 use super::lab::Lab;
-use crate::ensemble::status::{NodeState, Status};
-use crate::error::{Exit, LabError};
-use crate::id::NodeId;
 
 /// Maximum number of leaders that are restarted.
 const RESTARTS_MAX: usize = 5;

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::LabEvent;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{Request, UpReport, UpRequest};
+use zklab_net::net::NetKind;
+use zklab_net::probe::login::Login;
 
 use super::existing_lab::{ExistingLab, current_state_events};
 use super::kubernetes::ClusterLab;
-use crate::clock::now_us;
-use crate::ensemble::status::Status;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::LabEvent;
-use crate::fault::registry::{self, StepOptions};
-use crate::id::NodeId;
-use crate::net::NetKind;
-use crate::probe::login::Login;
-use crate::supervisor::client::{Connection, InterimMessage};
-use crate::supervisor::lab_dir::RuntimeDir;
-use crate::supervisor::protocol::{Request, UpReport, UpRequest};
 
 /// Time after which a supervisor that has not responded is considered hung.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(90);

@@ -3,19 +3,20 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::{LinkProfile, Request};
+use zklab_ensemble::node::ServerKind;
+use zklab_ensemble::supervisor::import::ImportSource;
+use zklab_ensemble::supervisor::lab_dir::DataLocation;
+use zklab_ensemble::supervisor::protocol::UpRequest;
+
 use super::{Case, ServerSelection, relay};
-use crate::error::LabError;
-use crate::fault::{LinkProfile, Request};
-use crate::id::NodeId;
-use crate::node::ServerKind;
 use crate::scenario::plan::Plan;
 use crate::scenario::spec::condition::WhenCondition;
 use crate::scenario::spec::lab::LabDescription;
 use crate::scenario::spec::private;
 use crate::scenario::spec::setup::LabSetup;
-use crate::supervisor::import::ImportSource;
-use crate::supervisor::lab_dir::DataLocation;
-use crate::supervisor::protocol::UpRequest;
 
 /// Startup timeout of a case with only zkd servers, generous enough for a busy host.
 const ZKD_STARTUP_TIMEOUT_MS: u64 = 30_000;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::ensemble::status::{NodeState, NodeStatus};
-use crate::event::Role;
-use crate::fault::label::{Label, replace_names};
-use crate::id::{NodeId, VotingRole};
+use zklab_base::event::Role;
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_ensemble::ensemble::status::{NodeState, NodeStatus};
+use zklab_ensemble::fault::label::{Label, replace_names};
 
 /// The targets of the labels that the steps have used so far.
 #[derive(Debug, Default)]

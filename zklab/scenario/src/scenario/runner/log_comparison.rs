@@ -5,9 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use zklab_base::id::NodeId;
+use zklab_check::check::logs::{self, LoggedTxn, LogsVerdict, SyncRecord};
 
-use crate::check::logs::{self, LoggedTxn, LogsVerdict, SyncRecord};
-use crate::id::NodeId;
 use crate::scenario::artifacts::record::{CheckResult, CheckStatus};
 
 /// Compares the transaction logs in the nodes' data directories. An unreadable log makes the check
@@ -120,9 +120,9 @@ fn causing_operations(history: &Path, txns: &[LoggedTxn]) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use zkd_proto::ids::{SessionId, Xid, Zxid};
+    use zklab_check::check::logs::LogsViolation;
 
     use super::*;
-    use crate::check::logs::LogsViolation;
 
     #[test]
     fn logs_that_cannot_be_read_are_not_checked() {

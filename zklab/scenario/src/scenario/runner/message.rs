@@ -1,7 +1,8 @@
 //! Builds the request with which a step waits for a message between servers.
 
+use zklab_ensemble::supervisor::protocol::{MessageSelection, Request};
+
 use crate::scenario::spec::condition::MessageTrigger;
-use crate::supervisor::protocol::{MessageSelection, Request};
 
 /// Returns the request that completes when a matching message has been observed.
 pub(crate) fn await_message_request(trigger: &MessageTrigger) -> Request {

@@ -44,6 +44,17 @@ use std::time::Duration;
 
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep, timeout};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::load::{self, LoadHandle, LoadSummary, OpMix};
+use zklab_ensemble::node::secrets::HIDDEN;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_net::net::NetKind;
+use zklab_net::traffic::experience::FaultPeriods;
+use zklab_net::traffic::summary::SUMMARY_FILE;
 
 use self::executor::Executor;
 use self::existing_lab::ExistingLab;
@@ -57,22 +68,10 @@ use self::user_command::{ScratchDir, UserCommand, shell_join};
 use super::artifacts::applications::ApplicationRecord;
 use super::artifacts::facts::{Convergence, TreeComparison};
 use super::artifacts::record::{LoadRecord, RunRecord, Verdict};
-use super::artifacts::timestamp;
-use super::artifacts::{RunDir, checksums, copy_tree};
+use super::artifacts::{RunDir, checksums, copy_tree, timestamp};
 use super::plan::Plan;
 use super::spec::builtin;
 use super::verdict;
-use crate::clock::{ms, now_us};
-use crate::disk::InterceptMode;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::id::NodeId;
-use crate::load::{self, LoadHandle, LoadSummary, OpMix};
-use crate::net::NetKind;
-use crate::node::secrets::HIDDEN;
-use crate::supervisor::protocol::{LabInfo, Request};
-use crate::traffic::experience::FaultPeriods;
-use crate::traffic::summary::SUMMARY_FILE;
 
 /// Maximum time to wait for the workload's first successful operation.
 const WARMUP_TIMEOUT: Duration = Duration::from_secs(10);

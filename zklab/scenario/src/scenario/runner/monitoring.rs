@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use zklab_ensemble::load::OpMix;
+use zklab_ensemble::load::monitors::{MonitorConfig, Monitors};
 
 use super::executor::Executor;
-use crate::load::OpMix;
-use crate::load::monitors::{MonitorConfig, Monitors};
 use crate::scenario::artifacts::facts::{RunFacts, WriterObstacle};
 use crate::scenario::spec::checks;
 use crate::scenario::spec::limit_table::{LIMITS, WriterEffect};

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::LabEvent;
+use zklab_base::event::owner::OwnerChange;
+use zklab_ensemble::fault::owner::{self, OwnerReport};
+use zklab_ensemble::observe::ownership::{changes_by_path, gaps, is_selected};
+use zklab_ensemble::supervisor::command_log::AppPresence;
+use zklab_ensemble::supervisor::protocol::Request;
 
 use super::executor::Executor;
-use crate::error::{Exit, LabError};
-use crate::event::LabEvent;
-use crate::event::owner::OwnerChange;
-use crate::fault::owner::{self, OwnerReport};
-use crate::observe::ownership::{changes_by_path, gaps, is_selected};
 use crate::scenario::plan::PlannedStep;
 use crate::scenario::spec::action;
 use crate::scenario::spec::expect::render_measured;
-use crate::supervisor::command_log::AppPresence;
-use crate::supervisor::protocol::Request;
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
 /// to expire.

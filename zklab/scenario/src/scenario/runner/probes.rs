@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-
-use super::executor::Executor;
-use crate::event::{LabEvent, LabEventKind};
-use crate::id::NodeId;
-use crate::load::request_probe::{
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::load::request_probe::{
     ProbeError, ProbeResult, ServerFeatures, probe_requests, probe_semantics,
 };
-use crate::probe::login::is_lockout;
-use crate::probe::session::SessionError;
+use zklab_net::probe::login::is_lockout;
+use zklab_net::probe::session::SessionError;
+
+use super::executor::Executor;
 use crate::scenario::artifacts::facts::{
     Convergence, ProbeFailure, ProbeKind, ProbeResponse, TreeComparison,
 };

@@ -16,15 +16,15 @@ use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::node::descendants;
+use zklab_ensemble::node::process::ExitReason;
+use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use super::user_command::describe_timeout;
-use crate::clock::{ms, now_us};
-use crate::error::{ErrorContext, LabError};
-use crate::node::descendants;
-use crate::node::process::ExitReason;
 pub use crate::scenario::artifacts::output::tail;
 use crate::scenario::artifacts::record::ProgramResult;
-use crate::supervisor::protocol::LabInfo;
 
 /// Hidden subcommand that runs a [`Watchdog`]. Its argument is the value of the run's marker.
 pub const WATCHDOG: &str = "__watchdog";

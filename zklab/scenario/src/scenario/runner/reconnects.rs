@@ -5,13 +5,14 @@
 
 use std::fs;
 
+use zklab_ensemble::fault::owner;
+use zklab_ensemble::supervisor::protocol::{LabInfo, UpRequest};
+
 use super::Case;
 use super::application_faults::ApplicationFault;
 use super::test_options::TestOptions;
-use crate::fault::owner;
 use crate::scenario::plan::PlannedStep;
 use crate::scenario::spec::LEADER_GAP_KEY as KEY;
-use crate::supervisor::protocol::{LabInfo, UpRequest};
 
 /// Returns true if the case tests a user's program with faults that may replace the leader, and
 /// the user has not chosen a value. The rotation's `election` disconnects the clients itself.

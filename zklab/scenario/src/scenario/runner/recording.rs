@@ -2,16 +2,17 @@
 
 use std::collections::HashSet;
 
-use super::Case;
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_check::check::Rule;
+use zklab_ensemble::supervisor::protocol::Request;
+
 use super::effect::{self, IneffectiveSteps, RunEvidence};
 use super::executor::Executor;
 use super::host_monitor::HostMonitor;
 use super::lab::Lab;
-use super::{full_disks, relay};
-use crate::check::Rule;
-use crate::clock::{ms, now_us};
-use crate::error::{ErrorContext, LabError};
-use crate::event::{LabEvent, LabEventKind};
+use super::{Case, full_disks, relay};
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::availability::{self, Availability};
 use crate::scenario::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
@@ -19,7 +20,6 @@ use crate::scenario::artifacts::record::RunRecord;
 use crate::scenario::spec::action;
 use crate::scenario::spec::checks::AVAILABILITY;
 use crate::scenario::verdict;
-use crate::supervisor::protocol::Request;
 
 /// Returns what is known before the steps.
 pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {

@@ -6,19 +6,19 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde_json::Value;
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::fault::client::{ClientRequest, RulesReport};
+use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_net::relay::trace::TraceFollower;
+use zklab_net::relay::{ClientFault, TRACE_FILE, WORKLOAD_APP_NAME, read_trace};
+use zklab_net::traffic::is_from_application;
+use zklab_net::traffic::summary::TrafficAnalyzer;
 
 use super::Case;
 use super::executor::Executor;
 use super::lab::Lab;
-use crate::error::{ErrorContext, LabError};
-use crate::fault::client::{ClientRequest, RulesReport};
-use crate::relay::trace::TraceFollower;
-use crate::relay::{ClientFault, TRACE_FILE, WORKLOAD_APP_NAME, read_trace};
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::plan::Plan;
-use crate::supervisor::protocol::{Fault, LabInfo, Request};
-use crate::traffic::is_from_application;
-use crate::traffic::summary::TrafficAnalyzer;
 
 /// Interval at which the [`TrafficMonitor`] reads the trace.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(200);

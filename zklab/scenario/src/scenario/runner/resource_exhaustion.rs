@@ -4,10 +4,10 @@
 use std::fs;
 use std::path::Path;
 
-use crate::disk::free_space;
-use crate::event::{LabEvent, LabEventKind};
-use crate::fault::disk::DiskEffect;
-use crate::id::NodeId;
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::disk::free_space;
+use zklab_ensemble::fault::disk::DiskEffect;
 
 /// Resource that a host can run out of.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,8 +92,9 @@ fn explain(node: NodeId, resource: Resource, dir: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::{EventSource, FaultDetails, FaultKind};
+
     use super::*;
-    use crate::event::{EventSource, FaultDetails, FaultKind};
 
     #[test]
     fn full_disk_is_host_problem_unless_injected() {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use zklab_base::clock::now_us;
+use zklab_base::error::LabError;
+use zklab_ensemble::supervisor::protocol::UpRequest;
+
 use super::{Case, run_within};
-use crate::clock::now_us;
-use crate::error::LabError;
 use crate::scenario::artifacts::facts::EarlyEnd;
 use crate::scenario::artifacts::record::RunRecord;
-use crate::supervisor::protocol::UpRequest;
 
 /// Interval at which a running case checks whether it must end.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-use crate::error::LabError;
-use crate::id::NodeId;
-use crate::node::ServerKind;
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::node::ServerKind;
+
 use crate::scenario::spec::setup::LabSetup;
 
 /// The server programs that the nodes of a case run.

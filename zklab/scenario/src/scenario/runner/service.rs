@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::registry::StepOptions;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 
 use super::application_faults::call_step;
 use super::apps::first_crash;
 use super::executor::Executor;
 use super::program::ProgramRunner;
-use crate::error::LabError;
-use crate::fault::registry::StepOptions;
-use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::record::ProgramResult;
-use crate::supervisor::protocol::{LabInfo, Request};
 
 /// Name of the verification in [`ProgramResult::step`].
 pub const VERIFICATION: &str = "verification";

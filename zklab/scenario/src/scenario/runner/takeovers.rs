@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use zklab_ensemble::fault::owner::OWNER;
+use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
+use zklab_ensemble::observe::ownership::is_selected;
 
 use super::executor::Executor;
 use super::owners::{POLL_INTERVAL, successor_timeout};
-use crate::fault::owner::OWNER;
-use crate::fault::takeover::{Takeover, TakeoverOutcome};
-use crate::observe::ownership::is_selected;
 
 /// Time for which a fault stays after a takeover that has a limit, in microseconds. A lock passes
 /// to the next session even if its application then fails to become the primary.

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use zklab_base::event::HexZxid;
+use zklab_check::check::trees::{Difference, TreeCopy};
+use zklab_ensemble::ensemble::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::observe::tree_readers::TreeReaders;
+use zklab_net::probe::login::Login;
 
-use crate::check::trees::{Difference, TreeCopy};
-use crate::ensemble::status::{NodeState, NodeStatus, Status};
-use crate::event::HexZxid;
-use crate::observe::tree_readers::TreeReaders;
-use crate::probe::login::Login;
 use crate::scenario::artifacts::facts::TreeComparison;
 
 /// Timeout for each request to a server.
@@ -183,9 +183,9 @@ mod tests {
     use bytes::Bytes;
     use zkd_proto::ids::Zxid;
     use zkd_proto::record::data::Stat;
+    use zklab_check::check::trees::Znode;
 
     use super::*;
-    use crate::check::trees::Znode;
 
     #[test]
     fn trees_are_compared_with_majority() {

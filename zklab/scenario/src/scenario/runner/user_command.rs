@@ -19,22 +19,22 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_ensemble::account::format_ms;
+use zklab_ensemble::node::process::ExitReason;
+use zklab_ensemble::supervisor::protocol::{HexSeed, LabInfo, UpRequest};
 
 use super::application_faults::FaultInjector;
 use super::executor::Executor;
 use super::program::{ProgramRunner, signal_group};
 use super::service::UnreachedFaults;
 use super::test_options::TestOptions;
-use crate::account::format_ms;
-use crate::clock::{ms, now_us};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::node::process::ExitReason;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::output::{self, OutputRecorder};
 use crate::scenario::artifacts::record::ProgramResult;
 use crate::scenario::plan::{Plan, PlannedStep};
 use crate::scenario::spec::Scenario;
-use crate::supervisor::protocol::{HexSeed, LabInfo, UpRequest};
 
 /// Time between the termination signal and SIGKILL. It is short, because the sender may kill zklab
 /// soon after.

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use zklab_base::error::LabError;
+use zklab_base::event::{HexZxid, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_check::check::logs;
+use zklab_ensemble::supervisor::protocol::{Request, WriteTraceReport, WriteTraceRequest};
 
 use super::executor::Executor;
-use crate::check::logs;
-use crate::error::LabError;
-use crate::event::{HexZxid, LabEvent, LabEventKind};
-use crate::id::NodeId;
 use crate::scenario::artifacts::RunDir;
 use crate::scenario::artifacts::divergence::divergence_points;
 use crate::scenario::artifacts::record::CheckResult;
-use crate::supervisor::protocol::{Request, WriteTraceReport, WriteTraceRequest};
 
 /// Writes `wire.ndjson`: the servers' messages about the writes in failed checks and about those
 /// in which their logs differ, and each server's progress whenever one exited.

@@ -1,7 +1,8 @@
 //! Builds and recognizes the action text of random faults, and of steps that the executor handles.
 
+use zklab_ensemble::fault::amount::Unit;
+
 use super::RandomFaultSpec;
-use crate::fault::amount::Unit;
 
 /// Prefix of a plan action that runs a program.
 const EXEC_PREFIX: &str = "exec ";

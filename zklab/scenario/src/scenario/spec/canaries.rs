@@ -1,10 +1,11 @@
 //! Parses and renders the keys `canaries` and `burst` of a scenario's `load` table.
 
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::links::change::parse_size;
+use zklab_ensemble::load::canaries::{BurstConfig, CanaryConfig};
+
 use super::reader::{Section, Value};
-use crate::error::LabError;
-use crate::fault::amount::Unit;
-use crate::fault::links::change::parse_size;
-use crate::load::canaries::{BurstConfig, CanaryConfig};
 
 /// Maximum size of one write of a burst, in bytes.
 const BURST_SIZE_MAX: u64 = 64 << 20;

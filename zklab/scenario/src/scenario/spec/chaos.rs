@@ -11,16 +11,16 @@ mod script;
 use std::collections::BTreeMap;
 
 use zkd_proto::prng::Prng;
+use zklab_base::error::{LabError, closest_match};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::fault::registry::TABLE;
+use zklab_ensemble::load::ClientKind;
 
 use self::cases::{CaseDeck, Episode, SyncEvidence};
 use self::episode::EpisodeWriter;
 use self::script::StepScript;
 use super::{DEFAULT_MIX, FinalCondition, FinalHeal, FinalModel, Scenario, faults};
-use crate::error::{LabError, closest_match};
-use crate::fault::amount::AmountDistribution;
-use crate::fault::registry::TABLE;
-use crate::id::NodeId;
-use crate::load::ClientKind;
 
 /// Parameters of a generated scenario with random faults.
 #[derive(Clone, Debug, PartialEq)]
@@ -343,13 +343,14 @@ impl ChaosRounds {
 mod tests {
     use std::collections::BTreeSet;
 
+    use zklab_ensemble::disk::damage::DamageKind;
+    use zklab_ensemble::fault::{Request, registry};
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use super::*;
-    use crate::disk::damage::DamageKind;
-    use crate::fault::{Request, registry};
     use crate::scenario::Plan;
     use crate::scenario::plan::PlannedStep;
     use crate::scenario::spec::condition::WhenCondition;
-    use crate::supervisor::protocol::HexSeed;
 
     fn chaos(faults: &[&str], intensity: f64) -> ChaosSpec {
         ChaosSpec {

@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 
+use zklab_base::error::LabError;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_ensemble::fault::registry as words;
+use zklab_ensemble::fault::registry::StepOptions;
+
 use super::reader::{self, Section, Value};
 use super::{UnresolvedStep, bounded_choice};
-use crate::ensemble::select::expand_numbers;
-use crate::error::LabError;
-use crate::event::{EventSource, LabEvent, LabEventKind, Role};
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::fault::registry as words;
-use crate::fault::registry::StepOptions;
-use crate::id::NodeId;
 
 /// Kinds of events that a step can wait for.
 pub const AWAITABLE_EVENTS: [&str; 22] = [
@@ -264,7 +265,7 @@ fn parse_message_trigger(
     };
     let nth = section.get("nth").map(|v| v.amount(Unit::Count));
     Ok(MessageTrigger {
-        message: crate::fault::message::parse_message_type(&value.text()?)
+        message: zklab_ensemble::fault::message::parse_message_type(&value.text()?)
             .map_err(|wrong| value.error(wrong.cause))?,
         from: node("from")?,
         to: node("to")?,
@@ -399,8 +400,9 @@ pub(crate) fn reject_cycles(
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::KINDS;
+
     use super::AWAITABLE_EVENTS;
-    use crate::event::KINDS;
 
     #[test]
     fn trigger_events_are_known_kinds() {

@@ -15,12 +15,13 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use zklab_base::error::{ErrorContext, LabError, closest_match};
+
 use self::directory::DirectoryContents;
 use self::written_lab::WrittenLab;
 use super::builtin::{self, BuiltinScenario, SHIPPED};
 use super::reader::SourceFile;
 use super::{LabModel, LabOverrides, Scenario, matrix};
-use crate::error::{ErrorContext, LabError, closest_match};
 
 /// Argument that selects all built-in scenarios.
 const ALL: &str = "all";

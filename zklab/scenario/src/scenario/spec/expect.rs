@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use zklab_base::clock::ms;
+use zklab_base::error::LabError;
+use zklab_check::check::Rule;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 
 use super::checks;
 use super::limit_table::{LIMITS, Limit};
 use super::reader::{Section, Value};
-use crate::check::Rule;
-use crate::clock::ms;
-use crate::error::LabError;
-use crate::fault::amount::{AmountDistribution, Unit};
 
 /// The expectations of a scenario. Times are in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

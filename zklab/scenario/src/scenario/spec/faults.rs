@@ -1,12 +1,13 @@
 //! Parses the `[[fault]]` tables, which define a scenario's random faults.
 
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_ensemble::fault::network::random_link_settings;
+use zklab_ensemble::fault::registry as words;
+use zklab_ensemble::fault::registry::{StepOptions, random_kinds};
+
 use super::reader::{Section, Value};
 use super::{RandomFaultSpec, action, bounded_choice, error_at};
-use crate::error::LabError;
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::fault::network::random_link_settings;
-use crate::fault::registry as words;
-use crate::fault::registry::{StepOptions, random_kinds};
 
 /// Maximum expected number of random faults in one plan, which is held in memory.
 const EXPECTED_RANDOM_FAULTS_MAX: u64 = 1_000_000;

@@ -1,12 +1,13 @@
 //! Parses the `final` table, which defines a scenario's convergence phase.
 
+use zklab_base::error::LabError;
+use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::registry as words;
+use zklab_ensemble::fault::registry::StepOptions;
+
 use super::reader::{Section, Value};
 use super::{FinalCondition, FinalHeal, FinalModel, error_at};
-use crate::ensemble::select::expand_numbers;
-use crate::error::LabError;
-use crate::fault::amount::Unit;
-use crate::fault::registry as words;
-use crate::fault::registry::StepOptions;
 
 pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalModel, LabError> {
     let mut model = FinalModel {
@@ -72,7 +73,7 @@ fn parse_final_condition(item: &Value<'_>) -> Result<FinalCondition, LabError> {
         "all serve within" => Ok(FinalCondition::AllServe(time()?)),
         "digest equal within" => Ok(FinalCondition::DigestEqual(time()?)),
         _ => {
-            let guess = crate::error::closest_match(what, FINAL_CONDITION_KEYS)
+            let guess = zklab_base::error::closest_match(what, FINAL_CONDITION_KEYS)
                 .map(|near| format!("; did you mean {near:?}?"))
                 .unwrap_or_default();
             Err(item

@@ -8,13 +8,14 @@
 //! Invariant: every option is saved. The functions that convert a description take it apart without
 //! `..`, so that a new field does not compile until each of them handles it.
 
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::LinkProfile;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_net::net::NetKind;
+
 use super::reader::{Section, Value};
 use super::setup::{LabSetup, parse_import, quoted};
 use super::{LabModel, bounded_choice, paths};
-use crate::error::LabError;
-use crate::fault::LinkProfile;
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::net::NetKind;
 
 /// Keys of the `lab` table.
 pub(super) const KEYS: [&str; 25] = [

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+
 use super::expect::{
     ExpectationResult, Expectations, LimitNumbers, LimitUnit, Period, Timing, render_measured,
 };
 use super::limit_table::{LIMITS, Limit, LimitKind, Measurements, MissingFigure};
 use super::reader::Value;
 use super::setup::quoted;
-use crate::error::LabError;
-use crate::fault::amount::{AmountDistribution, Unit};
 
 /// The result of a limit, or its name and the reason why it has none.
 pub(crate) type Evaluation = Result<ExpectationResult, (String, MissingFigure)>;
@@ -265,11 +266,12 @@ fn compare_count(
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use super::*;
     use crate::scenario::plan::to_toml::render_plan;
     use crate::scenario::spec::limits::ScenarioLimits;
     use crate::scenario::{Plan, Scenario};
-    use crate::supervisor::protocol::HexSeed;
 
     /// Returns the limit with this bound, in TOML.
     fn entry(limit: &Limit, bound: u64) -> String {

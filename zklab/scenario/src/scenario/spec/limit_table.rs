@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use zklab_ensemble::fault::amount::AmountDistribution;
+
 use super::expect::{Expectations, NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing};
-use crate::fault::amount::AmountDistribution;
 
 /// The figures of a run that the limits refer to. Times are in microseconds.
 #[derive(Clone, Debug, Default)]

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use zklab_base::error::LabError;
+
 use super::expect::{self, EnabledChecks, Expectations};
 use super::{FinalCondition, KEYS, Section, SourceFile, final_table};
-use crate::error::LabError;
 
 /// The limits and the checks of a scenario.
 #[derive(Clone, Debug)]

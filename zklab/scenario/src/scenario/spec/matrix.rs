@@ -4,9 +4,10 @@
 //! dimension. A table is merged into the scenario, and a string replaces `{DIMENSION}` in all of
 //! the scenario's strings. Expansion works on the syntax tree, so errors keep their line numbers.
 
+use zklab_base::error::LabError;
+
 use super::ast::{AstNode, Table, ValueKind};
 use super::reader::SourceFile;
-use crate::error::LabError;
 
 /// Selection of all variants.
 pub(super) const ALL: &str = "all";
@@ -194,9 +195,10 @@ fn substitute(node: &mut AstNode, placeholder: &str, replacement: &str) {
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use crate::scenario::spec::builtin::SHIPPED;
     use crate::scenario::{Plan, Scenario};
-    use crate::supervisor::protocol::HexSeed;
 
     const TEXT: &str = r#"name = "x"
 lab = { nodes = 3 }

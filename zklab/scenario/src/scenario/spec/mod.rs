@@ -30,18 +30,19 @@ mod step_keys;
 use std::collections::HashSet;
 use std::path::Path;
 
+use zklab_base::error::LabError;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_ensemble::fault::members::is_add_step;
+use zklab_ensemble::fault::registry as words;
+use zklab_ensemble::fault::registry::{StepOptions, StepParseError};
+use zklab_ensemble::load::canaries::CanaryConfig;
+use zklab_ensemble::load::{ClientKind, OpMix};
+
 use self::ast::Table;
 use self::condition::{AfterTrigger, WhenCondition};
 use self::expect::{EnabledChecks, Expectations};
 use self::reader::{Section, SourceFile, Value};
 use self::setup::LabSetup;
-use crate::error::LabError;
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::fault::members::is_add_step;
-use crate::fault::registry as words;
-use crate::fault::registry::{StepOptions, StepParseError};
-use crate::load::canaries::CanaryConfig;
-use crate::load::{ClientKind, OpMix};
 
 /// The server setting that a run with applications changes, unless the scenario sets it.
 pub(crate) const LEADER_GAP_KEY: &str = "leaderGapMaxMs";

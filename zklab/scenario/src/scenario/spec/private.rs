@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::fault::syntax::{path_to_word, word_to_path};
+use zklab_ensemble::node::secrets::{HIDDEN, is_secret};
+use zklab_ensemble::node::setting_values::names_file;
+use zklab_ensemble::node::{Settings, private_files};
+
 use super::paths;
-use crate::error::{ErrorContext, LabError};
-use crate::fault::syntax::{path_to_word, word_to_path};
-use crate::node::secrets::{HIDDEN, is_secret};
-use crate::node::setting_values::names_file;
-use crate::node::{Settings, private_files};
 
 /// Directory in a run directory that has imported data, keys and passwords.
 pub(crate) const PRIVATE_DIR: &str = "lab-files/private";

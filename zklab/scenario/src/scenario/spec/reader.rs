@@ -6,11 +6,12 @@
 
 use std::ops::Range;
 
+use zklab_base::error::{LabError, closest_match};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+
 use super::ast::{self, AstNode, Table, ValueKind};
-use crate::ensemble::select::expand_numbers;
-use crate::error::{LabError, closest_match};
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::id::NodeId;
 
 /// The name and text of a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,15 +1,15 @@
 //! The JSON Schema of scenario files, for editors, and a template for new scenarios.
 
 use serde_json::{Value, json};
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::network::random_link_settings;
+use zklab_ensemble::fault::registry::random_kinds;
+use zklab_ensemble::load::ClientKind;
 
 use super::condition::AWAITABLE_EVENTS;
 use super::expect::check_keys;
 use super::limit_table::{LIMITS, LimitKind};
 use super::{KEYS, LOAD_KEYS, STEP_KEYS, lab};
-use crate::fault::amount::Unit;
-use crate::fault::network::random_link_settings;
-use crate::fault::registry::random_kinds;
-use crate::load::ClientKind;
 
 /// Template for a new scenario file.
 pub const TEMPLATE: &str = include_str!("../template.toml");
@@ -149,9 +149,10 @@ fn any_table() -> Value {
 
 #[cfg(test)]
 mod tests {
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use super::*;
     use crate::scenario::{Plan, Scenario};
-    use crate::supervisor::protocol::HexSeed;
 
     #[test]
     fn schema_keys_match_parser_keys() {
@@ -226,7 +227,7 @@ mod tests {
         let page = manual("reference/scenario-format.md");
         let (_, actions) = page.split_once("### Actions").unwrap();
         let (actions, _) = actions.split_once("\n## ").unwrap();
-        for verb in crate::fault::registry::TABLE
+        for verb in zklab_ensemble::fault::registry::TABLE
             .iter()
             .flat_map(|row| row.verbs)
         {

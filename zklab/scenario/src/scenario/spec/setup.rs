@@ -3,18 +3,19 @@
 
 use std::path::PathBuf;
 
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::ensemble::apps::AppRequest;
+use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::node::Settings;
+use zklab_ensemble::node::settings::{parse_setting, parse_variable};
+use zklab_ensemble::supervisor::config_import::LabImport;
+use zklab_ensemble::supervisor::import::ImportSource;
+
 use super::reader::{Section, Value};
 use super::{paths, private};
-use crate::disk::InterceptMode;
-use crate::ensemble::apps::AppRequest;
-use crate::ensemble::select::expand_numbers;
-use crate::error::LabError;
-use crate::fault::amount::Unit;
-use crate::id::NodeId;
-use crate::node::Settings;
-use crate::node::settings::{parse_setting, parse_variable};
-use crate::supervisor::config_import::LabImport;
-use crate::supervisor::import::ImportSource;
 
 /// The servers, settings, initial data and applications of a lab.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -268,10 +269,10 @@ fn parse_pairs<T>(
 
 #[cfg(test)]
 mod tests {
-    use crate::scenario::plan::Plan;
-    use crate::scenario::plan::to_toml;
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
+    use crate::scenario::plan::{Plan, to_toml};
     use crate::scenario::spec::Scenario;
-    use crate::supervisor::protocol::HexSeed;
 
     #[test]
     fn lab_setup_round_trips_through_plan() {

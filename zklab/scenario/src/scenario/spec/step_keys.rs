@@ -2,16 +2,16 @@
 //!
 //! Invariant: a key either has an effect on every action that the step may run, or is rejected.
 
-use super::private;
+use zklab_base::error::LabError;
+use zklab_base::event::fault_class::FaultGroup;
+use zklab_ensemble::fault::Request;
+use zklab_ensemble::fault::heal::is_heal_target;
+use zklab_ensemble::fault::network::NetworkRequest;
+use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::fault::syntax::to_step;
+
 use super::reader::{Section, SourceFile, Value};
-use super::{UnresolvedStep, action, error_at, paths};
-use crate::error::LabError;
-use crate::event::fault_class::FaultGroup;
-use crate::fault::Request;
-use crate::fault::heal::is_heal_target;
-use crate::fault::network::NetworkRequest;
-use crate::fault::registry::{self, StepOptions};
-use crate::fault::syntax::to_step;
+use super::{UnresolvedStep, action, error_at, paths, private};
 
 /// The keys that are options of an action, each with its keyword in the action's text.
 const OPTION_KEYS: [(&str, &str); 11] = [
@@ -173,10 +173,11 @@ fn injects_one_network_fault(step: &UnresolvedStep) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::fault::registry::TABLE;
+    use zklab_ensemble::fault::registry::TABLE;
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
     use crate::scenario::plan::Plan;
     use crate::scenario::spec::{STEP_KEYS, Scenario};
-    use crate::supervisor::protocol::HexSeed;
 
     /// The keys that every step accepts.
     const COMMON_KEYS: [&str; 6] = ["id", "at", "after", "when", "repeat", "optional"];

@@ -1,6 +1,7 @@
 //! The times and the limits that the servers' recorded settings allow them.
 
-use crate::node::EffectiveConfig;
+use zklab_ensemble::node::EffectiveConfig;
+
 use crate::scenario::artifacts::facts::RunFacts;
 
 /// The workload's timeout for one attempt to connect, in microseconds.

@@ -2,6 +2,8 @@
 //!
 //! A runner that must decide whether to wait asks the same rules, with the facts so far.
 
+use zklab_base::event::{LabEvent, LabEventKind};
+
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
 use super::consistency::{SEE_LOGS, cut_short};
@@ -10,7 +12,6 @@ use super::links::LinkDemand;
 use super::outages::{Outage, OutageRules, seconds};
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
-use crate::event::{LabEvent, LabEventKind};
 use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::{
     LabPlace, ProbeFailure, ProbeKind, ProbeResponse, RunFacts, WriterObstacle,

@@ -7,15 +7,15 @@ use std::ops::Range;
 
 use serde_json::Value;
 use zkd_proto::error::ErrorCode;
+use zklab_base::id::NodeId;
+use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
+use zklab_ensemble::account::write_pause::WriteWaits;
+use zklab_ensemble::load::session_log::{ClientRole, Contact, SessionRecord};
+use zklab_ensemble::observe::stall::LostTime;
+use zklab_net::relay::HexSessionId;
 
 use super::allowance::session_config;
 use super::errors::is_session_error;
-use crate::account::write_pause::WriteWaits;
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
-use crate::id::NodeId;
-use crate::load::session_log::{ClientRole, Contact, SessionRecord};
-use crate::observe::stall::LostTime;
-use crate::relay::HexSessionId;
 use crate::scenario::artifacts::facts::RunFacts;
 use crate::scenario::artifacts::write_pauses::{WritePauses, gaps};
 

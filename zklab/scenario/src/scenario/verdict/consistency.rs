@@ -5,13 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
+use zklab_base::event::EventSource;
+use zklab_check::check::{self, Rule};
+use zklab_check::history::History;
 
 use super::findings::{Checked, Findings};
 use super::limits::not_recorded;
 use super::{errors, repairs};
-use crate::check::{self, Rule};
-use crate::event::EventSource;
-use crate::history::History;
 use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::{RunFacts, TreeComparison};
 use crate::scenario::artifacts::omission::Omission;

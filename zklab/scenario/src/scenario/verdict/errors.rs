@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 
 use zkd_proto::error::ErrorCode;
+use zklab_check::history::{History, Op, OpKind, Outcome};
+use zklab_net::probe::session::SessionError;
 
 use super::allowance::REQUEST_BYTES_MAX;
-use crate::history::{History, Op, OpKind, Outcome};
-use crate::probe::session::SessionError;
 use crate::scenario::artifacts::facts::RunFacts;
 
 /// The code that Apache ZooKeeper returns for a request on a connection that it is closing.
@@ -124,8 +124,9 @@ fn first_skipped(history: &History) -> Option<(String, Vec<u32>)> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_check::history::{HistoryLine, OpLine};
+
     use super::*;
-    use crate::history::{HistoryLine, OpLine};
     use crate::scenario::verdict::tests::run_builder::RunBuilder;
 
     fn fails(outcomes: &[(u32, Outcome)], expected: i32, settings: &str) -> bool {

@@ -2,13 +2,14 @@
 
 use std::fmt;
 
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::observe::waterfall::join_names;
+
 use super::availability::{USE_QUIETER_HOST, has_unsound_links};
 use super::figures::RunFigures;
 use super::outages::OutageRules;
 use super::slow_host::{HostDelays, timeout_elections_us};
 use super::{Findings, exits};
-use crate::fault::amount::Unit;
-use crate::observe::waterfall::join_names;
 use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::LabPlace;
 use crate::scenario::artifacts::record::RunRecord;

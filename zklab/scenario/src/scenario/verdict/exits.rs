@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{EventSource, FaultKind, LabEvent, LabEventKind};
-use crate::fault::disk::DiskEffect;
-use crate::id::NodeId;
-use crate::node::process::ExitReason;
+use zklab_base::event::{EventSource, FaultKind, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::disk::DiskEffect;
+use zklab_ensemble::node::process::ExitReason;
+
 use crate::scenario::artifacts::facts::RunSetup;
 
 /// The texts of EIO and ENOSPC, which disk faults return.
@@ -219,9 +220,10 @@ fn last_line(log: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::FaultDetails;
+    use zklab_base::event::fault_outcome::FaultOutcome;
+
     use super::*;
-    use crate::event::FaultDetails;
-    use crate::event::fault_outcome::FaultOutcome;
 
     const PANIC_EXIT_CODE: i32 = 101;
 

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
+use zklab_base::clock::ms;
+use zklab_ensemble::account::{Account, are_simultaneous, length_us};
+
 use super::allowance::session_config;
 use super::client_experience::ClientExperience;
 use super::outages::OutageRules;
 use super::takeovers::longest_takeover_us;
-use crate::account::{Account, are_simultaneous, length_us};
-use crate::clock::ms;
 use crate::scenario::artifacts::account;
 use crate::scenario::artifacts::coverage::RecoveryCoverage;
 use crate::scenario::artifacts::evidence::RunEvidence;

@@ -9,13 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use zklab_base::event::fault_class::FaultImpact;
+use zklab_base::event::fault_outcome::DiskEffect;
+use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_ensemble::account::fault_periods::FaultPeriods;
+use zklab_net::net::matrix::HOST_CLIENTS_ENDPOINT;
+
 use super::links::{LinkCondition, LinkDemand, UnsoundLinks};
-use crate::account::fault_periods::FaultPeriods;
-use crate::event::fault_class::FaultImpact;
-use crate::event::fault_outcome::DiskEffect;
-use crate::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
-use crate::id::{NodeId, VotingRole};
-use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
 use crate::scenario::artifacts::facts::RunFacts;
 
 /// Condition of the ensemble, as the faults determine it.
@@ -252,8 +253,9 @@ impl FaultState {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::fault_outcome::FaultOutcome;
+
     use super::*;
-    use crate::event::fault_outcome::FaultOutcome;
     use crate::scenario::verdict::tests::run_builder::RunBuilder;
 
     /// Returns the health of `count` voters with the leader n1, after faults on nodes or links.

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
+
 use super::allowance::RETRANSMIT_US;
 use super::health::{Health, HealthPeriod};
-use crate::event::{EventSource, LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
 
 /// Time in which a server stayed in touch with one leader, in microseconds.
 #[derive(Debug)]

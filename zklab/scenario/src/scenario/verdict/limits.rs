@@ -1,8 +1,9 @@
 //! Compares a run's figures with the limits of its scenario, and with what every run must achieve.
 
+use zklab_ensemble::fault::amount::Unit;
+
 use super::Findings;
 use super::consistency::cut_short;
-use crate::fault::amount::Unit;
 use crate::scenario::artifacts::facts::{RunFacts, WaitEnd};
 use crate::scenario::artifacts::omission::Omission;
 use crate::scenario::spec::expect::{

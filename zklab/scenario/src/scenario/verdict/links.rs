@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 
+use zklab_ensemble::load::monitors::WRITE_INTERVAL;
+use zklab_ensemble::supervisor::lab_facts::LinkState;
+use zklab_net::net::link::{DEFAULT_QUEUE_BYTES, LinkFaults};
+use zklab_net::net::matrix::HOST_CLIENTS_ENDPOINT;
+
 use super::allowance::{Allowance, REQUEST_BYTES_MAX, RETRANSMIT_US};
-use crate::load::monitors::WRITE_INTERVAL;
-use crate::net::link::{DEFAULT_QUEUE_BYTES, LinkFaults};
-use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
 use crate::scenario::artifacts::facts::RunFacts;
-use crate::supervisor::lab_facts::LinkState;
 
 /// Chance per packet below which a timeout is not expected in any run.
 const NEGLIGIBLE_CHANCE: f64 = 1e-7;

@@ -28,6 +28,10 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::observe::waterfall::join_names;
+
 use self::availability::Observations;
 use self::client_experience::ClientExperience;
 use self::figures::RunFigures;
@@ -42,9 +46,6 @@ use super::artifacts::upgrade::RunFormat;
 use super::spec::checks;
 use super::spec::limit_table::{Limit, WriterEffect};
 use super::spec::limits::ScenarioLimits;
-use crate::error::LabError;
-use crate::id::NodeId;
-use crate::observe::waterfall::join_names;
 
 const WRITERS_NOTE: &str = "the latency includes waits behind the lab's writers; a local run without \
                             no_writes_max and quorum_regained_within has none";

@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
+use zklab_check::history::History;
+
 use super::consistency::{self, CANARY_WRITES};
 use super::{Findings, exits};
-use crate::history::History;
 use crate::scenario::artifacts::availability;
 use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::omission::Omission;

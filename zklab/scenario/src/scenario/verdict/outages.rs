@@ -5,12 +5,13 @@
 
 use std::ops::Range;
 
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::observe::stall::LostTime;
+use zklab_ensemble::observe::waterfall::join_names;
+
 use super::allowance::Allowance;
 use super::client_experience::{FinalClientWait, Silence};
 use super::health::{self, HealthPeriod};
-use crate::event::{LabEvent, LabEventKind};
-use crate::observe::stall::LostTime;
-use crate::observe::waterfall::join_names;
 use crate::scenario::artifacts::facts::RunFacts;
 
 /// Limit of the exponential backoff of elections (`maxNotificationInterval`), in microseconds.
@@ -238,9 +239,9 @@ impl OutageRules {
 #[cfg(test)]
 mod tests {
     use zkd_proto::prng::Prng;
+    use zklab_base::id::NodeId;
 
     use super::*;
-    use crate::id::NodeId;
     use crate::scenario::verdict::health::Health;
 
     /// Returns a run that has no majority during `fault`, and a stall with this end and length.

@@ -3,12 +3,12 @@
 //! Such a server copies its leader's data, after which every other check passes.
 
 use zkd_proto::event::SyncMode;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_ensemble::fault::disk::DiskEffect;
+use zklab_ensemble::observe::txn_trace::ServerProgress;
 
 use super::exits;
 use super::findings::Checked;
-use crate::event::{EventSource, LabEvent, LabEventKind};
-use crate::fault::disk::DiskEffect;
-use crate::observe::txn_trace::ServerProgress;
 use crate::scenario::artifacts::evidence::RunEvidence;
 use crate::scenario::artifacts::facts::RunFacts;
 use crate::scenario::artifacts::omission::Omission;
@@ -107,10 +107,10 @@ fn lost_at_restart(exit: &ServerProgress, events: &[LabEvent]) -> Option<String>
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use zklab_base::event::HexZxid;
+    use zklab_base::id::NodeId;
 
     use super::*;
-    use crate::event::HexZxid;
-    use crate::id::NodeId;
 
     #[test]
     fn acknowledged_txn_survives_a_restart_unless_it_was_truncated() {

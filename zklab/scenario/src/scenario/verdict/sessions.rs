@@ -11,17 +11,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
+use zklab_base::event::{HexZxid, LabEvent};
+use zklab_base::id::NodeId;
+use zklab_ensemble::load::LeftoverEphemeral;
+use zklab_ensemble::load::monitors::LOCKS_PATH;
+use zklab_ensemble::load::session_log::{ClientRole, Contact, SessionLog, SessionRecord};
+use zklab_ensemble::node::EffectiveConfig;
+
 use super::allowance::session_config;
 use super::leadership::Leadership;
 use super::links::LinkDemand;
 use super::missed;
 use super::outages::{OutageRules, seconds};
-use crate::event::{HexZxid, LabEvent};
-use crate::id::NodeId;
-use crate::load::LeftoverEphemeral;
-use crate::load::monitors::LOCKS_PATH;
-use crate::load::session_log::{ClientRole, Contact, SessionLog, SessionRecord};
-use crate::node::EffectiveConfig;
 use crate::scenario::artifacts::facts::RunFacts;
 use crate::scenario::spec::expect::ExpectationResult;
 

@@ -5,8 +5,9 @@
 
 use std::ops::Range;
 
-use crate::event::{LabEvent, LabEventKind};
-use crate::observe::stall::LostTime;
+use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::observe::stall::LostTime;
+
 use crate::scenario::spec::expect::{Period, Timing};
 
 /// Time that a run lost to its host, and the periods and timeouts to compare it with. All times are
@@ -121,9 +122,10 @@ pub(crate) fn timeout_elections_us(events: &[LabEvent], period: &Range<u64>) -> 
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::{EventSource, HexZxid, Role};
+    use zklab_base::id::NodeId;
+
     use super::*;
-    use crate::event::{EventSource, HexZxid, Role};
-    use crate::id::NodeId;
 
     /// Returns a run with these stalls, each an end time and a length, that two meters have seen.
     fn delays(stalls: &[(u64, u64)]) -> HostDelays {

@@ -1,7 +1,8 @@
 //! Derives the figure of `takeover_max` from the recorded takeovers.
 
-use crate::clock::ms;
-use crate::fault::takeover::{FaultImpact, Takeover, TakeoverOutcome};
+use zklab_base::clock::ms;
+use zklab_ensemble::fault::takeover::{FaultImpact, Takeover, TakeoverOutcome};
+
 use crate::scenario::spec::expect::render_measured;
 
 /// Returns the longest time from a fault to its takeover, or why a takeover is missing. An owner

@@ -1,6 +1,7 @@
 //! The account at the start of a report: the elections, outages and catch-ups in words.
 
-use crate::account::Account;
+use zklab_ensemble::account::Account;
+
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, all_rows};
 use crate::report::capitalize;
 use crate::report::markup::Markup;

@@ -1,5 +1,9 @@
 //! Compares several runs, such as one scenario on different servers, or before and after a change.
 
+use zklab_scenario::scenario::LoadRecord;
+use zklab_scenario::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
+use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+
 use super::{end, format_duration, timeline};
 use crate::analysis::elections::ElectionOutcome;
 use crate::analysis::timeline::RunTimeline;
@@ -7,9 +11,6 @@ use crate::analysis::{rule_text, time_text};
 use crate::report::markup::Markup;
 use crate::report::page::{self, Table};
 use crate::report::terminal::history::format_count;
-use crate::scenario::LoadRecord;
-use crate::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
-use crate::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
 
 const VERDICT_ROW_KEY: &str = "verdict";
 

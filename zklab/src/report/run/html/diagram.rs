@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use zklab_base::event::election::ElectionRecord;
+use zklab_ensemble::account::{Account, NodeCatchUp, format_span, length_us};
+use zklab_scenario::scenario::artifacts::read::RecordedEvent;
+
 use super::player::{self, ElectionFocus};
 use super::{election_summary, format_duration, format_time_since_start};
-use crate::account::{Account, NodeCatchUp, format_span, length_us};
 use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
-use crate::event::election::ElectionRecord;
 use crate::report::markup::{Markup, format_coordinate};
-use crate::scenario::artifacts::read::RecordedEvent;
 
 /// Maximum number of rows drawn for one election.
 const ROWS_MAX: usize = 160;

@@ -2,8 +2,8 @@
 //! after it. The bars show which parts the logs share, and are not to scale.
 
 use zkd_proto::event::SyncMode;
+use zklab_base::event::election::{CatchUp, ElectionRecord};
 
-use crate::event::election::{CatchUp, ElectionRecord};
 use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::report::page::Table;

@@ -3,17 +3,18 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use zklab_base::error::LabError;
+use zklab_scenario::scenario::artifacts::coverage::RecoveryCoverage;
+use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+
 use super::super::junit::CaseEntry;
 use super::super::{Totals, describe_attempts, describe_networks};
 use super::format_duration;
 use crate::analysis::{rule_text, time_text};
-use crate::error::LabError;
 use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::report::page::{self, Table};
 use crate::report::terminal::history::format_count;
-use crate::scenario::artifacts::coverage::RecoveryCoverage;
-use crate::scenario::artifacts::read::{RunJson, RunOutcome};
 
 /// Maximum number of passed cases that are shown without expanding the section.
 const PASSED_SHOWN_EXPANDED_MAX: usize = 40;

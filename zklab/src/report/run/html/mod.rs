@@ -21,10 +21,12 @@ mod timeline;
 mod verdict;
 mod violations;
 
+use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::scenario::artifacts::record::CheckResult;
+
 pub use self::compare::{ComparisonRow, compare};
 pub(super) use self::compare::{rows, titles};
 pub use self::index::{RunIndex, write_index, write_index_as};
-
 use self::player::ElectionFocus;
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::root_cause::RootCause;
@@ -33,8 +35,6 @@ use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::report::markup::Markup;
 use crate::report::page;
-use crate::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
-use crate::scenario::artifacts::record::CheckResult;
 
 /// Script for zooming the timeline. The page is complete without it.
 const SCRIPT: &str = include_str!("script.js");

@@ -1,6 +1,8 @@
 //! Shows who owned the applications' ephemeral znodes and locks: as lanes of the timeline, and as a
 //! table for each path.
 
+use zklab_net::traffic::count_noun;
+
 use super::canvas::{Canvas, bar};
 use super::{format_duration, format_time_since_start};
 use crate::analysis::owners::OwnerHistory;
@@ -9,7 +11,6 @@ use crate::report::format_ms;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::takeover::describe_outcome;
-use crate::traffic::count_noun;
 
 /// Maximum number of paths in the timeline, and in the tables.
 const LANES_MAX: usize = 5;

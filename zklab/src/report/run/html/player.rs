@@ -1,8 +1,9 @@
 //! Embeds the election player. `analysis::playback` computes its frames, and `player.js` draws them.
 
+use zklab_base::event::election::ElectionRecord;
+
 use crate::analysis::elections::Election;
 use crate::analysis::playback::Playback;
-use crate::event::election::ElectionRecord;
 use crate::report::markup::Markup;
 
 /// The player's style sheet.

@@ -2,14 +2,14 @@
 //! axis and a title at its left.
 
 use serde_json::{Value, json};
+use zklab_scenario::scenario::artifacts::load_series::{TimeBucket, WriteGap};
+use zklab_scenario::scenario::artifacts::read::RunData;
 
 use super::canvas::{AXIS_START_X, AXIS_WIDTH, Canvas, bar, text_width, tick};
 use super::{format_duration, format_time_since_start};
 use crate::analysis::timeline::{HostStall, LagSeries, RunTimeline};
 use crate::report::markup::format_coordinate;
 use crate::report::terminal::history::format_count;
-use crate::scenario::artifacts::load_series::{TimeBucket, WriteGap};
-use crate::scenario::artifacts::read::RunData;
 
 /// Minimum duration of one column.
 const COLUMN_MIN_US: u64 = 10_000;

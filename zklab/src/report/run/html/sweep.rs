@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use zklab_net::traffic::count_noun;
+use zklab_scenario::sweep::{FailedRun, SweepOutcome};
+
 use crate::report::markup::Markup;
 use crate::report::terminal::sweep::EXACT_WAYS;
 use crate::report::{format_ms, page};
-use crate::sweep::{FailedRun, SweepOutcome};
-use crate::traffic::count_noun;
 
 /// The manual's page on known bugs and their fixes.
 const MANUAL_PAGE: &str = "docs/lab/application-bugs.md";

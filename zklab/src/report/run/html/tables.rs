@@ -1,12 +1,13 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
+use zklab_scenario::scenario::artifacts::read::{RunData, RunOutcome};
+use zklab_scenario::scenario::artifacts::record::CheckStatus;
+
 use super::{format_duration, format_time_since_start};
 use crate::analysis::{rule_text, time_text};
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
-use crate::scenario::artifacts::read::{RunData, RunOutcome};
-use crate::scenario::artifacts::record::CheckStatus;
 
 /// Writes a section with a heading.
 fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Markup)) {

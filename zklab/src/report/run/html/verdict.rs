@@ -1,5 +1,9 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
+use zklab_scenario::scenario::artifacts::omission::Omission;
+use zklab_scenario::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
+use zklab_scenario::scenario::artifacts::record::CheckStatus;
+
 use super::{account, format_duration, format_time_since_start, root_cause, violations};
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
@@ -10,9 +14,6 @@ use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
 use crate::report::{capitalize, format_ms};
-use crate::scenario::artifacts::omission::Omission;
-use crate::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
-use crate::scenario::artifacts::record::CheckStatus;
 
 /// How long before the first witness operation events are listed as possible causes.
 const LOOKBACK_US: u64 = 1_500_000;

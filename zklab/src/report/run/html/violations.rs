@@ -1,14 +1,15 @@
 //! Lists the further violated guarantees, each with its message, its evidence, and whether it is a
 //! consequence of the first.
 
+use zklab_scenario::scenario::CheckResult;
+use zklab_scenario::scenario::artifacts::read::{RunData, RunOutcome};
+
 use super::verdict;
 use crate::analysis::root_cause::{self, RootCause};
 use crate::analysis::rule_text;
 use crate::analysis::witness::WitnessEntry;
 use crate::report::capitalize;
 use crate::report::markup::Markup;
-use crate::scenario::CheckResult;
-use crate::scenario::artifacts::read::{RunData, RunOutcome};
 
 /// Writes all failed checks except the first.
 pub(super) fn further_violations(page: &mut Markup, run_dir: &RunData, analysis: &RootCause) {

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 
 use super::{ApplicationFault, FaultInjector, POLL_INTERVAL, RECOVERY_TIMEOUT};
-use crate::relay::OTHER_CLIENTS_APP_NAME;
 use crate::scenario::runner::service::UnreachedFaults;
 
 /// Time for which a service has been connected before the next fault and before its verification,

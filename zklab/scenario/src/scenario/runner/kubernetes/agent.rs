@@ -16,22 +16,22 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use zkd_proto::prng::Prng;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::load::monitors::{MonitorConfig, Monitors};
+use zklab_ensemble::load::session_log::SessionRecorder;
+use zklab_ensemble::load::{self, ClientKind, LoadConfig, LoadHandle, OpMix, SubtreeClient};
+use zklab_net::net::UnconnectedSocket;
+use zklab_net::probe::login::Login;
+use zklab_net::probe::{self, four_letter};
 
 use super::protocol::{
     AgentMessage, AgentRequest, HISTORY_FILE, NumberedRequest, PodAddress, ProbeReport, VERSION,
     WorkloadResult, WorkloadSpec,
 };
 use super::runtime;
-use crate::clock::now_us;
-use crate::ensemble::status::Status;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::id::NodeId;
-use crate::load::monitors::{MonitorConfig, Monitors};
-use crate::load::session_log::SessionRecorder;
-use crate::load::{self, ClientKind, LoadConfig, LoadHandle, OpMix, SubtreeClient};
-use crate::net::UnconnectedSocket;
-use crate::probe::login::Login;
-use crate::probe::{self, four_letter};
 use crate::scenario::artifacts::facts::TreeComparison;
 use crate::scenario::runner::host_monitor::HostMonitor;
 use crate::scenario::runner::{LOAD_MAX, converge};

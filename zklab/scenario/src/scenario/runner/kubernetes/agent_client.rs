@@ -10,12 +10,12 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Child;
 use tokio::sync::{mpsc, oneshot};
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
 
 use super::agent::AGENT;
 use super::kubectl::{self, Kubectl};
 use super::protocol::{AgentMessage, AgentRequest, NumberedRequest, ProbeReport, VERSION};
-use crate::clock::now_us;
-use crate::error::{ErrorContext, LabError};
 
 /// Time in which the agent must respond to a request that does not wait for a server.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

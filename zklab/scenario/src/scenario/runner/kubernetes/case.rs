@@ -6,6 +6,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use zklab_base::clock::{ms, now_us};
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::LabEvent;
+use zklab_ensemble::ensemble::status::NodeState;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::load::session_log::SessionLog;
 
 use super::cleanup::RunScope;
 use super::lab::ClusterLab;
@@ -14,12 +20,6 @@ use super::protocol::{AgentRequest, HISTORY_FILE, WorkloadResult, WorkloadSpec};
 use super::state::ClusterState;
 use super::target::ClusterTarget;
 use super::{job, kubectl, runtime, text};
-use crate::clock::{ms, now_us};
-use crate::ensemble::status::NodeState;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::LabEvent;
-use crate::fault::amount::Unit;
-use crate::load::session_log::SessionLog;
 use crate::scenario::artifacts::facts::{LabPlace, RunFacts};
 use crate::scenario::artifacts::record::{
     CheckResult, KUBERNETES_NETWORK, LOGS_STAY_IN_CLUSTER, RunRecord, Verdict,

@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use zklab_base::clock::now_us;
+use zklab_base::error::{Exit, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::faults::Fault;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::fault::Request;
+use zklab_ensemble::fault::description::{action_of, describe};
+use zklab_ensemble::fault::network::{FaultReport, NetworkRequest};
 
 use super::cleanup::DELETE_TIMEOUT_ARG;
 use super::lab::ClusterLab;
 use super::support::unsupported;
 use super::{elements, text};
-use crate::clock::now_us;
-use crate::ensemble::faults::Fault;
-use crate::ensemble::select;
-use crate::error::{Exit, LabError};
-use crate::event::FaultKind;
-use crate::fault::Request;
-use crate::fault::description::{action_of, describe};
-use crate::fault::network::{FaultReport, NetworkRequest};
-use crate::id::NodeId;
 use crate::scenario::chaos_mesh::Experiment;
 
 /// Label whose value is the id of the fault that a resource belongs to.

@@ -8,12 +8,12 @@ use nix::sys::signal::SigSet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, LabError};
 
 use super::kubectl::{self, Kubectl};
 use super::target::ClusterTarget;
 use super::{elements, runtime, text};
-use crate::clock::now_us;
-use crate::error::{ErrorContext, LabError};
 
 /// Hidden subcommand that cleans up after zklab has died. Its argument is a [`RunScope`] as JSON.
 pub const CLEANUP_WATCHDOG: &str = "__kubernetes-cleanup";

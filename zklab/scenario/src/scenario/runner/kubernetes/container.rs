@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
+use zklab_base::id::NodeId;
 
 use super::target::ClusterTarget;
 use super::{elements, text};
-use crate::id::NodeId;
 
 /// Prints one `KEY=VALUE` line for each process, tool, `tickTime` setting and data directory.
 ///

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use zklab_base::error::LabError;
 
 use super::agent::AGENT;
 use super::cleanup::RunScope;
 use super::protocol::WORK_DIR;
 use super::target::ClusterTarget;
 use super::{elements, text};
-use crate::error::LabError;
 
 /// Maximum time for the Job's pod to start, including the download of its image.
 const START_TIMEOUT: Duration = Duration::from_secs(180);

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
+use zklab_base::error::{ErrorContext, LabError};
 
-use crate::error::{ErrorContext, LabError};
 use crate::scenario::runner::user_command::shell_join;
 
 /// Time after which a `kubectl` command is killed. It exceeds every `--timeout` that is passed.

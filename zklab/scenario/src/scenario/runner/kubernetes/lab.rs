@@ -10,6 +10,15 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::{FaultKind, LabEventKind};
+use zklab_ensemble::ensemble::faults::Fault as ActiveFault;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::load::LoadHandle;
+use zklab_ensemble::supervisor::protocol::{Fault, HealReport, NetworkRequest, Request};
 
 use super::agent_client::AgentClient;
 use super::cleanup::RunScope;
@@ -20,21 +29,12 @@ use super::protocol::{AgentRequest, ProbeReport};
 use super::state::{ClusterState, StartedContainer};
 use super::support::unsupported;
 use super::target::ClusterTarget;
-use crate::clock::now_us;
-use crate::ensemble::faults::Fault as ActiveFault;
-use crate::ensemble::select;
-use crate::ensemble::status::Status;
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::{FaultKind, LabEventKind};
-use crate::fault::amount::Unit;
-use crate::load::LoadHandle;
 use crate::scenario::artifacts::facts::TreeComparison;
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::runner::effect::ObservedEffect;
 use crate::scenario::runner::existing_lab::heal_kind_filter;
 use crate::scenario::runner::lab::ReceivedEvents;
 use crate::scenario::spec::condition::WhenCondition;
-use crate::supervisor::protocol::{Fault, HealReport, NetworkRequest, Request};
 
 /// Interval at which the agent's connection is checked.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);

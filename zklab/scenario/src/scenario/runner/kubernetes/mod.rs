@@ -31,12 +31,12 @@ mod target;
 #[cfg(test)]
 mod tests;
 
+use zklab_base::error::{ErrorContext, LabError};
+
 pub use self::agent::{AGENT, run_agent};
 pub use self::cleanup::{CLEANUP_WATCHDOG, run_cleanup_watchdog};
 pub(super) use self::lab::ClusterLab;
 pub use self::target::{ClusterTarget, TargetOptions};
-
-use crate::error::{ErrorContext, LabError};
 
 /// Returns a single-threaded runtime for `kubectl` processes and clients.
 fn runtime() -> Result<tokio::runtime::Runtime, LabError> {

@@ -14,21 +14,21 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Child;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use zklab_base::clock::now_us;
+use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::faults::Fault;
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::fault::action::{ActionReport, NodeAction};
+use zklab_ensemble::fault::process::SERVE_TIMEOUT;
 
 use super::kubectl;
 use super::lab::ClusterLab;
 use super::protocol::AgentRequest;
 use super::state::ClusterState;
 use super::support::unsupported;
-use crate::clock::now_us;
-use crate::ensemble::faults::Fault;
-use crate::ensemble::select;
-use crate::ensemble::status::{NodeState, Status};
-use crate::error::{ErrorContext, Exit, LabError};
-use crate::event::FaultKind;
-use crate::fault::action::{ActionReport, NodeAction};
-use crate::fault::process::SERVE_TIMEOUT;
-use crate::id::NodeId;
 
 /// Maximum time from the end of an outage until the new server responds.
 pub(super) const POD_START_TIMEOUT: Duration = Duration::from_secs(180);

@@ -6,13 +6,12 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::ensemble::status::Status;
-use crate::error::LabError;
-use crate::id::NodeId;
-use crate::load::LoadSummary;
-use crate::load::session_log::SessionLog;
-use crate::probe::ProbeResult;
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::load::LoadSummary;
+use zklab_ensemble::load::session_log::SessionLog;
+use zklab_net::probe::ProbeResult;
 
 /// Version of zklab, which must be the same on both ends.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -5,19 +5,19 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serde_json::Value;
+use zklab_base::error::LabError;
+use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_ensemble::ensemble::epochs::EpochTracker;
+use zklab_ensemble::ensemble::faults::Fault;
+use zklab_ensemble::ensemble::poll::PollHistory;
+use zklab_ensemble::ensemble::status::{self, FaultStatus, NodeState, NodeStatus, Status};
+use zklab_net::probe::ProbeResult;
 
 use super::job::pending_reason;
 use super::protocol::{PodAddress, ProbeReport};
 use super::target::{ClusterTarget, is_deleted};
 use super::{elements, text};
-use crate::ensemble::epochs::EpochTracker;
-use crate::ensemble::faults::Fault;
-use crate::ensemble::poll::PollHistory;
-use crate::ensemble::status::{self, FaultStatus, NodeState, NodeStatus, Status};
-use crate::error::LabError;
-use crate::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
-use crate::id::{NodeId, VotingRole};
-use crate::probe::ProbeResult;
 use crate::scenario::artifacts::record::KUBERNETES_NETWORK;
 use crate::scenario::runner::lab::ReceivedEvents;
 

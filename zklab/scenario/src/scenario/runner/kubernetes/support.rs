@@ -2,17 +2,18 @@
 
 use std::sync::PoisonError;
 
+use zklab_base::error::{Exit, LabError};
+use zklab_ensemble::ensemble::select;
+use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::fault::Request;
+use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_ensemble::fault::network::NetworkRequest;
+use zklab_ensemble::fault::process::FailureMode;
+
 use super::outage::OutageMode;
 use super::state::assumed_status;
 use super::target::ClusterTarget;
 use super::text;
-use crate::ensemble::select;
-use crate::ensemble::status::Status;
-use crate::error::{Exit, LabError};
-use crate::fault::Request;
-use crate::fault::amount::{AmountDistribution, Unit};
-use crate::fault::network::NetworkRequest;
-use crate::fault::process::FailureMode;
 use crate::scenario::chaos_mesh::{self, Translation};
 use crate::scenario::plan::{Plan, PlannedStep, StepTrigger};
 use crate::scenario::spec::condition::WhenCondition;
@@ -176,7 +177,8 @@ impl ClusterTarget {
 
         let parsed = step.parse_action(plan.last_node())?;
         let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
-        crate::fault::syntax::check_portable(&parsed.request).map_err(|why| unsupported(&why))?;
+        zklab_ensemble::fault::syntax::check_portable(&parsed.request)
+            .map_err(|why| unsupported(&why))?;
 
         let reason = match &parsed.request {
             Request::Kill { lose_unsynced, .. } if *lose_unsynced => {

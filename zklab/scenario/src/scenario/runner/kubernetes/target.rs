@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::watch;
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::node::ServerKind;
 
 use super::kubectl::{self, Kubectl};
 use super::{cleanup, elements, runtime, text};
-use crate::error::LabError;
-use crate::id::NodeId;
-use crate::node::ServerKind;
 use crate::scenario::chaos_mesh::KubernetesTarget;
 use crate::scenario::runner::ServerSelection;
 

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use zklab_base::error::Exit;
+use zklab_base::event::{LabEvent, LabEventKind, Role};
+use zklab_base::id::NodeId;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+use zklab_net::probe::four_letter::parse_status;
 
 use super::agent_client::{ClockSample, clock_offset_us};
 use super::chaos::injection_problem;
@@ -12,14 +17,9 @@ use super::kubectl::Kubectl;
 use super::protocol::ProbeReport;
 use super::state::{ClusterState, assumed_status};
 use super::target::{ClusterTarget, TargetOptions, lab_image};
-use crate::error::Exit;
-use crate::event::{LabEvent, LabEventKind, Role};
-use crate::id::NodeId;
-use crate::probe::four_letter::parse_status;
 use crate::scenario::runner::lab::ReceivedEvents;
 use crate::scenario::verdict::exits::unexpected_exit;
 use crate::scenario::{Plan, Scenario};
-use crate::supervisor::protocol::HexSeed;
 
 fn stateful_set() -> Value {
     let server = json!({

@@ -1,9 +1,9 @@
 //! Writes the steps that damage the files of a minority, and restart the servers in the worst order.
 
 use zkd_proto::prng::Prng;
+use zklab_ensemble::disk::damage::DamageKind;
 
 use super::script::StepScript;
-use crate::disk::damage::DamageKind;
 
 /// Number of writes by which the lagging servers fall behind.
 const MISSED_WRITES: u64 = 50;

@@ -5,11 +5,11 @@
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::prng::Prng;
+use zklab_base::id::NodeId;
 
 use super::ChaosSpec;
 use super::cases::{Episode, EpisodeCase, Interruption, LATE_STEPS, SyncEvidence, SyncStep};
 use super::script::StepScript;
-use crate::id::NodeId;
 use crate::scenario::spec::UnresolvedStep;
 use crate::scenario::spec::condition::{MessageTrigger, WhenCondition};
 

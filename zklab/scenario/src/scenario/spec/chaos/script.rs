@@ -4,7 +4,8 @@
 //! has no effect reduces the coverage but is no failure. Whether the ensemble had to serve in that
 //! time is decided from the faults, as for every scenario.
 
-use crate::fault::amount::AmountDistribution;
+use zklab_ensemble::fault::amount::AmountDistribution;
+
 use crate::scenario::spec::UnresolvedStep;
 use crate::scenario::spec::action::WAIT;
 use crate::scenario::spec::condition::{AfterTrigger, WhenCondition};

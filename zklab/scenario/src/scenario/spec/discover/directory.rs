@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::error::{ErrorContext, LabError, closest_match};
+use zklab_base::error::{ErrorContext, LabError, closest_match};
+
 use crate::scenario::spec::KEYS;
 use crate::scenario::spec::ast::ValueKind;
 use crate::scenario::spec::reader::SourceFile;

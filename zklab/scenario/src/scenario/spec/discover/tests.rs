@@ -3,9 +3,9 @@
 use std::fs;
 
 use tempfile::TempDir;
+use zklab_ensemble::fault::amount::AmountDistribution;
 
 use super::*;
-use crate::fault::amount::AmountDistribution;
 
 const PLAIN: &str = "duration = '1s'";
 const MATRIX: &str = "[matrix]\nsize.three.lab.nodes = 3\nsize.five.lab.nodes = 5\n";

@@ -8,12 +8,12 @@ mod sessions;
 
 use serde_json::json;
 use zkd_proto::prng::Prng;
+use zklab_check::history::{HistoryLine, OpKind, Outcome};
+use zklab_ensemble::observe::stall::LostTime;
 
 use self::run_builder::{END_US, RunBuilder, S};
 use super::availability::{PauseState, classify_pause};
 use super::*;
-use crate::history::{HistoryLine, OpKind, Outcome};
-use crate::observe::stall::LostTime;
 use crate::scenario::artifacts::facts::{
     FinalWait, LabPlace, ProbeFailure, ProbeResponse, WaitEnd,
 };
@@ -35,7 +35,7 @@ fn on_both_sides(test: impl Fn(&mut Prng, u64)) {
 #[test]
 fn limit_and_account_round_a_time_alike() {
     for us in (10_000..990_000).step_by(130) {
-        let in_account = crate::account::format_span(us).replace(' ', "");
+        let in_account = zklab_ensemble::account::format_span(us).replace(' ', "");
         assert_eq!(expect::render_measured(us), in_account);
     }
 }

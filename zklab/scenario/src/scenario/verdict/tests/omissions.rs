@@ -1,9 +1,10 @@
 //! Tests that a check which does not run is named in the result.
 
+use zklab_base::event::HexZxid;
+use zklab_ensemble::load::monitors::WRITE_INTERVAL;
+use zklab_ensemble::load::session_log::{ClientRole, LockListing};
+
 use super::*;
-use crate::event::HexZxid;
-use crate::load::monitors::WRITE_INTERVAL;
-use crate::load::session_log::{ClientRole, LockListing};
 use crate::scenario::artifacts::facts::WriterObstacle;
 
 /// Returns a run in which n2 drops a lock before its timeout, so that it fails `expiry`.

@@ -4,20 +4,20 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 use zkd_proto::ids::{SessionId, Zxid};
+use zklab_base::event::{HexZxid, LabEvent};
+use zklab_base::id::{NodeId, VotingRole};
+use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
+use zklab_ensemble::load::LoadSummary;
+use zklab_ensemble::load::session_log::{ClientRole, Contact, SessionRecord};
+use zklab_ensemble::node::EffectiveConfig;
+use zklab_ensemble::supervisor::lab_facts::{LinkState, ServerStart};
+use zklab_net::net::matrix::HOST_CLIENTS_ENDPOINT;
+use zklab_net::relay::HexSessionId;
 
-use crate::event::{HexZxid, LabEvent};
-use crate::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
-use crate::id::{NodeId, VotingRole};
-use crate::load::LoadSummary;
-use crate::load::session_log::{ClientRole, Contact, SessionRecord};
-use crate::net::matrix::HOST_CLIENTS_ENDPOINT;
-use crate::node::EffectiveConfig;
-use crate::relay::HexSessionId;
 use crate::scenario::artifacts::facts::{self, ProbeKind, RunFacts, TreeComparison};
 use crate::scenario::artifacts::record::{CheckResult, RunRecord};
 use crate::scenario::artifacts::{RunDir, checksums};
 use crate::scenario::recompute_verdict;
-use crate::supervisor::lab_facts::{LinkState, ServerStart};
 
 /// One second, in microseconds.
 pub(crate) const S: u64 = 1_000_000;

@@ -1,9 +1,10 @@
 //! Tests the three statements about sessions.
 
+use zklab_base::event::HexZxid;
+use zklab_ensemble::load::LeftoverEphemeral;
+use zklab_ensemble::load::session_log::{ClientRole, LockListing};
+
 use super::*;
-use crate::event::HexZxid;
-use crate::load::LeftoverEphemeral;
-use crate::load::session_log::{ClientRole, LockListing};
 use crate::scenario::verdict::availability::is_release_pending;
 
 const CUT: &str = r#"{"cut_servers": true}"#;

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use zklab_net::relay::{TraceKind, TraceRecord};
+use zklab_net::traffic::incidents::describe_request;
+use zklab_net::traffic::sessions::{SessionHistory, completes_handshake, is_expiry};
+use zklab_net::traffic::{is_application_request, is_write, op};
+
 use super::super::{format_duration, format_time_since_start};
 use super::{RecordedApplications, title};
-use crate::relay::{TraceKind, TraceRecord};
 use crate::report::markup::{Markup, format_coordinate};
-use crate::traffic::incidents::describe_request;
-use crate::traffic::sessions::{SessionHistory, completes_handshake, is_expiry};
-use crate::traffic::{is_application_request, is_write, op};
 
 /// Width of the drawing, and of its column of names.
 const WIDTH: f64 = 1120.0;

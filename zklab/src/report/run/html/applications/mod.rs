@@ -8,17 +8,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord};
+use zklab_net::traffic;
+use zklab_net::traffic::experience::apps_with_process_faults;
+use zklab_net::traffic::incidents::{self, Incident};
+use zklab_net::traffic::sessions::{SessionHistory, histories};
+use zklab_net::traffic::summary::TrafficSummary;
+use zklab_scenario::scenario::artifacts::output::{self, OutputLine};
+use zklab_scenario::scenario::artifacts::read::RunData;
+
 use super::format_time_since_start;
-use crate::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord};
 use crate::report::capitalize;
 use crate::report::markup::Markup;
-use crate::scenario::artifacts::output::{self, OutputLine};
-use crate::scenario::artifacts::read::RunData;
-use crate::traffic;
-use crate::traffic::experience::apps_with_process_faults;
-use crate::traffic::incidents::{self, Incident};
-use crate::traffic::sessions::{SessionHistory, histories};
-use crate::traffic::summary::TrafficSummary;
 
 /// Number of output lines shown for each application.
 const OUTPUT_LINES_MAX: usize = 200;

@@ -1,13 +1,14 @@
 //! Lists the requests of all sessions around each fault, with the command's output between them.
 
+use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord};
+use zklab_net::traffic::incidents::{Incident, describe_request};
+use zklab_net::traffic::op;
+use zklab_net::traffic::sessions::completes_handshake;
+
 use super::super::format_time_since_start;
 use super::{RecordedApplications, title};
-use crate::relay::{OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord};
 use crate::report::markup::Markup;
 use crate::report::page::Table;
-use crate::traffic::incidents::{Incident, describe_request};
-use crate::traffic::op;
-use crate::traffic::sessions::completes_handshake;
 
 /// Number of faults that get a table. The last ones are closest to a failure.
 const INCIDENTS_MAX: usize = 12;

@@ -1,9 +1,10 @@
 //! Shortens the time in which nothing happened in a lab that was used by hand, and marks it.
 
+use zklab_scenario::scenario::artifacts::read::RunData;
+
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
 use super::super::format_time_since_start;
 use crate::analysis::timeline::RunTimeline;
-use crate::scenario::artifacts::read::RunData;
 
 const SECOND_US: u64 = 1_000_000;
 /// Minimum time that stays to scale before and after each activity.

@@ -1,9 +1,10 @@
 //! Draws one lane per node with its states over time, the quorum and the epochs below them, and
 //! host stalls in the background.
 
+use zklab_ensemble::account::{format_span, length_us};
+
 use super::super::canvas::{Canvas, bar};
 use super::super::{format_duration, format_time_since_start};
-use crate::account::{format_span, length_us};
 use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};
 
 /// Height of a lane, and distance from one lane to the next.

@@ -7,17 +7,17 @@ mod lanes;
 mod marks;
 
 use serde_json::json;
+use zklab_ensemble::account::format_time;
+use zklab_scenario::scenario::artifacts::read::RunData;
 
 use self::faults::FaultRows;
 use super::canvas::{Canvas, IDLE_DRAWN_US, TimeScale};
 use super::owners;
 use super::plots::Plots;
-use crate::account::format_time;
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::timeline::{NodeDisplayState, RunTimeline};
 use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::Markup;
-use crate::scenario::artifacts::read::RunData;
 
 /// Y coordinate below the labels of the time axis.
 const TOP: f64 = 28.0;
