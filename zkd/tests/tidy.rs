@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate's directory, and its modules in dependency order. The crates of the protocol are
-/// first.
+/// first. `*` stands for all other modules, which may import each other.
 const CRATES: [(&str, &str); 15] = [
     (
         "zkd/proto",
@@ -32,14 +32,17 @@ const CRATES: [(&str, &str); 15] = [
         "zklab/base",
         "clock rlimit process_stat tcp_table id event error",
     ),
-    ("zklab/net", "net probe relay traffic"),
-    ("zklab/check", "history check"),
-    ("zklab/bench", "bench"),
+    ("zklab/net", "links probe relay traffic"),
+    ("zklab/check", "history *"),
+    ("zklab/bench", "*"),
     (
         "zklab/ensemble",
-        "syscall clock_skew disk node account ensemble load observe fault supervisor",
+        "syscall clock_skew disk node account cluster load observe fault supervisor",
     ),
-    ("zklab/scenario", "scenario sweep"),
+    (
+        "zklab/scenario",
+        "spec plan artifacts chaos_mesh verdict from_lab runner sweep",
+    ),
     ("zklab/testing", "select"),
     ("zklab", "supported analysis report cli command main"),
 ];
@@ -88,10 +91,9 @@ const PLANTED_FILE: &str = "planted.rs";
 const SLAB_FILE: &str = "tree/slab.rs";
 
 /// Modules whose children must not import each other in a cycle, each with its source directory.
-const ACYCLIC_MODULES: [(&str, &str); 3] = [
+const ACYCLIC_MODULES: [(&str, &str); 2] = [
     ("zkd/runtime/src", "runtime"),
     ("zkd/state/src", "pipeline"),
-    ("zklab/scenario/src", "scenario"),
 ];
 
 /// Words that the wording rules in CONTRIBUTING.md exclude, each with what to write instead.
@@ -112,7 +114,7 @@ const RETIRED_WORDS: [(&str, &str); 9] = [
 const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 3] = [
     ("zkd/tests/tidy.rs", ""),
     // A released value in events, for a vote that names no server.
-    ("zklab/base/src/event.rs", "nobody"),
+    ("zklab/base/src/event/mod.rs", "nobody"),
     // The Unix user.
     ("zkd/replication/src/storage/disk.rs", "nobody"),
 ];
@@ -439,7 +441,8 @@ fn modules_import_only_from_earlier_modules() {
 /// Returns the imports of `source` that violate the `order` of its crate's modules.
 fn misplaced_imports(source: &SourceFile, order: &str) -> Vec<String> {
     let (name, module) = (&source.name, source.module());
-    let position = |module: &str| order.split(' ').position(|listed| listed == module);
+    let index = |module: &str| order.split(' ').position(|listed| listed == module);
+    let position = |module: &str| index(module).or_else(|| index("*"));
     let Some(own) = position(module) else {
         return vec![format!(
             "{name}: add the module {module} to CRATES in zkd/tests/tidy.rs and to ARCHITECTURE.md"

@@ -5,7 +5,7 @@ use std::process::Command;
 
 /// Builds `libpreload.so` in `OUT_DIR`. Cargo cannot make a shared library a dependency.
 fn main() {
-    const SOURCE: &str = "src/net/proxy/preload.rs";
+    const SOURCE: &str = "src/links/proxy/preload.rs";
     const OPTIONS: &str = "--edition=2024 --crate-type=cdylib -Copt-level=2 -Clto -Cpanic=abort \
         -Cstrip=symbols -Ctarget-feature=-crt-static";
     println!("cargo::rerun-if-changed={SOURCE}");

@@ -26,15 +26,15 @@ pub mod history {
 
 /// Checks a history, the servers' transaction logs and their data trees.
 ///
-/// [`zklab_check::check`] describes the method.
+/// [`zklab_check`] describes the method.
 pub mod check {
     #[doc(inline)]
-    pub use zklab_check::check::{Rule, RuleResult, Verdict, Violation, check_history};
+    pub use zklab_check::{Rule, RuleResult, Verdict, Violation, check_history};
 
-    /// Compares the servers' transaction logs. See [`zklab_check::check::logs`].
+    /// Compares the servers' transaction logs. See [`zklab_check::logs`].
     pub mod logs {
         #[doc(inline)]
-        pub use zklab_check::check::logs::{
+        pub use zklab_check::logs::{
             LogSpan, LoggedTxn, LogsVerdict, LogsViolation, OnDiskState, compare, read,
         };
     }
@@ -42,9 +42,8 @@ pub mod check {
     /// Reads the servers' data trees, computes their digests, and finds the first difference.
     pub mod trees {
         #[doc(inline)]
-        pub use {
-            zklab_check::check::trees::{Difference, TreeCopy, Znode},
-            zklab_ensemble::observe::tree_readers::TreeReaders,
-        };
+        pub use zklab_check::trees::{Difference, TreeCopy, Znode};
+        #[doc(inline)]
+        pub use zklab_ensemble::observe::tree_readers::TreeReaders;
     }
 }

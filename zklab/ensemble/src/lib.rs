@@ -4,8 +4,8 @@
 
 pub mod account;
 pub mod clock_skew;
+pub mod cluster;
 pub mod disk;
-pub mod ensemble;
 pub mod fault;
 pub mod load;
 pub mod node;

@@ -2,7 +2,7 @@
 //!
 //! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
-pub mod net;
+pub mod links;
 pub mod probe;
 pub mod relay;
 pub mod traffic;

@@ -7,7 +7,7 @@ use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{EventSource, LabEventKind};
 use zklab_ensemble::account::Account;
 use zklab_ensemble::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
-use zklab_scenario::scenario::artifacts::read::RecordedEvent;
+use zklab_scenario::artifacts::read::RecordedEvent;
 
 /// Outcome of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]

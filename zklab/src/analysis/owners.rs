@@ -9,8 +9,8 @@ use zklab_base::event::LabEvent;
 use zklab_base::event::owner::{OWNER_KIND, OwnerChange, ZnodeOwner};
 use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
 use zklab_ensemble::observe::ownership::gaps;
-use zklab_scenario::scenario::artifacts::read::RunData;
-use zklab_scenario::scenario::spec::expect::NO_OWNER_MAX;
+use zklab_scenario::artifacts::read::RunData;
+use zklab_scenario::spec::expect::NO_OWNER_MAX;
 
 /// The owners of one path over time.
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! Plain-language descriptions of rules and expectations.
 
 use zklab_ensemble::fault::amount::Unit;
-use zklab_scenario::scenario::ExpectationResult;
-use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
-use zklab_scenario::scenario::runner::host_monitor::StallMessage;
-pub(crate) use zklab_scenario::scenario::spec::checks::describe_rule;
-use zklab_scenario::scenario::spec::expect::limit_title;
+use zklab_scenario::ExpectationResult;
+use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::runner::host_monitor::StallMessage;
+pub(crate) use zklab_scenario::spec::checks::describe_rule;
+use zklab_scenario::spec::expect::limit_title;
 
 use super::time_text::{format_got, format_round_duration, format_wanted};
 
@@ -97,7 +97,7 @@ pub(crate) fn describe_expectation_key(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use zklab_scenario::scenario::spec::expect::{LimitNumbers, LimitUnit};
+    use zklab_scenario::spec::expect::{LimitNumbers, LimitUnit};
 
     use super::*;
 
@@ -114,7 +114,7 @@ mod tests {
                 maximum: Some(1_000_000),
                 measured: Some(1_219_300),
             }),
-            timing: zklab_scenario::scenario::spec::expect::Timing::Unmeasured,
+            timing: zklab_scenario::spec::expect::Timing::Unmeasured,
         };
         let mut run = RunJson {
             outcome: RunOutcome::Inconclusive,

@@ -1,7 +1,7 @@
 //! Formats durations and times for reports.
 
-use zklab_scenario::scenario::ExpectationResult;
-use zklab_scenario::scenario::spec::expect::{LimitNumbers, LimitUnit};
+use zklab_scenario::ExpectationResult;
+use zklab_scenario::spec::expect::{LimitNumbers, LimitUnit};
 
 fn numbers_of_time(result: &ExpectationResult) -> Option<LimitNumbers> {
     result

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::Deserialize;
 use zklab_base::event::LabEventKind;
 use zklab_ensemble::account::Account;
-use zklab_scenario::scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
+use zklab_scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
 
 use super::elections::{self, Election};
 

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use serde_json::Value;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
-use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
-use zklab_scenario::scenario::artifacts::read::RunJson;
+use zklab_scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::artifacts::read::RunJson;
 
 use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
 

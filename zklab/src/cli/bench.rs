@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
-use zklab_scenario::scenario::shell_join;
+use zklab_scenario::shell_join;
 
 use super::lab_options::{LabArgs, default_text};
 use super::value::{duration, parse_read_write_ratio};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, Subcommand};
-use zklab_net::net::NetKind;
+use zklab_net::links::NetKind;
 
 use super::lab_options::{LabArgs, default_text, for_scenarios};
 use super::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};

@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::Command;
 use regex::Regex;
 use zkd_proto::prng::Prng;
-use zklab_ensemble::ensemble::select::ROLES;
+use zklab_ensemble::cluster::select::ROLES;
 use zklab_ensemble::fault::description::action_of;
 use zklab_ensemble::fault::registry::{self, StepOptions, TABLE};
 use zklab_ensemble::fault::syntax::{PARTITION_VERBS, options_of, to_command};

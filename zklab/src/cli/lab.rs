@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use zklab_base::id::NodeId;
-use zklab_ensemble::ensemble::apps::AppRequest;
+use zklab_ensemble::cluster::apps::AppRequest;
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_net::net::NetKind;
+use zklab_net::links::NetKind;
 
 use super::lab_options::{LabArgs, remark};
 use super::value::duration;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_net::net::NetKind;
+use zklab_net::links::NetKind;
 
 use super::kubernetes::KubernetesArgs;
 use super::lab_options::{LabArgs, for_scenarios, remark};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use regex::Regex;
-use zklab_net::net::NetKind;
+use zklab_net::links::NetKind;
 use zklab_scenario::sweep::Injection;
 
 use super::lab_options::{LabArgs, default_text, for_scenarios, remark};

@@ -9,7 +9,7 @@ use zkd_proto::time::parse_wall_time_ms;
 pub use zklab_base::clock::duration;
 use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
-use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::cluster::select::expand_numbers;
 
 /// Parses a node, such as `n3` or `3`.
 pub(super) fn parse_node(text: &str) -> Result<NodeId, String> {

@@ -10,9 +10,9 @@ use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_scenario::scenario::artifacts::record::ScheduleLine;
-use zklab_scenario::scenario::spec::chaos::{ChaosRounds, ChaosSpec};
-use zklab_scenario::scenario::{
+use zklab_scenario::artifacts::record::ScheduleLine;
+use zklab_scenario::spec::chaos::{ChaosRounds, ChaosSpec};
+use zklab_scenario::{
     Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
 };
 

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{Exit, LabError, closest_match};
-use zklab_check::check::{Rule, check_history, hide_local_session_close_zxids, logs};
 use zklab_check::history::History;
-use zklab_scenario::scenario::recompute_verdict;
+use zklab_check::{Rule, check_history, hide_local_session_close_zxids, logs};
+use zklab_scenario::recompute_verdict;
 
 use super::{Context, check_servers};
 use crate::cli::CheckArgs;

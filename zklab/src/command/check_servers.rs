@@ -8,8 +8,8 @@ use std::time::Duration;
 use zkd_proto::prng::Prng;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_check::check::{Rule, check_history};
 use zklab_check::history::History;
+use zklab_check::{Rule, check_history};
 use zklab_ensemble::load::SubtreeClient;
 
 use super::Context;

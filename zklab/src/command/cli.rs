@@ -11,11 +11,11 @@ use clap::Parser;
 use serde_json::json;
 use zkd_proto::ids::Zxid;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_ensemble::ensemble::select;
+use zklab_ensemble::cluster::select;
 use zklab_ensemble::node::{ServerKind, private_files};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_scenario::scenario::shell_path;
+use zklab_scenario::shell_path;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, Stat};
 
 use super::{Context, delete_all};

@@ -14,7 +14,7 @@ use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{CompleteEnv, Shells};
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_base::event::fault_class::FaultGroup;
-use zklab_ensemble::ensemble::select::ROLES;
+use zklab_ensemble::cluster::select::ROLES;
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
@@ -118,7 +118,7 @@ fn labs() -> Vec<String> {
 }
 
 fn faults() -> Vec<String> {
-    let status: Option<zklab_ensemble::ensemble::status::Status> = query_lab(&Request::Status);
+    let status: Option<zklab_ensemble::cluster::status::Status> = query_lab(&Request::Status);
     let ids = status.into_iter().flat_map(|status| status.faults);
     let ids = ids.map(|fault| fault.id);
     let groups = ["all"]

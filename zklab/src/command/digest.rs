@@ -10,9 +10,10 @@ use serde_json::json;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
-use zklab_check::check::trees::{TreeCopy, TreeReaders};
-use zklab_ensemble::ensemble::catch_up::CatchUpReport;
-use zklab_ensemble::ensemble::status::{NodeState, NodeStatus, Status};
+use zklab_check::trees::TreeCopy;
+use zklab_ensemble::cluster::catch_up::CatchUpReport;
+use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::observe::tree_readers::TreeReaders;
 use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::protocol::Request;
 use zklab_net::probe::login::Login;
@@ -244,13 +245,13 @@ fn compare(nodes: &[(NodeId, SocketAddr)], trees: &[TreeCopy]) -> TreeComparison
             let one = nodes[0].0;
             let two = nodes[index].0;
             first = Some(match what {
-                zklab_check::check::trees::Difference::OnlyFirst(owner) => {
+                zklab_check::trees::Difference::OnlyFirst(owner) => {
                     format!(
                         "{path} ({one} has it, {two} does not{})",
                         owner_suffix(owner)
                     )
                 }
-                zklab_check::check::trees::Difference::OnlySecond(owner) => {
+                zklab_check::trees::Difference::OnlySecond(owner) => {
                     format!(
                         "{path} ({two} has it, {one} does not{})",
                         owner_suffix(owner)

@@ -14,7 +14,7 @@ use zklab_ensemble::node::{ServerKind, kind};
 use zklab_ensemble::observe::stall::StallMeter;
 use zklab_ensemble::supervisor::client::best_network;
 use zklab_ensemble::supervisor::lab_dir::{DataLocation, RuntimeDir};
-use zklab_net::net::{self, Loopback, NamespacedNetwork, NetKind};
+use zklab_net::links::{self, Loopback, NamespacedNetwork, NetKind};
 
 use super::Context;
 use crate::report::Printer;
@@ -144,11 +144,11 @@ fn check_loopback() -> Result<String, LabError> {
 
 /// Creates and discards a two-node network of this kind. The process must still be single-threaded.
 fn check_namespaces(kind: NetKind) -> Result<String, LabError> {
-    net::enter_user_namespace()?;
+    links::enter_user_namespace()?;
     let begin = now_us();
     NamespacedNetwork::create(kind, &[NodeId(1), NodeId(2)], 0)?;
     let took = zklab_base::clock::ms(now_us() - begin);
-    let privileges = if net::is_in_own_user_namespace() {
+    let privileges = if links::is_in_own_user_namespace() {
         "in a user namespace"
     } else {
         "as root"

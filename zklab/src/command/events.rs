@@ -45,7 +45,7 @@ pub(super) fn run(context: &Context, args: &EventsArgs) -> Result<Exit, LabError
     let since = match args.since {
         None => 0,
         Some(since) => {
-            let status: zklab_ensemble::ensemble::status::Status =
+            let status: zklab_ensemble::cluster::status::Status =
                 context.request_supervisor(&Request::Status)?;
             let elapsed_us = zklab_base::clock::now_us() - now;
             (status.up_ms * 1000)

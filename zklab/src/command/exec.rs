@@ -9,11 +9,11 @@ use std::process::Command;
 
 use nix::sched::{CloneFlags, setns};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_ensemble::ensemble::select::expand_numbers;
+use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::node::kind::on_path;
 use zklab_ensemble::supervisor::protocol::{EndpointAccess, Request};
-use zklab_net::net::proxy::extend_environment;
-use zklab_net::net::{NamespacePaths, mount_own_proc};
+use zklab_net::links::proxy::extend_environment;
+use zklab_net::links::{NamespacePaths, mount_own_proc};
 
 use super::Context;
 use crate::cli::ExecArgs;

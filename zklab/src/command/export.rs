@@ -3,9 +3,9 @@
 use serde_json::json;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::AmountDistribution;
-use zklab_scenario::scenario::Plan;
-use zklab_scenario::scenario::chaos_mesh::{self, Export, KubernetesTarget};
-use zklab_scenario::scenario::spec::discover;
+use zklab_scenario::Plan;
+use zklab_scenario::chaos_mesh::{self, Export, KubernetesTarget};
+use zklab_scenario::spec::discover;
 
 use super::Context;
 use crate::cli::ExportCommand;

@@ -13,7 +13,7 @@ use zkd_runtime::runtime::TlsClient;
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_ensemble::load::{self, ConnectionSettings};
 use zklab_ensemble::node::credentials::parse_identity;
-use zklab_net::net::UnconnectedSocket;
+use zklab_net::links::UnconnectedSocket;
 use zklab_net::probe::four_letter;
 
 use crate::cli::external::ExternalArgs;

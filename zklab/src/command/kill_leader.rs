@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use zklab_base::error::{Exit, LabError};
-use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::kill_leader::BudgetVerdict;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::process_stat::{ProcessStat, StatField, stat_field};
-use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::command_log::CommandsReport;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{DownReport, LabInfo, Request};
 use zklab_net::probe::readiness;
-use zklab_scenario::scenario::runner::program::variables;
+use zklab_scenario::runner::program::variables;
 
 use super::{Context, hangup};
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};

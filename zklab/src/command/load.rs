@@ -14,7 +14,7 @@ use zklab_ensemble::load::{
 };
 use zklab_ensemble::supervisor::lab_facts::LabFacts;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_scenario::scenario::unexpected_exit;
+use zklab_scenario::unexpected_exit;
 
 use super::external::ExternalEnsemble;
 use super::{Context, call_supervisor, events, hangup, interrupt};

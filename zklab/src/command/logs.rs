@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use zklab_base::error::{Exit, LabError};
-use zklab_ensemble::ensemble::select;
+use zklab_ensemble::cluster::select;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
 use super::{Context, hangup};

@@ -6,7 +6,7 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{
     DropOrHoldReport, DropOrHoldRequest, Fault, MessageSelection, ProgressMessage, Request,
 };
-use zklab_net::net::dissect::MessageType;
+use zklab_net::links::dissect::MessageType;
 
 use super::Context;
 use super::up::millis;

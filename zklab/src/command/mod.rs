@@ -50,9 +50,9 @@ use serde::de::DeserializeOwned;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::id::NodeId;
-use zklab_bench::bench::baseline;
-use zklab_ensemble::ensemble::select;
-use zklab_ensemble::ensemble::status::Status;
+use zklab_bench::baseline;
+use zklab_ensemble::cluster::select;
+use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::owner::{self, OWNER, OwnerReport};
 use zklab_ensemble::supervisor::client::{
     Connection, SUPERVISE_SUBCOMMAND, TRY_NETWORK, try_network,
@@ -61,8 +61,8 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
 use zklab_ensemble::supervisor::reaper::{self, REAPER_SUBCOMMAND};
 use zklab_net::probe::login::Login;
-use zklab_scenario::scenario::runner::kubernetes;
-use zklab_scenario::scenario::runner::program::{WATCHDOG, run_watchdog};
+use zklab_scenario::runner::kubernetes;
+use zklab_scenario::runner::program::{WATCHDOG, run_watchdog};
 use zklab_scenario::sweep::framework;
 
 use crate::cli::parse::{Invocation, ParseError, parse};

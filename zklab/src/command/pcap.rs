@@ -7,7 +7,7 @@ use std::thread;
 
 use nix::sys::signal::{SigSet, Signal};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_ensemble::ensemble::select::{expand_all_numbers, reject_count_before_role};
+use zklab_ensemble::cluster::select::{expand_all_numbers, reject_count_before_role};
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{PcapReport, PcapRequest, Request};

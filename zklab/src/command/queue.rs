@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::iter::Peekable;
 
 use zklab_base::error::LabError;
-use zklab_scenario::scenario::plan::StepTrigger;
-use zklab_scenario::scenario::{Case, Plan};
+use zklab_scenario::plan::StepTrigger;
+use zklab_scenario::{Case, Plan};
 
 /// A case that is about to start.
 pub(super) struct QueuedCase {
@@ -139,8 +139,8 @@ mod tests {
 
     use zklab_ensemble::node::ServerKind;
     use zklab_ensemble::supervisor::protocol::HexSeed;
-    use zklab_net::net::NetKind;
-    use zklab_scenario::scenario::{Scenario, ServerSelection};
+    use zklab_net::links::NetKind;
+    use zklab_scenario::{Scenario, ServerSelection};
 
     use super::*;
 

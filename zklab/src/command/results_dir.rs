@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_scenario::scenario::utc_timestamp;
+use zklab_scenario::utc_timestamp;
 
 use crate::report::run::LAST_LINK;
 

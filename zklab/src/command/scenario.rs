@@ -13,10 +13,10 @@ use zklab_ensemble::fault::description::server_argument;
 use zklab_ensemble::node::ServerKind;
 use zklab_ensemble::supervisor::command_log::{AppPresence, CommandsReport};
 use zklab_ensemble::supervisor::protocol::{HexSeed, Request};
-use zklab_scenario::scenario::from_lab::{self, RecordedScenario};
-use zklab_scenario::scenario::spec::discover::{self, scenarios};
-use zklab_scenario::scenario::spec::schema::{TEMPLATE, schema};
-use zklab_scenario::scenario::{Plan, Scenario, ServerSelection, shell_path};
+use zklab_scenario::from_lab::{self, RecordedScenario};
+use zklab_scenario::spec::discover::{self, scenarios};
+use zklab_scenario::spec::schema::{TEMPLATE, schema};
+use zklab_scenario::{Plan, Scenario, ServerSelection, shell_path};
 
 use super::{Context, events};
 use crate::cli::ScenarioCommand;

@@ -9,7 +9,7 @@ use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 use zklab_ensemble::load::{ConnectionSettings, SubtreeClient};
 use zklab_ensemble::supervisor::protocol::{INTERCEPTION_NOTE, LabInfo, Request};
-use zklab_scenario::scenario::{Case, ExistingLab, Plan};
+use zklab_scenario::{Case, ExistingLab, Plan};
 
 use super::{Context, call_supervisor, hangup};
 

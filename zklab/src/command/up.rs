@@ -12,8 +12,8 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{
     DownReport, ProgressMessage, Request, UpReport, UpRequest,
 };
-use zklab_net::net::NetKind;
-use zklab_scenario::scenario::{LabDescription, ServerSelection};
+use zklab_net::links::NetKind;
+use zklab_scenario::{LabDescription, ServerSelection};
 
 use super::{Context, hangup};
 use crate::cli::UpArgs;

@@ -6,8 +6,8 @@ use std::ops::Range;
 use zklab_ensemble::account::{
     Account, Finding, IncidentStep, are_simultaneous, format_time, length_us,
 };
-use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
-use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
 
 use super::Printer;
 use crate::analysis::witness;

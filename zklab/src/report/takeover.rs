@@ -5,7 +5,7 @@ use zklab_base::event::FaultKind;
 use zklab_base::event::owner::ZnodeOwner;
 use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
 use zklab_net::traffic::count_noun;
-use zklab_scenario::scenario::artifacts::applications::ApplicationRecord;
+use zklab_scenario::artifacts::applications::ApplicationRecord;
 
 use super::format_ms;
 

@@ -40,9 +40,9 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use zkd_proto::prng::Prng;
 use zklab::id::NodeId;
-use zklab_net::net::link::LinkFaults;
-use zklab_net::net::matrix::LinkMatrix;
-use zklab_net::net::{NamespacedNetwork, NetKind, Network, enter_user_namespace};
+use zklab_net::links::link::LinkFaults;
+use zklab_net::links::matrix::LinkMatrix;
+use zklab_net::links::{NamespacedNetwork, NetKind, Network, enter_user_namespace};
 
 use self::fixture::{LabFixture, parent_of};
 

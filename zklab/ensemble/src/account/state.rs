@@ -11,7 +11,7 @@ use zklab_base::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
 };
 use zklab_base::id::{NodeId, VotingRole};
-use zklab_net::net::link::LinkFaults;
+use zklab_net::links::link::LinkFaults;
 
 /// Takes the place of a fault's id for a pause that the lab did not inject.
 const FOREIGN_SIGNAL: &str = "";

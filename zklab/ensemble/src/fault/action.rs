@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 
-use crate::ensemble::status::{self, Status};
-use crate::ensemble::{Ensemble, target};
+use crate::cluster::status::{self, Status};
+use crate::cluster::{Ensemble, target};
 
 /// Result of an action on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ use super::step_parser::{
     FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
     us_to_ms_ceil, validate_node,
 };
-use crate::ensemble::{Ensemble, select, status};
+use crate::cluster::{Ensemble, select, status};
 
 /// Entry of the client faults in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -16,9 +16,9 @@ use super::step_parser::{
 };
 use super::{HealTimer, Request};
 use crate::clock_skew::{self, RATE_MAX, Skew};
-use crate::ensemble::Ensemble;
-use crate::ensemble::faults::FaultEffect;
-use crate::ensemble::target::Target;
+use crate::cluster::Ensemble;
+use crate::cluster::faults::FaultEffect;
+use crate::cluster::target::Target;
 
 /// Entry of the clock fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -12,8 +12,8 @@ use zklab_base::event::fault_outcome::DiskEffect;
 use zklab_base::id::NodeId;
 
 use super::action::{ActionReport, build_action_report, node_action};
+use crate::cluster::Ensemble;
 use crate::disk::damage::{self, DamageKind, FileDamage};
-use crate::ensemble::Ensemble;
 
 /// Damage to the data of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

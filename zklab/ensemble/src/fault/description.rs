@@ -145,7 +145,7 @@ pub(super) fn with_targets(action: &str, hit: &[impl ToString]) -> String {
     let hit = Vec::from_iter(hit.iter().map(ToString::to_string));
     let names = Vec::from_iter(action.split([' ', ',', ':', '>', '\'']));
     let is_other_node = |name: &&str| {
-        crate::ensemble::select::is_node_selector(name) && !hit.iter().any(|one| one == name)
+        crate::cluster::select::is_node_selector(name) && !hit.iter().any(|one| one == name)
     };
     let are_named = hit.iter().all(|one| names.contains(&one.as_str()));
     if hit.is_empty() || are_named && !names.iter().any(is_other_node) {

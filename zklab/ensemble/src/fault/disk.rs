@@ -24,11 +24,11 @@ use super::step_parser::{
     split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
 };
 use super::{HealTimer, Request, description};
+use crate::cluster::Ensemble;
+use crate::cluster::faults::FaultEffect;
+use crate::cluster::target::Target;
 use crate::disk::damage::{DamageKind, DataFile, FileDamage};
 use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk, PowerLossReport};
-use crate::ensemble::Ensemble;
-use crate::ensemble::faults::FaultEffect;
-use crate::ensemble::target::Target;
 
 /// Entry of the disk fault in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

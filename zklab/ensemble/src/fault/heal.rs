@@ -19,10 +19,10 @@ use super::step_parser::{
 };
 use super::{FaultContext, Request, clock, disk, message, network, signal};
 use crate::account::Account;
-use crate::ensemble::Ensemble;
-use crate::ensemble::catch_up::{LaggingNode, ZxidPoller};
-use crate::ensemble::faults::Fault;
-use crate::ensemble::target::Target;
+use crate::cluster::Ensemble;
+use crate::cluster::catch_up::{LaggingNode, ZxidPoller};
+use crate::cluster::faults::Fault;
+use crate::cluster::target::Target;
 
 /// Entry of `heal` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

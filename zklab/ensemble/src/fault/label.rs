@@ -6,7 +6,7 @@
 
 use zklab_base::event::Role;
 
-use crate::ensemble::select::SEPARATORS;
+use crate::cluster::select::SEPARATORS;
 
 /// Label in a step, such as `leader@A`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use zklab_base::error::{Exit, LabError};
 use zklab_base::event::fault_outcome::FaultOutcome;
 use zklab_base::event::{DeliveryStatus, FaultKind, HexZxid, LabEventKind, WireMessageDetails};
 use zklab_base::id::NodeId;
-use zklab_net::net::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
-use zklab_net::net::emulator::Emulator;
+use zklab_net::links::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
+use zklab_net::links::emulator::Emulator;
 
 use super::description::describe;
 use super::heal::{self, HealReport, HealScope};
@@ -25,8 +25,8 @@ use super::step_parser::{
     validate_nodes,
 };
 use super::{FaultContext, Request};
-use crate::ensemble::Ensemble;
-use crate::ensemble::faults::Fault;
+use crate::cluster::Ensemble;
+use crate::cluster::faults::Fault;
 
 /// Entry of `drop` and `hold` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -47,8 +47,8 @@ use self::members::AddRequest;
 use self::message::{DropOrHoldRequest, InterceptRules};
 use self::network::NetworkRequest;
 use self::process::FailureMode;
-use crate::ensemble::Ensemble;
-use crate::ensemble::target::Target;
+use crate::cluster::Ensemble;
+use crate::cluster::target::Target;
 use crate::node::{NamedServer, ServerKind, SettingChanges};
 
 /// An ensemble together with the state needed to inject and heal its faults.

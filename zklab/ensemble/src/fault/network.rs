@@ -10,10 +10,10 @@ use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
-use zklab_net::net::ForwardState;
-use zklab_net::net::emulator::{Emulator, LinkTraffic};
-use zklab_net::net::link::LinkFaults;
-use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
+use zklab_net::links::ForwardState;
+use zklab_net::links::emulator::{Emulator, LinkTraffic};
+use zklab_net::links::link::LinkFaults;
+use zklab_net::links::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
 use super::amount::Unit;
 use super::description::describe;
@@ -33,9 +33,9 @@ use super::step_parser::{
 };
 use super::syntax::word_to_path;
 use super::{FaultContext, Request};
-use crate::ensemble::Ensemble;
-use crate::ensemble::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR};
-use crate::ensemble::faults::Fault;
+use crate::cluster::Ensemble;
+use crate::cluster::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR};
+use crate::cluster::faults::Fault;
 
 /// Entry of `link` in the fault table.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -9,7 +9,7 @@ use zklab_base::error::{Exit, LabError};
 use zklab_base::event::owner::ZnodeOwner;
 
 use super::step_parser::{StepOptions, StepParseError};
-use crate::ensemble::select::SEPARATORS;
+use crate::cluster::select::SEPARATORS;
 
 /// The keyword before the path, and the name of the owner in a link.
 pub const OWNER: &str = "owner";

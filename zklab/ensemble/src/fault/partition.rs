@@ -9,7 +9,7 @@ use zkd_proto::prng::Prng;
 use zklab_base::error::{Exit, LabError, closest_match};
 use zklab_base::event::{EventSource, FaultKind, LabEventKind};
 use zklab_base::id::NodeId;
-use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
+use zklab_net::links::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
 use super::amount::Unit;
 use super::description::{action_of, describe};
@@ -33,8 +33,8 @@ use super::step_parser::{
     validate_nodes,
 };
 use super::{FaultContext, Request};
-use crate::ensemble::target::Target;
-use crate::ensemble::{Ensemble, select};
+use crate::cluster::target::Target;
+use crate::cluster::{Ensemble, select};
 
 /// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
 pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {

@@ -25,10 +25,10 @@ use super::step_parser::{
 };
 use super::syntax::{fatal_signal, take_last_value, take_server, take_setting_changes};
 use super::{FaultContext, HealTimer, Request};
+use crate::cluster::status::{NodeState, Status};
+use crate::cluster::target::{self, Target};
+use crate::cluster::{Ensemble, select};
 use crate::disk::InterceptMode;
-use crate::ensemble::status::{NodeState, Status};
-use crate::ensemble::target::{self, Target};
-use crate::ensemble::{Ensemble, select};
 use crate::node::{NamedServer, SettingChanges};
 
 /// Entry of the process faults in the fault table.

@@ -15,11 +15,11 @@ use zklab_base::id::NodeId;
 use super::description::with_targets;
 use super::process::{FailureMode, STOP_TIMEOUT};
 use super::{FaultContext, network};
-use crate::ensemble::Ensemble;
-use crate::ensemble::action_scope::ActionScope;
-use crate::ensemble::faults::{Fault, FaultEffect};
-use crate::ensemble::select::is_node_selector;
-use crate::ensemble::target::Target;
+use crate::cluster::Ensemble;
+use crate::cluster::action_scope::ActionScope;
+use crate::cluster::faults::{Fault, FaultEffect};
+use crate::cluster::select::is_node_selector;
+use crate::cluster::target::Target;
 
 /// Maximum time for a killed process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);

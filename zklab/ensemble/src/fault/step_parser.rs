@@ -4,8 +4,8 @@ use zklab_base::error::{LabError, closest_match};
 use zklab_base::id::NodeId;
 
 use super::Request;
+use crate::cluster::select;
 use crate::disk::InterceptMode;
-use crate::ensemble::select;
 
 /// Describes one kind of fault to the step parser and the scenario generator.
 #[derive(Debug)]

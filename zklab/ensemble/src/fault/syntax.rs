@@ -14,7 +14,7 @@ use super::network::NetworkRequest;
 use super::owner::OWNER;
 use super::step_parser::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
 use super::{Request, partition};
-use crate::ensemble::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
+use crate::cluster::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
 use crate::node::SettingChanges;
 
 /// The kinds of partition that are also commands. The others are nouns, and a command such as

@@ -27,7 +27,7 @@ use zklab_net::probe::session::{Session, SessionError};
 
 use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::node::credentials::lockout_error;
 
 /// Session timeout, chosen to be much longer than an election.

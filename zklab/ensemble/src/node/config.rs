@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use zklab_base::error::{ErrorContext, LabError};
-use zklab_net::net::Network;
+use zklab_net::links::Network;
 
 use super::tls::NodeEntries;
 use super::{NodeSpec, Settings, VotingRole, private_files};
@@ -231,7 +231,7 @@ fn in_syntax_of_3_4(config: &str, node: &NodeSpec) -> String {
 #[cfg(test)]
 mod tests {
     use zklab_base::id::NodeId;
-    use zklab_net::net::Loopback;
+    use zklab_net::links::Loopback;
 
     use super::*;
     use crate::node::ServerKind;

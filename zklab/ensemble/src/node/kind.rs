@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use zklab_base::error::LabError;
-use zklab_net::net::proxy::LOOKUP_PORT_VAR;
+use zklab_net::links::proxy::LOOKUP_PORT_VAR;
 
 use super::{Settings, apache_release};
 

@@ -21,7 +21,7 @@ use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::process_stat::ProcessStat;
 use zklab_base::rlimit;
-use zklab_net::net::Network;
+use zklab_net::links::Network;
 
 use super::{NodeSpec, SERVER_JVMFLAGS, Settings, config, descendants};
 use crate::clock_skew::TimedWaitHandler;

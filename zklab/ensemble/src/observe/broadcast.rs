@@ -9,8 +9,8 @@ use std::ops::Range;
 use zkd_proto::record::quorum::packet;
 use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
-use zklab_net::net::dissect::{Observation, ObservationKind};
-use zklab_net::net::link::LinkFaults;
+use zklab_net::links::dissect::{Observation, ObservationKind};
+use zklab_net::links::link::LinkFaults;
 
 use crate::account::write_pause::NOTABLE_PAUSE_US;
 

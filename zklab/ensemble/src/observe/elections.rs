@@ -16,7 +16,7 @@ use zklab_base::event::{
     DeliveryStatus, HexZxid, LabEventKind, Role, WireMessageDetails, node_name,
 };
 use zklab_base::id::NodeId;
-use zklab_net::net::dissect::{
+use zklab_net::links::dissect::{
     Ballot, CloseKind, MessageType, Observation, ObservationKind, VoteState,
 };
 

@@ -13,7 +13,7 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ChildrenStatResponse, DataResponse};
-use zklab_check::check::trees::{TreeCopy, Znode};
+use zklab_check::trees::{TreeCopy, Znode};
 use zklab_net::probe::login::Login;
 use zklab_net::probe::session::{Session, SessionError};
 

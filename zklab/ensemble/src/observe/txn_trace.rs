@@ -11,7 +11,7 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::record::quorum::packet;
 use zklab_base::event::{DeliveryStatus, HexZxid};
 use zklab_base::id::NodeId;
-use zklab_net::net::dissect::{MessageType, Observation, ObservationKind};
+use zklab_net::links::dissect::{MessageType, Observation, ObservationKind};
 
 /// Maximum number of stored messages, at 24 bytes each. The oldest are evicted first.
 const MESSAGES_MAX: usize = 1 << 20;

@@ -10,8 +10,8 @@ use zklab_base::event::FaultKind;
 
 use super::protocol::{ActionReport, AppAction, Fault};
 use super::{Lab, lifecycle};
-use crate::ensemble::target::Target;
-use crate::ensemble::{Ensemble, select};
+use crate::cluster::target::Target;
+use crate::cluster::{Ensemble, select};
 use crate::fault::process::FailureMode;
 use crate::fault::signal::{self, Termination};
 use crate::fault::{FaultContext, HealTimer, action};

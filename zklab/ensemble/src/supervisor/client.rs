@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::LabEvent;
 use zklab_base::id::NodeId;
-use zklab_net::net::{self, NamespacedNetwork, NetKind};
+use zklab_net::links::{self, NamespacedNetwork, NetKind};
 
 use super::lab_dir::RuntimeDir;
 use super::protocol::{Frame, ProgressMessage, Request};
@@ -56,7 +56,7 @@ pub fn best_network() -> NetKind {
 /// Fails if the host does not permit it. The hint explains how to enable it.
 pub fn try_network(kind: &str) -> Result<(), LabError> {
     let kind: NetKind = kind.parse().map_err(LabError::usage)?;
-    net::enter_user_namespace()?;
+    links::enter_user_namespace()?;
     if kind.has_namespaces() {
         drop(NamespacedNetwork::create(kind, &[NodeId(1)], 0)?);
     }

@@ -11,9 +11,9 @@ use zklab_net::relay::spec::is_glob_match;
 
 use super::Lab;
 use super::protocol::{Fault, UpRequest};
-use crate::ensemble::Ensemble;
-use crate::ensemble::action_scope::ActionScope;
-pub use crate::ensemble::action_scope::RoleSnapshot;
+use crate::cluster::Ensemble;
+use crate::cluster::action_scope::ActionScope;
+pub use crate::cluster::action_scope::RoleSnapshot;
 use crate::fault::description::action_of;
 use crate::fault::label::replace_names;
 use crate::fault::owner::OwnerReport;

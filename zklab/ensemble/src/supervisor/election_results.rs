@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use zklab_base::clock::now_us;
 use zklab_base::event::{EventSource, LabEventKind};
-use zklab_net::net::dissect::REPORT_DELAY_MAX;
+use zklab_net::links::dissect::REPORT_DELAY_MAX;
 
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 
 /// Time after an election within which learners still count as catching up with it.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use zklab_base::error::{ErrorContext, LabError};
 
 use super::protocol::{ActionReport, Fault, NetworkRequest, ProgressMessage};
 use super::{CommandConnection, Lab, ProgressSink, apps, first_use, lifecycle, members};
-use crate::ensemble::action_scope::ActionScope;
+use crate::cluster::action_scope::ActionScope;
 use crate::fault::disk::PowerCutOptions;
 use crate::fault::network::{FaultDuration, LinkSpec};
 use crate::fault::process::KillOptions;

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use zklab_base::event::{EventSource, LabEventKind};
 
 use super::Lab;
-use crate::ensemble::Ensemble;
-pub use crate::ensemble::ServerStart;
+use crate::cluster::Ensemble;
+pub use crate::cluster::ServerStart;
 use crate::fault::LinkProfile;
 pub use crate::fault::links::history::LinkState;
 

@@ -9,16 +9,16 @@ use tokio::time::Instant;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError, closest_match};
 use zklab_base::id::NodeId;
-use zklab_net::net::NamespacePaths;
-use zklab_net::net::programs::ProgramTable;
+use zklab_net::links::NamespacePaths;
+use zklab_net::links::programs::ProgramTable;
 
 use super::members::stop_writers_get_pause_ms;
 use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage};
 use super::{Lab, ProgressSink};
-use crate::ensemble::action_scope::ActionScope;
-use crate::ensemble::status::Status;
-use crate::ensemble::target::{self, Target};
-use crate::ensemble::{Ensemble, ServerStart};
+use crate::cluster::action_scope::ActionScope;
+use crate::cluster::status::Status;
+use crate::cluster::target::{self, Target};
+use crate::cluster::{Ensemble, ServerStart};
 use crate::fault::FaultContext;
 use crate::fault::action::{
     build_action_report, node_action, running_voters, select_nodes, was_leader,

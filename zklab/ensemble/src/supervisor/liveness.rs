@@ -17,8 +17,8 @@ use zklab_net::probe::four_letter;
 
 use super::packet_events::PacketObserverState;
 use crate::account::state::{EnsembleState, Obstacle};
-use crate::ensemble::target::Target;
-use crate::ensemble::{Ensemble, WaitSource};
+use crate::cluster::target::Target;
+use crate::cluster::{Ensemble, WaitSource};
 use crate::observe::broadcast::to_pause;
 use crate::observe::warnings::WarningCounter;
 

@@ -14,7 +14,7 @@ use zkd_runtime::runtime::local_socket_name;
 use zklab_base::id::NodeId;
 
 use super::Lab;
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 
 /// Offers the sockets of a node until the lab stops.
 pub(super) fn forward(lab: &Lab, node: NodeId) {

@@ -55,7 +55,7 @@ use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, LabEventKind};
 use zklab_base::id::NodeId;
-use zklab_net::net::{self, NetKind};
+use zklab_net::links::{self, NetKind};
 use zklab_net::probe::open_sockets;
 
 use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
@@ -64,7 +64,7 @@ use self::packet_events::PacketObserverState;
 use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
-use crate::ensemble::{Ensemble, WaitSource, catch_up, status};
+use crate::cluster::{Ensemble, WaitSource, catch_up, status};
 use crate::fault::network::new_link_fault_set;
 use crate::fault::takeover::add_owner_gaps;
 use crate::fault::{FaultContext, LinkProfile};
@@ -147,10 +147,10 @@ fn acquire_privileges() -> Result<(), LabError> {
     let kind = NetKind::from_str(&argument).unwrap_or(NetKind::Loopback);
     match kind {
         NetKind::Loopback | NetKind::Proxy => Ok(()),
-        NetKind::Tun | NetKind::Packet => net::enter_user_namespace(),
+        NetKind::Tun | NetKind::Packet => links::enter_user_namespace(),
         NetKind::Auto => {
             // On failure, the lab falls back to the proxy network.
-            let _ = net::enter_user_namespace();
+            let _ = links::enter_user_namespace();
             Ok(())
         }
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
-use zklab_net::net::port_forward::{LocalhostPorts, PortRequest};
-use zklab_net::net::proxy::ProxyNetwork;
-use zklab_net::net::{self, Loopback, NamespacedNetwork, NetKind, Network};
+use zklab_net::links::port_forward::{LocalhostPorts, PortRequest};
+use zklab_net::links::proxy::ProxyNetwork;
+use zklab_net::links::{self, Loopback, NamespacedNetwork, NetKind, Network};
 
 use super::protocol::UpRequest;
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::node::ServerKind;
 
 /// Creates the best available network of the requested kind. If that has no links, also returns
@@ -46,7 +46,7 @@ pub(super) fn create(
                 Err(failure) => failure,
             },
             // The attempt could be fatal, if a seccomp filter is what denied the privileges.
-            _ if request.net == NetKind::Auto && net::needs_user_namespace() => continue,
+            _ if request.net == NetKind::Auto && links::needs_user_namespace() => continue,
             _ => match NamespacedNetwork::create(kind, nodes, request.seed) {
                 Ok(mut net) => {
                     net.forward(&ports)?;

@@ -9,12 +9,12 @@ use zkd_proto::log;
 use zklab_base::error::LabError;
 use zklab_base::event::{EventSource, LabEvent, LabEventKind, WireMessageDetails};
 use zklab_base::id::NodeId;
-use zklab_net::net::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
-use zklab_net::net::emulator::Emulator;
+use zklab_net::links::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
+use zklab_net::links::emulator::Emulator;
 
 use super::protocol::{Frame, MessageSelection, WriteTraceReport, WriteTraceRequest};
 use super::{CommandConnection, Lab};
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::fault::message::{
     InterceptRules, MessageFilter, record_interception, require_decoding_emulator, resolve_filter,
 };

@@ -10,13 +10,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
-use zklab_net::net::capture::{CaptureBatch, CaptureReceiver};
-use zklab_net::net::matrix::HOST_CLIENTS_ENDPOINT;
-use zklab_net::net::pcapng::PcapngWriter;
+use zklab_net::links::capture::{CaptureBatch, CaptureReceiver};
+use zklab_net::links::matrix::HOST_CLIENTS_ENDPOINT;
+use zklab_net::links::pcapng::PcapngWriter;
 
 use super::protocol::{PcapReport, PcapRequest};
 use super::{CommandConnection, Lab};
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::fault::links::selector::SelectorResolver;
 
 /// Time for which packets are batched before they are sent.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use zklab_base::error::LabError;
 
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::node::tail;
 
 /// Number of lines at the end of a server log that are searched.

@@ -18,7 +18,7 @@ use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
-use zklab_net::net::{self, Network};
+use zklab_net::links::{self, Network};
 use zklab_net::probe::four_letter;
 use zklab_net::probe::login::{Login, is_lockout};
 use zklab_net::probe::session::{Session, SessionError};
@@ -29,8 +29,8 @@ use super::protocol::{
     UpReport, UpRequest,
 };
 use super::{Lab, ProgressSink, network_setup, start_failure};
+use crate::cluster::{Ensemble, LabSpec, apps};
 use crate::disk::{InterceptMode, free_space as memory};
-use crate::ensemble::{Ensemble, LabSpec, apps};
 use crate::node::credentials::lockout_error;
 use crate::node::{NodeSpec, ServerKind, VotingRole, tls};
 use crate::syscall::seccomp;
@@ -485,7 +485,7 @@ fn report(
         lab: ensemble.spec.name.clone(),
         server,
         net: ensemble.net.kind(),
-        rootless: net::is_in_own_user_namespace(),
+        rootless: links::is_in_own_user_namespace(),
         no_links: ensemble.spec.no_links.clone(),
         seed: HexSeed(request.seed),
         data: match &request.data {

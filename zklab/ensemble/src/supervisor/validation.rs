@@ -5,12 +5,12 @@
 
 use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
-use zklab_net::net::NetKind;
+use zklab_net::links::NetKind;
 
 use super::import;
 use super::lab_dir::DataLocation;
 use super::protocol::UpRequest;
-use crate::ensemble::apps;
+use crate::cluster::apps;
 use crate::node::{ServerKind, credentials};
 
 impl UpRequest {

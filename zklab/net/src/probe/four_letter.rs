@@ -10,7 +10,7 @@ use zkd_proto::ids::Zxid;
 use zklab_base::event::{HexZxid, Role};
 
 use super::{Digest, ProbeResult};
-use crate::net::UnconnectedSocket;
+use crate::links::UnconnectedSocket;
 
 /// Maximum number of bytes read from a response; more than any `mntr` output.
 const RESPONSE_MAX: u64 = 1 << 20;

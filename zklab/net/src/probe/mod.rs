@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zklab_base::event::{HexZxid, Role};
 
-use crate::net::UnconnectedSocket;
+use crate::links::UnconnectedSocket;
 
 /// State that a server reports through `mntr` and `srvr`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

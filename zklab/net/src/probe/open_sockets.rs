@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use crate::net::programs::read_inodes;
+use crate::links::programs::read_inodes;
 
 /// Connection to the process that runs [`serve`].
 static PARENT: OnceLock<Mutex<BufReader<UnixStream>>> = OnceLock::new();

@@ -42,10 +42,10 @@ pub use self::sessions::SessionStatus;
 pub use self::spec::{ClientAction, ClientFault};
 use self::trace::TraceWriter;
 pub use self::trace::read_trace;
-use crate::net::UnconnectedSocket;
-use crate::net::gate::{GatedListener, host_socket};
-use crate::net::port_forward::PortStatus;
-use crate::net::programs::ProgramTable;
+use crate::links::UnconnectedSocket;
+use crate::links::gate::{GatedListener, host_socket};
+use crate::links::port_forward::PortStatus;
+use crate::links::programs::ProgramTable;
 use crate::probe::login::Login;
 
 /// Name of the trace file in a lab directory and in a run directory.

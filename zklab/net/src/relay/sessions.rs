@@ -16,7 +16,7 @@ use zklab_base::id::NodeId;
 use super::owners::{first_owned, parse_clients, parse_dump};
 use super::record::HexSessionId;
 use super::{Relay, lock};
-use crate::net::UnconnectedSocket;
+use crate::links::UnconnectedSocket;
 use crate::probe::four_letter;
 use crate::probe::login::{Login, is_lockout};
 use crate::probe::session::SessionError;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
-use zklab_ensemble::ensemble::status::NodeState;
+use zklab_ensemble::cluster::status::NodeState;
 use zklab_ensemble::fault::client::{ClientRequest, RulesReport};
 use zklab_ensemble::fault::registry::StepOptions;
 use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
@@ -21,8 +21,8 @@ use zklab_net::traffic;
 use zklab_net::traffic::sessions::{completes_handshake, is_expiry, longest_timeout};
 
 use super::injection::{Injection, RequestFault};
-use crate::scenario::runner::application_faults::{call_step, expire_absent_session};
-use crate::scenario::runner::lab::Lab;
+use crate::runner::application_faults::{call_step, expire_absent_session};
+use crate::runner::lab::Lab;
 
 /// Interval at which the rules are checked for a fault that must be continued.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -45,10 +45,10 @@ use super::injection::{Injection, describe};
 use super::queue::{CaseQueue, CaseResults, FailedCase, Job};
 use super::shared_lab::{self, SharedLab, StartState};
 use super::{CaseFilter, FailurePolicy, block_on, case_time_limit, plan};
-use crate::scenario::ExistingLab;
-use crate::scenario::artifacts::output::OutputLine;
-use crate::scenario::artifacts::record::ProgramResult;
-use crate::scenario::runner::lab::Lab;
+use crate::ExistingLab;
+use crate::artifacts::output::OutputLine;
+use crate::artifacts::record::ProgramResult;
+use crate::runner::lab::Lab;
 
 /// Hidden subcommand that runs [`serve`].
 pub const SUBCOMMAND: &str = "__sweep";

@@ -8,7 +8,7 @@ use zklab_ensemble::fault::amount::Unit;
 use zklab_net::relay::{ClientAction, ClientFault};
 
 use super::kind::RequestKind;
-use crate::scenario::runner::application_faults::{ABSENCE_MAX, outage_duration};
+use crate::runner::application_faults::{ABSENCE_MAX, outage_duration};
 
 /// How long a disconnected session cannot reconnect, in milliseconds.
 pub(super) const RECONNECT_BLOCKED_MS: u64 = 1000;

@@ -45,7 +45,7 @@ pub use self::outcome::{FailedRun, FailureGroup, SweepOutcome};
 use self::outcome::{Observations, OutcomeWriter};
 pub use self::plan::CaseFilter;
 use self::queue::{CaseQueue, CaseResults, Job};
-use crate::scenario::runner::user_command::Signals;
+use crate::runner::user_command::Signals;
 
 /// Time that a case may take in addition to a multiple of the baseline's duration.
 const CASE_TIME_LIMIT_EXTRA: Duration = Duration::from_secs(10);

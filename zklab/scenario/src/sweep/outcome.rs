@@ -19,11 +19,11 @@ use super::error_output::{UsualOutput, without_numbers};
 use super::injection::{Injection, describe};
 use super::plan::{self, Coverage};
 use super::queue::{CaseResults, FailedCase};
-use crate::scenario::artifacts::output;
-use crate::scenario::artifacts::read::SWEEP_FILE_PLACEHOLDER;
-use crate::scenario::artifacts::record::ProgramResult;
-use crate::scenario::runner::service::VERIFICATION;
-use crate::scenario::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
+use crate::artifacts::output;
+use crate::artifacts::read::SWEEP_FILE_PLACEHOLDER;
+use crate::artifacts::record::ProgramResult;
+use crate::runner::service::VERIFICATION;
+use crate::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
 
 /// Notice for a sweep whose passed cases show nothing about the command's results.
 const UNCHECKED_NOTICE: &str = "the command gave up under every fault, so its checks never ran; \

@@ -20,8 +20,8 @@ use zklab_net::traffic;
 
 use super::injection::{Injection, RequestFault};
 use super::saved_tree::{Fidelity, SavedTree, TreeEditor};
-use crate::scenario::ExistingLab;
-use crate::scenario::runner::lab::Lab;
+use crate::ExistingLab;
+use crate::runner::lab::Lab;
 
 /// Longest wait for the servers to serve again, or for the clients to reconnect.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);

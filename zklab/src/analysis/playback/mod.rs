@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{EventSource, HexZxid, LabEventKind, WireMessageDetails};
 use zklab_base::id::NodeId;
-use zklab_scenario::scenario::artifacts::read::RecordedEvent;
+use zklab_scenario::artifacts::read::RecordedEvent;
 
 use self::frame::{Frame, Phase};
 use self::state::{Action, EnsembleState, Topic};

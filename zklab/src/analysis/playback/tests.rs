@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::read::RunData;
 
 use super::frame::ServerCard;
 use super::*;

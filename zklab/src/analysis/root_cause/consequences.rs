@@ -10,9 +10,9 @@ use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
-use zklab_check::check::{Rule, logs};
 use zklab_check::history::HistoryLine;
-use zklab_scenario::scenario::{CheckResult, RunDir};
+use zklab_check::{Rule, logs};
+use zklab_scenario::{CheckResult, RunDir};
 
 use super::{Evidence, zxids};
 

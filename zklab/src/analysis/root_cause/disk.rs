@@ -5,9 +5,9 @@ use std::path::Path;
 
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zkd_proto::record::txn::TxnRecord;
-use zklab_check::check::logs::{self, LoggedTxn, OnDiskState};
-use zklab_scenario::scenario::RunDir;
-use zklab_scenario::scenario::artifacts::divergence::divergence_points;
+use zklab_check::logs::{self, LoggedTxn, OnDiskState};
+use zklab_scenario::RunDir;
+use zklab_scenario::artifacts::divergence::divergence_points;
 
 /// Saved on-disk state of all servers for which it is available.
 #[derive(Clone, Debug, Default)]

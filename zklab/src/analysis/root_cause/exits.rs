@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use zklab_base::event::{LabEvent, LabEventKind};
-use zklab_scenario::scenario::unexpected_exit;
+use zklab_scenario::unexpected_exit;
 
 use super::protocol::Action;
 use super::{Evidence, Finding};

@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zklab_base::event::{HexZxid, LabEventKind};
-use zklab_scenario::scenario::CheckResult;
-use zklab_scenario::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
+use zklab_scenario::CheckResult;
+use zklab_scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
 
 use self::consequences::MissingTxns;
 use self::disk::SavedDisks;

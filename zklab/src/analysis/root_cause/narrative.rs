@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader};
 use zkd_proto::ids::Zxid;
 use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
 use zklab_ensemble::fault::disk::DiskEffect;
-use zklab_scenario::scenario::artifacts::read::RecordedEvent;
+use zklab_scenario::artifacts::read::RecordedEvent;
 
 use super::servers::withheld;
 use super::{Evidence, Finding, decode};

@@ -7,7 +7,7 @@ use zkd_proto::ids::Zxid;
 use zklab_base::event::{DeliveryStatus, LabEventKind, Role, WireMessageDetails};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::disk::DiskEffect;
-use zklab_scenario::scenario::artifacts::read::RecordedEvent;
+use zklab_scenario::artifacts::read::RecordedEvent;
 
 use super::decode;
 

@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-use zklab_check::check::logs::{LoggedTxn, OnDiskState};
+use zklab_check::logs::{LoggedTxn, OnDiskState};
 use zklab_ensemble::observe::txn_trace::TraceCoverage;
-use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::artifacts::load_series::LoadSeries;
 
 use super::*;
 

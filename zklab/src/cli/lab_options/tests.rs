@@ -7,8 +7,8 @@ use zkd_proto::prng::Prng;
 use zklab_ensemble::fault::syntax::word_to_path;
 use zklab_ensemble::supervisor::import::ImportSource;
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_scenario::scenario::spec::discover;
-use zklab_scenario::scenario::{LabDescription, Plan, RunDir, ServerSelection};
+use zklab_scenario::spec::discover;
+use zklab_scenario::{LabDescription, Plan, RunDir, ServerSelection};
 
 use super::*;
 use crate::cli::bench::BenchArgs;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use zklab_scenario::scenario::artifacts::record::ProgramResult;
-use zklab_scenario::scenario::{RunRecord, Verdict};
+use zklab_scenario::artifacts::record::ProgramResult;
+use zklab_scenario::{RunRecord, Verdict};
 
 use crate::report::run as page;
 

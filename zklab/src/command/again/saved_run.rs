@@ -8,9 +8,9 @@ use std::path::Path;
 use serde_json::Value;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::LinkProfile;
-use zklab_net::net::NetKind;
-use zklab_scenario::scenario::spec::discover;
-use zklab_scenario::scenario::{Plan, RunDir, RunRecord, ServerSelection};
+use zklab_net::links::NetKind;
+use zklab_scenario::spec::discover;
+use zklab_scenario::{Plan, RunDir, RunRecord, ServerSelection};
 
 use crate::cli::lab_options::LabArgs;
 use crate::command::Context;

@@ -10,8 +10,8 @@ use std::{fs, thread};
 
 use serde_json::json;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_scenario::scenario::plan::shrink as smaller;
-use zklab_scenario::scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
+use zklab_scenario::plan::shrink as smaller;
+use zklab_scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
 
 use super::case;
 use super::failure::FailureIdentity;
@@ -187,7 +187,7 @@ impl<'a> Shrinker<'a> {
         dir.clone_into(&mut case.folder);
         let own = case.clone();
         let attempt = thread::Builder::new()
-            .spawn(move || zklab_scenario::scenario::run(&own))
+            .spawn(move || zklab_scenario::run(&own))
             .ok()?;
         while !attempt.is_finished() {
             // The lab stops when this process exits.

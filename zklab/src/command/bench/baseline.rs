@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use zklab_base::error::{ErrorContext as _, LabError};
-use zklab_bench::bench::baseline::{RelayMode, Relays};
-use zklab_bench::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload};
+use zklab_bench::baseline::{RelayMode, Relays};
+use zklab_bench::{BenchPlan, Milestone, ResourceUsage, Workload};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
-use zklab_scenario::scenario::LabDescription;
+use zklab_scenario::LabDescription;
 
 use super::load;
 use crate::cli::bench::{BenchArgs, BenchMode};
@@ -141,7 +141,7 @@ fn measure_all_modes(
         };
 
         let mut used = ResourceUsage::default();
-        let outcome = bench::run(&plan, &mut |milestone| match milestone {
+        let outcome = zklab_bench::run(&plan, &mut |milestone| match milestone {
             Milestone::Ready => {}
             Milestone::Begin | Milestone::End => {
                 used = ResourceUsage::of(&relays.pids()).since(&used)

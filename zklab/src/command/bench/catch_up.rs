@@ -7,7 +7,6 @@ use std::time::Instant;
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::event::Role;
-use zklab_bench::bench;
 use zklab_ensemble::supervisor::protocol::NodeInfo;
 
 use super::target::{BenchTarget, start, version_2_dir};
@@ -133,11 +132,11 @@ fn measure_lagging_catch_up(
     round: &mut Round,
 ) -> Result<(), LabError> {
     target.kill(&[victim.id])?;
-    let plan = bench::BenchPlan {
+    let plan = zklab_bench::BenchPlan {
         servers: others.to_vec(),
         ..tree_plan(args, target)
     };
-    bench::overwrite_tree_znodes(&plan, u64::from(args.behind))?;
+    zklab_bench::overwrite_tree_znodes(&plan, u64::from(args.behind))?;
     measure_rejoin("behind", target, victim, others, round)
 }
 

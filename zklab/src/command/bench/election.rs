@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use zklab_base::error::{Exit, LabError};
-use zklab_bench::bench::{self, BenchPlan, FailoverLoad, Workload};
+use zklab_bench::{BenchPlan, FailoverLoad, Workload};
 use zklab_ensemble::supervisor::protocol::{FailureMode, KillLeaderRequest, KillReport, Request};
 
 use super::target::BenchTarget;
@@ -28,7 +28,7 @@ pub(super) fn measure(
         // The previous round has restarted the servers, so they are cold in every round.
         subject.refresh_pids()?;
         if let Some(mut detector) = warm_up::detector(args, &plan, subject, true) {
-            bench::run_with(&plan, Some(&mut detector), &mut |_| {})?;
+            zklab_bench::run_with(&plan, Some(&mut detector), &mut |_| {})?;
             measured.warm_up = detector.result();
         }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use zklab_base::error::LabError;
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
 use zklab_ensemble::supervisor::protocol::UpRequest;
-use zklab_net::net::NetKind;
-use zklab_scenario::scenario::{LabDescription, ServerSelection};
+use zklab_net::links::NetKind;
+use zklab_scenario::{LabDescription, ServerSelection};
 
 use super::start::DEFAULT_SIZES;
 use super::target::ServerSource;

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::process;
 
 use zklab_base::error::LabError;
-use zklab_bench::bench::contention::{amdahl_speedup, driver_and_client_cpu_ns};
-use zklab_bench::bench::{
-    self, BackgroundClients, BenchPlan, Measurement, Milestone, MntrResponses, PendingMntr,
+use zklab_bench::contention::{amdahl_speedup, driver_and_client_cpu_ns};
+use zklab_bench::{
+    BackgroundClients, BenchPlan, Measurement, Milestone, MntrResponses, PendingMntr,
     ResourceUsage, WarmUpDetector, Workload,
 };
 
@@ -279,16 +279,16 @@ fn run_workload(
     let on_milestone = &mut |milestone| on_milestone(milestone, &own);
     match (args.mode, detector) {
         (BenchMode::Watch, detector) => {
-            bench::measure_watch_delivery_with(plan, detector, on_milestone)
+            zklab_bench::measure_watch_delivery_with(plan, detector, on_milestone)
         }
         (BenchMode::Churn, detector) => {
-            bench::measure_session_churn_with(plan, detector, on_milestone)
+            zklab_bench::measure_session_churn_with(plan, detector, on_milestone)
         }
         (BenchMode::Create, Some(detector)) => {
             warm_up::warm_up_in_short_runs(plan, detector)?;
-            bench::run(plan, on_milestone)
+            zklab_bench::run(plan, on_milestone)
         }
-        (_, detector) => bench::run_with(plan, detector, on_milestone),
+        (_, detector) => zklab_bench::run_with(plan, detector, on_milestone),
     }
 }
 

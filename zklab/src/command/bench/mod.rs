@@ -15,7 +15,7 @@ use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_bench::bench::{BackgroundClients, BackgroundStats, HostLoadMeter};
+use zklab_bench::{BackgroundClients, BackgroundStats, HostLoadMeter};
 
 pub(super) use self::processes::{WORKER_COMMAND, run_worker};
 use self::target::{BenchTarget, ServerSource};
@@ -214,8 +214,7 @@ fn background_metrics() -> Vec<Metric> {
 }
 
 fn put_background_stats(round: &mut Round, stats: BackgroundStats) {
-    let worse =
-        |of: fn(&zklab_bench::bench::Latency) -> f64| of(&stats.reads).max(of(&stats.writes));
+    let worse = |of: fn(&zklab_bench::Latency) -> f64| of(&stats.reads).max(of(&stats.writes));
     round.put("others_p99", worse(|latency| latency.p99_us));
     round.put("others_max", worse(|latency| latency.max_us));
     round.put("late_beats", stats.late as f64);

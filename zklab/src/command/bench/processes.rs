@@ -11,7 +11,7 @@ use std::thread;
 
 use nix::sys::resource::{Resource, getrlimit};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_bench::bench::{self, BenchPlan, Measurement, Milestone, PerProcessResult};
+use zklab_bench::{BenchPlan, Measurement, Milestone, PerProcessResult};
 
 use super::{RESERVED_FDS, raise_fd_limit};
 
@@ -25,7 +25,7 @@ pub(super) fn measure_idle_sessions(
 ) -> Result<Measurement, LabError> {
     let Err(too_many) = raise_fd_limit(plan.clients as u64) else {
         let own = [process::id()];
-        return bench::measure_idle_sessions(plan, &|| true, &mut |milestone| {
+        return zklab_bench::measure_idle_sessions(plan, &|| true, &mut |milestone| {
             on_milestone(milestone, &own)
         });
     };
@@ -176,7 +176,7 @@ pub(in crate::command) fn run_worker() -> Result<(), LabError> {
 
     let measured = raise_fd_limit(plan.clients as u64).and_then(|()| {
         let has_command = || commands.try_recv().is_ok();
-        bench::measure_idle_sessions_part(&plan, &has_command, &mut |milestone| {
+        zklab_bench::measure_idle_sessions_part(&plan, &has_command, &mut |milestone| {
             print(match milestone {
                 Milestone::Ready => "ready",
                 Milestone::Begin => "begin",
@@ -201,7 +201,7 @@ pub(in crate::command) fn run_worker() -> Result<(), LabError> {
 mod tests {
     use std::time::Duration;
 
-    use zklab_bench::bench::Workload;
+    use zklab_bench::Workload;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use zklab_base::error::LabError;
-use zklab_bench::bench::{HostLoadMeter, ResourceUsage};
+use zklab_bench::{HostLoadMeter, ResourceUsage};
 
 use super::target::{BenchTarget, ServerSource};
 use crate::cli::bench::BenchArgs;

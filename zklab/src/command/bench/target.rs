@@ -6,7 +6,7 @@ use std::process;
 
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
-use zklab_ensemble::ensemble::status::Status;
+use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{

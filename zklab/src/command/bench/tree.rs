@@ -10,7 +10,7 @@ use std::{fs, thread};
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::id::NodeId;
-use zklab_bench::bench::{self, BenchPlan, Milestone, ResourceUsage, Workload, usage};
+use zklab_bench::{BenchPlan, Milestone, ResourceUsage, Workload, usage};
 
 use super::target::{BenchTarget, start, version_2_dir};
 use super::{run_rounds, warm_up};
@@ -50,7 +50,7 @@ pub(super) fn measure(
 
         set_snap_count(subject, UNREACHABLE_SNAP_COUNT)?;
         measure_restart(args, subject, measured)?;
-        let baseline_us = bench::run(&plan, &mut |_| {})?.latency.max_us;
+        let baseline_us = zklab_bench::run(&plan, &mut |_| {})?.latency.max_us;
         measured.put("calm", baseline_us);
 
         let writes = plan.rate.unwrap_or(0.0) / 2.0 * args.for_.as_secs_f64();
@@ -171,7 +171,7 @@ pub(super) fn measure_tree_creation(
     target: &BenchTarget,
     round: &mut Round,
 ) -> Result<(), LabError> {
-    let took = bench::create_large_tree(&tree_plan(args, target))?;
+    let took = zklab_bench::create_large_tree(&tree_plan(args, target))?;
     round.put("fill", f64::from(args.keys()) / took.as_secs_f64());
     let memory = ResourceUsage::of(&target.pids).resident;
     round.put("memory", memory as f64);
@@ -211,7 +211,7 @@ fn measure_restart(
     let lab = target.lab()?.to_owned();
     let took = thread::scope(|scope| {
         let starting = scope.spawn(|| start(&lab, &ids));
-        let took = bench::time_first_read(&plan, FIRST_READ_TIMEOUT);
+        let took = zklab_bench::time_first_read(&plan, FIRST_READ_TIMEOUT);
         let started = starting.join().unwrap_or_else(|_| {
             Err(LabError::environment(
                 "the thread that starts the servers panicked",
@@ -255,7 +255,7 @@ fn measure_snapshots(
     let mut before = BTreeSet::new();
     let mut after = BTreeSet::new();
     let mut peak = 0;
-    let outcome = bench::run(plan, &mut |milestone| match milestone {
+    let outcome = zklab_bench::run(plan, &mut |milestone| match milestone {
         Milestone::Ready => {}
         Milestone::Begin => {
             usage::reset_peaks(&target.pids);

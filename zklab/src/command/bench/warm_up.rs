@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zklab_base::error::LabError;
-use zklab_bench::bench::{self, BenchPlan, WarmUp, WarmUpDetector, Workload};
+use zklab_bench::{BenchPlan, WarmUp, WarmUpDetector, Workload};
 
 use super::target::BenchTarget;
 use crate::cli::bench::{BenchArgs, BenchMode};
@@ -81,7 +81,7 @@ pub(super) fn compile_at_full_load(
     if plan.work == Workload::Create {
         warm_up_in_short_runs(&full_load, &mut detector)?;
     } else {
-        bench::run_with(&full_load, Some(&mut detector), &mut |_| {})?;
+        zklab_bench::run_with(&full_load, Some(&mut detector), &mut |_| {})?;
     }
     Ok(detector.result())
 }
@@ -106,7 +106,7 @@ pub(super) fn warm_up_in_short_runs(
         ..plan.clone()
     };
     while detector.result().is_none() {
-        detector.record_second(bench::run(&second, &mut |_| {})?.ops);
+        detector.record_second(zklab_bench::run(&second, &mut |_| {})?.ops);
     }
     Ok(())
 }

@@ -8,11 +8,11 @@ use std::path::Path;
 use serde_json::Value;
 use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
-use zklab_ensemble::ensemble::status::{NodeState, Status};
+use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_scenario::scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
-use zklab_scenario::scenario::artifacts::timestamp::to_unix_ms;
-use zklab_scenario::scenario::runner::host_monitor::describe_host;
+use zklab_scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
+use zklab_scenario::artifacts::timestamp::to_unix_ms;
+use zklab_scenario::runner::host_monitor::describe_host;
 
 use crate::command::{Context, events};
 use crate::report::run::{LoadSeries, RecordedEvent, RecordedSample, RunData, RunJson};

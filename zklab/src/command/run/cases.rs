@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_net::net::NetKind;
-use zklab_scenario::scenario::artifacts::planned::{PlannedScenario, PlannedServer};
-use zklab_scenario::scenario::runner::kubernetes::ClusterTarget;
-use zklab_scenario::scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
+use zklab_net::links::NetKind;
+use zklab_scenario::artifacts::planned::{PlannedScenario, PlannedServer};
+use zklab_scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
 
 use super::{nothing_started_error, supported_network_for_plan};
 use crate::cli::run::{FirstSeed, RunArgs};

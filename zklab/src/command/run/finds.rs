@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::json;
 use zklab_base::error::LabError;
-use zklab_scenario::scenario::{RunDir, RunRecord, Verdict};
+use zklab_scenario::{RunDir, RunRecord, Verdict};
 
 use super::accept::{self, KnownBug};
 use crate::analysis::root_cause::{Finding, RootCause};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use zklab_base::error::LabError;
-use zklab_scenario::scenario::artifacts::planned::PlannedScenario;
-use zklab_scenario::scenario::{Case, HostMonitor, RunDir, RunRecord, Verdict, shell_path};
+use zklab_scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::{Case, HostMonitor, RunDir, RunRecord, Verdict, shell_path};
 
 use super::workers::{SharedQueue, WorkerEvent, lock};
 use super::{ResultLog, RunOptions};

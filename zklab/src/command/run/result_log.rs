@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext as _, LabError};
-use zklab_scenario::scenario::artifacts::planned::PlannedScenario;
-use zklab_scenario::scenario::artifacts::record::Summary;
-use zklab_scenario::scenario::{RunRecord, Verdict};
+use zklab_scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::artifacts::record::Summary;
+use zklab_scenario::{RunRecord, Verdict};
 
 use super::RunOptions;
 use super::staged_file::StagedFile;

@@ -8,8 +8,8 @@ use std::{fs, thread};
 
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext as _, LabError};
-use zklab_scenario::scenario::runner::kubernetes::ClusterTarget;
-use zklab_scenario::scenario::{Case, RunRecord, Verdict};
+use zklab_scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::{Case, RunRecord, Verdict};
 
 use super::{ChaosRound, RunOptions, skipped_record};
 use crate::command::queue::{CaseQueue, QueuedCase};

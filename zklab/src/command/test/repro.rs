@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use zklab_ensemble::node::secrets::conceal_arguments;
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_scenario::scenario::shell_join;
+use zklab_scenario::shell_join;
 
 /// The options that choose the cases of a sweep, and whether each takes a value.
 const SWEEP_OPTIONS: [(&str, bool); 12] = [

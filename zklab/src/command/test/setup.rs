@@ -6,12 +6,12 @@ use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::supervisor::protocol::{Fault, Request};
-use zklab_scenario::scenario::runner::application_faults::{ApplicationFault, FaultRotation};
-use zklab_scenario::scenario::runner::service::ServiceChecks;
-use zklab_scenario::scenario::runner::test_options::TestOptions;
-use zklab_scenario::scenario::spec::chaos::ChaosSpec;
-use zklab_scenario::scenario::spec::{LabModel, discover};
-use zklab_scenario::scenario::{ExistingLab, Scenario};
+use zklab_scenario::runner::application_faults::{ApplicationFault, FaultRotation};
+use zklab_scenario::runner::service::ServiceChecks;
+use zklab_scenario::runner::test_options::TestOptions;
+use zklab_scenario::spec::chaos::ChaosSpec;
+use zklab_scenario::spec::{LabModel, discover};
+use zklab_scenario::{ExistingLab, Scenario};
 
 use super::super::{Context, call_supervisor};
 use crate::cli::TestArgs;

@@ -5,7 +5,7 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
-use zklab_ensemble::ensemble::status::{NodeStatus, Status};
+use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
 use super::model::{NodeLane, ViewModel};

@@ -6,7 +6,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{FaultKind, HexZxid, LabEvent, LabEventKind, Role};
 use zklab_ensemble::account::{Account, IncidentStep};
-use zklab_ensemble::ensemble::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use super::feed::Update;

@@ -14,8 +14,8 @@ use tabled::builder::Builder;
 use tabled::settings::object::Columns;
 use tabled::settings::{Alignment, Style};
 use zklab_base::error::Exit;
-use zklab_bench::bench::{BackgroundStats, HostLoad, Measurement, ResourceUsage, WarmUp};
-use zklab_scenario::scenario::utc_timestamp;
+use zklab_bench::{BackgroundStats, HostLoad, Measurement, ResourceUsage, WarmUp};
+use zklab_scenario::utc_timestamp;
 
 pub use self::metric::{Metric, MinMedianMax, Unit};
 pub use self::page::page;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use zklab_bench::bench::Measurement;
+use zklab_bench::Measurement;
 
 use super::metric::{MinMedianMax, Unit};
 use super::{BenchReport, ComparedServer};

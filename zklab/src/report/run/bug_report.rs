@@ -2,10 +2,10 @@
 //! zklab: the release, the cause and the steps in plain words.
 
 use zklab_ensemble::node::secrets::conceal;
-use zklab_scenario::scenario::artifacts::read::{RecordedAction, RunData};
-use zklab_scenario::scenario::plan::{PlannedStep, StepTrigger};
-use zklab_scenario::scenario::spec::condition::WhenCondition;
-use zklab_scenario::scenario::{Plan, shell_path};
+use zklab_scenario::artifacts::read::{RecordedAction, RunData};
+use zklab_scenario::plan::{PlannedStep, StepTrigger};
+use zklab_scenario::spec::condition::WhenCondition;
+use zklab_scenario::{Plan, shell_path};
 
 use super::markdown::{cell, code};
 use crate::analysis::root_cause::RootCause;

@@ -8,10 +8,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use zklab_scenario::scenario::artifacts::load_series::LoadSeries;
-use zklab_scenario::scenario::artifacts::omission::Omission;
-use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
-use zklab_scenario::scenario::spec::matrix;
+use zklab_scenario::artifacts::load_series::LoadSeries;
+use zklab_scenario::artifacts::omission::Omission;
+use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::spec::matrix;
 
 use super::describe_attempts;
 use crate::analysis::witness;

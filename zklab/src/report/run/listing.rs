@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_json::Value;
 use zklab_base::error::LabError;
-use zklab_scenario::scenario::artifacts::planned::PlannedScenario;
-use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, find, read_run};
+use zklab_scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::artifacts::read::{RunData, RunJson, find, read_run};
 
 use super::InconclusiveMapping;
 

@@ -2,9 +2,9 @@
 //! table.
 
 use zklab_ensemble::account::{Account, format_time};
-use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
-use zklab_scenario::scenario::artifacts::record::ProgramResult;
-use zklab_scenario::scenario::artifacts::recovery::Recovery;
+use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::ProgramResult;
+use zklab_scenario::artifacts::recovery::Recovery;
 
 use super::html::{ComparisonRow, rows, titles};
 use super::{InconclusiveMapping, Totals, describe_attempts, describe_networks};

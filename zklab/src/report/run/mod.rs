@@ -19,13 +19,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext, LabError};
-pub use zklab_scenario::scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
-pub use zklab_scenario::scenario::artifacts::read::{
+pub use zklab_scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
+pub use zklab_scenario::artifacts::read::{
     DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
     discarded_runs, find, read_run,
 };
-use zklab_scenario::scenario::{RunRecord, Verdict};
 use zklab_scenario::sweep::SweepOutcome;
+use zklab_scenario::{RunRecord, Verdict};
 
 pub(crate) use self::bug_report::bug_report;
 pub(crate) use self::html::page_at_epoch;

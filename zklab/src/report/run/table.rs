@@ -4,7 +4,7 @@ use ratatui::crossterm::terminal;
 use tabled::builder::Builder;
 use tabled::settings::peaker::Priority;
 use tabled::settings::{Padding, Style, Width};
-use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::read::RunData;
 
 use super::markdown::comparison;
 

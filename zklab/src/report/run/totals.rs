@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
 
 use super::InconclusiveMapping;
 

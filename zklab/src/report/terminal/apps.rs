@@ -1,6 +1,6 @@
 //! Terminal output for the applications that run in a lab.
 
-use zklab_ensemble::ensemble::apps::AppStatus;
+use zklab_ensemble::cluster::apps::AppStatus;
 use zklab_ensemble::supervisor::protocol::{AppAction, UpReport};
 
 use super::ensemble::table;

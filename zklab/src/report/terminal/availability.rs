@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tabled::builder::Builder;
 use tabled::settings::Style;
-use zklab_scenario::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
-use zklab_scenario::scenario::{Case, RunDir, RunRecord};
+use zklab_scenario::artifacts::availability::{Availability, FIGURE_TITLES};
+use zklab_scenario::{Case, RunDir, RunRecord};
 
 use crate::report::Printer;
 

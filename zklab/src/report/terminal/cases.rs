@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use serde_json::json;
-use zklab_net::net::NetKind;
-use zklab_scenario::scenario::artifacts::omission::Omission;
-use zklab_scenario::scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
-use zklab_scenario::scenario::spec::expect::NO_OWNER_MAX;
-use zklab_scenario::scenario::{Plan, RunRecord, Verdict, shell_path};
+use zklab_net::links::NetKind;
+use zklab_scenario::artifacts::omission::Omission;
+use zklab_scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
+use zklab_scenario::spec::expect::NO_OWNER_MAX;
+use zklab_scenario::{Plan, RunRecord, Verdict, shell_path};
 
 use crate::analysis::root_cause::RootCause;
 use crate::report::account::FailureAccount;

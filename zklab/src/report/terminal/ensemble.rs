@@ -6,7 +6,7 @@ use tabled::settings::{Alignment, Modify, Padding, Style};
 use zklab_base::error::Exit;
 use zklab_base::event::{FaultDetails, FaultKind, Role};
 use zklab_base::id::NodeId;
-use zklab_ensemble::ensemble::status::{DigestStatus, NodeState, NodeStatus, Status};
+use zklab_ensemble::cluster::status::{DigestStatus, NodeState, NodeStatus, Status};
 use zklab_ensemble::node::VotingRole;
 use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::protocol::{

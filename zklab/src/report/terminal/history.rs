@@ -1,8 +1,8 @@
 //! Terminal output for workloads, history checks and transaction log comparisons.
 
 use serde_json::json;
-use zklab_check::check::Verdict;
-use zklab_check::check::logs::LogsVerdict;
+use zklab_check::Verdict;
+use zklab_check::logs::LogsVerdict;
 use zklab_ensemble::load::LoadSummary;
 
 use crate::report::{Printer, format_ms};

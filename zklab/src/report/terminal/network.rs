@@ -244,8 +244,8 @@ fn format_us(us: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use zklab_net::net::emulator::LinkTraffic;
-    use zklab_net::net::link::LinkFaults;
+    use zklab_net::links::emulator::LinkTraffic;
+    use zklab_net::links::link::LinkFaults;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use zklab_net::traffic::count_noun;
-use zklab_scenario::scenario::Verdict;
+use zklab_scenario::Verdict;
 use zklab_scenario::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
 
 use super::progress::Progress;

@@ -11,12 +11,12 @@ use zklab_net::traffic::count_noun;
 use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
 use zklab_net::traffic::summary::TrafficSummary;
 use zklab_net::traffic::warnings::TrafficWarning;
-use zklab_scenario::scenario::artifacts::omission::Omission;
-use zklab_scenario::scenario::runner::application_faults::count_lost_responses;
-use zklab_scenario::scenario::runner::service::{UnreachedFaults, VERIFICATION};
-use zklab_scenario::scenario::runner::test_options::TestOptions;
-use zklab_scenario::scenario::spec::expect;
-use zklab_scenario::scenario::{Case, RunRecord, Verdict};
+use zklab_scenario::artifacts::omission::Omission;
+use zklab_scenario::runner::application_faults::count_lost_responses;
+use zklab_scenario::runner::service::{UnreachedFaults, VERIFICATION};
+use zklab_scenario::runner::test_options::TestOptions;
+use zklab_scenario::spec::expect;
+use zklab_scenario::{Case, RunRecord, Verdict};
 
 use super::test_failure::FailureContext;
 use crate::report::account::FailureAccount;

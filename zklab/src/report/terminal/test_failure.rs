@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use zklab_scenario::scenario::runner::program;
-use zklab_scenario::scenario::{RunRecord, Verdict};
+use zklab_scenario::runner::program;
+use zklab_scenario::{RunRecord, Verdict};
 
 use super::sweep::printable;
 use crate::analysis::time_text::format_duration;

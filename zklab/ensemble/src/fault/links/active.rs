@@ -11,9 +11,9 @@ use tokio::sync::{oneshot, watch};
 use zkd_proto::prng::Prng;
 use zklab_base::clock::now_us;
 use zklab_base::id::NodeId;
-use zklab_net::net::link::LinkFaults;
-use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
-use zklab_net::net::{ForwardState, Network};
+use zklab_net::links::link::LinkFaults;
+use zklab_net::links::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT, LinkMatrix};
+use zklab_net::links::{ForwardState, Network};
 
 use super::change::LinkChange;
 use super::history::{LinkHistory, LinkState};
@@ -427,7 +427,7 @@ fn ids(layers: Vec<FaultLayer>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use zklab_net::net::Loopback;
+    use zklab_net::links::Loopback;
 
     use super::*;
 

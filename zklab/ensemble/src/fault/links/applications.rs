@@ -4,12 +4,12 @@
 //! share the host's network, so two of them can connect to each other without crossing a link.
 
 use zklab_base::error::LabError;
-use zklab_net::net::matrix::HOST_CLIENTS_ENDPOINT;
+use zklab_net::links::matrix::HOST_CLIENTS_ENDPOINT;
 
 use super::partition::LinkEnds;
 use super::selector::link_names;
-use crate::ensemble::Ensemble;
-use crate::ensemble::target::Target;
+use crate::cluster::Ensemble;
+use crate::cluster::target::Target;
 
 /// The remedy for every limit of the proxy in this file.
 const USE_NAMESPACES: &str = "`--net packet` gives each application its own network";

@@ -5,7 +5,7 @@
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
-use zklab_net::net::link::LinkFaults;
+use zklab_net::links::link::LinkFaults;
 
 /// Partial update of a link's fault settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]

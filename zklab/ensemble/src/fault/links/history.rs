@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use zklab_base::id::NodeId;
-use zklab_net::net::ForwardState;
-use zklab_net::net::link::LinkFaults;
-use zklab_net::net::matrix::{HOST_CLIENTS_ENDPOINT, LinkMatrix};
+use zklab_net::links::ForwardState;
+use zklab_net::links::link::LinkFaults;
+use zklab_net::links::matrix::{HOST_CLIENTS_ENDPOINT, LinkMatrix};
 
 use super::partition::LinkEnds;
 

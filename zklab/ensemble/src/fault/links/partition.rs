@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
-use zklab_net::net::ForwardState;
-use zklab_net::net::link::LinkFaults;
+use zklab_net::links::ForwardState;
+use zklab_net::links::link::LinkFaults;
 
 /// Delay that the `slow` style adds to a link, in microseconds.
 const SLOW_STYLE_DELAY_US: u64 = 500_000;

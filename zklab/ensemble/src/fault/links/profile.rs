@@ -19,7 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use toml::Spanned;
 use zklab_base::clock::duration;
 use zklab_base::error::{LabError, closest_match};
-use zklab_net::net::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
+use zklab_net::links::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
 
 use super::change::{LINK_SETTING_NAMES, LINK_SETTINGS, LinkChange};
 

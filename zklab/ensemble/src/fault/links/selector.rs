@@ -8,10 +8,10 @@ use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
 
 use super::partition::{self, LATER_NODE, LinkEnds};
-use crate::ensemble::Ensemble;
-use crate::ensemble::apps::ALL_APPS_SELECTOR;
-use crate::ensemble::status::{self, Status};
-use crate::ensemble::target::{self, Target};
+use crate::cluster::Ensemble;
+use crate::cluster::apps::ALL_APPS_SELECTOR;
+use crate::cluster::status::{self, Status};
+use crate::cluster::target::{self, Target};
 
 /// Resolver of node and link selectors. It probes the nodes only if a selector uses a role.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use zkd_proto::record::opcode::OpCode;
 use zklab_net::probe::login::Login;
 use zklab_net::probe::session::SessionError;
 
-use crate::ensemble::ServerStart;
-use crate::ensemble::status::NodeStatus;
+use crate::cluster::ServerStart;
+use crate::cluster::status::NodeStatus;
 use crate::node::EffectiveConfig;
 
 /// The numbers of a release of Apache ZooKeeper.

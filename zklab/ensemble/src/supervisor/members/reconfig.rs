@@ -13,7 +13,7 @@ use zklab_base::event::Role;
 use zklab_net::probe::session::SessionError;
 
 use super::{FIRST_WRITE_TIMEOUT, Lab, SERVE_TIMEOUT, stop_writers_get_pause_ms};
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::load::writers::ContinuousWriters;
 use crate::node::NodeSpec;
 use crate::node::config::server_line;

@@ -30,7 +30,7 @@ use self::log_tail::{LogTail, TxnBatch};
 use self::presence::PresenceLog;
 use self::table::{OwnerTable, SessionClient, Update};
 use super::command_log::AppPresence;
-use crate::ensemble::Ensemble;
+use crate::cluster::Ensemble;
 use crate::fault::owner::OwnerReport;
 
 /// Interval at which the log is read. It limits the error of a time if the leader's clock is skewed.

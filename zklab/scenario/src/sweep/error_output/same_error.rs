@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::{UsualOutput, any_of, chains, final_errors, is_failed_assertion, without_numbers};
-use crate::scenario::artifacts::output::read_end;
-use crate::scenario::artifacts::record::ProgramResult;
-use crate::scenario::spec::expect::APPLICATION_PREFIX;
+use crate::artifacts::output::read_end;
+use crate::artifacts::record::ProgramResult;
+use crate::spec::expect::APPLICATION_PREFIX;
 
 /// Number of bytes that are compared at the end of a program's output.
 const OUTPUT_BYTES_MAX: u64 = 256 << 10;

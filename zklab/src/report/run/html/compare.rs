@@ -1,8 +1,8 @@
 //! Compares several runs, such as one scenario on different servers, or before and after a change.
 
-use zklab_scenario::scenario::LoadRecord;
-use zklab_scenario::scenario::artifacts::availability::{Availability, FIGURE_TITLES};
-use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::LoadRecord;
+use zklab_scenario::artifacts::availability::{Availability, FIGURE_TITLES};
+use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
 
 use super::{end, format_duration, timeline};
 use crate::analysis::elections::ElectionOutcome;

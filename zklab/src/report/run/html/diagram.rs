@@ -6,7 +6,7 @@ use std::fmt::Display;
 
 use zklab_base::event::election::ElectionRecord;
 use zklab_ensemble::account::{Account, NodeCatchUp, format_span, length_us};
-use zklab_scenario::scenario::artifacts::read::RecordedEvent;
+use zklab_scenario::artifacts::read::RecordedEvent;
 
 use super::player::{self, ElectionFocus};
 use super::{election_summary, format_duration, format_time_since_start};

@@ -4,8 +4,8 @@
 use std::path::{Component, Path, PathBuf};
 
 use zklab_base::error::LabError;
-use zklab_scenario::scenario::artifacts::coverage::RecoveryCoverage;
-use zklab_scenario::scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::coverage::RecoveryCoverage;
+use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
 
 use super::super::junit::CaseEntry;
 use super::super::{Totals, describe_attempts, describe_networks};

@@ -21,8 +21,8 @@ mod timeline;
 mod verdict;
 mod violations;
 
-use zklab_scenario::scenario::artifacts::read::{RunData, RunJson, RunOutcome};
-use zklab_scenario::scenario::artifacts::record::CheckResult;
+use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::CheckResult;
 
 pub use self::compare::{ComparisonRow, compare};
 pub(super) use self::compare::{rows, titles};

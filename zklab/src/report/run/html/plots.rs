@@ -2,8 +2,8 @@
 //! axis and a title at its left.
 
 use serde_json::{Value, json};
-use zklab_scenario::scenario::artifacts::load_series::{TimeBucket, WriteGap};
-use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::load_series::{TimeBucket, WriteGap};
+use zklab_scenario::artifacts::read::RunData;
 
 use super::canvas::{AXIS_START_X, AXIS_WIDTH, Canvas, bar, text_width, tick};
 use super::{format_duration, format_time_since_start};

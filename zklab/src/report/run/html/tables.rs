@@ -1,7 +1,7 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
-use zklab_scenario::scenario::artifacts::read::{RunData, RunOutcome};
-use zklab_scenario::scenario::artifacts::record::CheckStatus;
+use zklab_scenario::artifacts::read::{RunData, RunOutcome};
+use zklab_scenario::artifacts::record::CheckStatus;
 
 use super::{format_duration, format_time_since_start};
 use crate::analysis::{rule_text, time_text};

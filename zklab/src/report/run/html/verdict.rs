@@ -1,8 +1,8 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
-use zklab_scenario::scenario::artifacts::omission::Omission;
-use zklab_scenario::scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
-use zklab_scenario::scenario::artifacts::record::CheckStatus;
+use zklab_scenario::artifacts::omission::Omission;
+use zklab_scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::CheckStatus;
 
 use super::{account, format_duration, format_time_since_start, root_cause, violations};
 use crate::analysis::root_cause::RootCause;

@@ -1,8 +1,8 @@
 //! Lists the further violated guarantees, each with its message, its evidence, and whether it is a
 //! consequence of the first.
 
-use zklab_scenario::scenario::CheckResult;
-use zklab_scenario::scenario::artifacts::read::{RunData, RunOutcome};
+use zklab_scenario::CheckResult;
+use zklab_scenario::artifacts::read::{RunData, RunOutcome};
 
 use super::verdict;
 use crate::analysis::root_cause::{self, RootCause};

@@ -14,8 +14,8 @@ use zklab_net::traffic::experience::apps_with_process_faults;
 use zklab_net::traffic::incidents::{self, Incident};
 use zklab_net::traffic::sessions::{SessionHistory, histories};
 use zklab_net::traffic::summary::TrafficSummary;
-use zklab_scenario::scenario::artifacts::output::{self, OutputLine};
-use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::output::{self, OutputLine};
+use zklab_scenario::artifacts::read::RunData;
 
 use super::format_time_since_start;
 use crate::report::capitalize;

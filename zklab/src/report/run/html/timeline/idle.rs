@@ -1,6 +1,6 @@
 //! Shortens the time in which nothing happened in a lab that was used by hand, and marks it.
 
-use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::read::RunData;
 
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
 use super::super::format_time_since_start;

@@ -8,7 +8,7 @@ mod marks;
 
 use serde_json::json;
 use zklab_ensemble::account::format_time;
-use zklab_scenario::scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::read::RunData;
 
 use self::faults::FaultRows;
 use super::canvas::{Canvas, IDLE_DRAWN_US, TimeScale};

@@ -1,0 +1,487 @@
+//! The records that a run writes: `run.json`, `summary.json`, and the lines of `schedule.ndjson`
+//! and `samples.ndjson`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use zklab_base::error::Exit;
+use zklab_base::event::{HexZxid, Role};
+use zklab_base::id::NodeId;
+use zklab_ensemble::account::Account;
+use zklab_ensemble::supervisor::protocol::HexSeed;
+
+use super::applications::ApplicationRecord;
+use super::checksums::FileChecksum;
+use super::omission::Omission;
+use super::planned::PlannedScenario;
+use super::recovery::Recovery;
+use crate::spec::expect::ExpectationResult;
+use crate::spec::{checks, matrix};
+
+/// Result of a case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// All checks passed and all expectations were met.
+    Pass,
+    /// A checker found a violation of a guarantee.
+    Bug,
+    /// No guarantee was violated, but an expectation was missed.
+    Missed,
+    /// No conclusion is possible: a step had no effect, a check could not run, or the host was
+    /// stalled or overloaded.
+    Inconclusive,
+    /// The lab could not be started or never formed a quorum, or the host ran out of a resource.
+    Environment,
+    /// A server exited unexpectedly.
+    Died,
+    /// A user program failed, although the ensemble violated no guarantee.
+    Failed,
+    /// The run was interrupted.
+    Interrupted,
+}
+
+impl Verdict {
+    /// Returns the exit status for this verdict.
+    #[must_use]
+    pub fn exit(self) -> Exit {
+        match self {
+            Self::Pass => Exit::Ok,
+            Self::Bug => Exit::Bug,
+            Self::Missed => Exit::Missed,
+            Self::Inconclusive => Exit::Inconclusive,
+            Self::Environment => Exit::Environment,
+            Self::Died => Exit::NodeDied,
+            Self::Failed => Exit::Program,
+            Self::Interrupted => Exit::Interrupted,
+        }
+    }
+
+    /// Returns the precedence among several verdicts; the highest determines the exit status. By
+    /// exit code: 1 > 6 > 7 > 3 > 5 > 4 > 0.
+    #[must_use]
+    pub fn exit_precedence(self) -> u8 {
+        match self {
+            Self::Pass => 0,
+            Self::Inconclusive => 1,
+            Self::Environment => 2,
+            Self::Missed => 3,
+            Self::Failed => 4,
+            Self::Died => 5,
+            Self::Bug => 6,
+            Self::Interrupted => 7,
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Pass => "pass",
+            Self::Bug => "bug",
+            Self::Missed => "missed",
+            Self::Inconclusive => "inconclusive",
+            Self::Environment => "environment",
+            Self::Died => "died",
+            Self::Failed => "failed",
+            Self::Interrupted => "interrupted",
+        })
+    }
+}
+
+/// Result of one check.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CheckResult {
+    /// Name of the rule.
+    pub rule: String,
+    /// `pass`, `fail` or `skipped`.
+    pub verdict: String,
+    /// Number of instances that were checked.
+    pub count: u64,
+    /// How long the checker took, in milliseconds.
+    pub ms: f64,
+    /// Description of the violation, or the reason for skipping the check.
+    pub message: String,
+    /// The history lines that demonstrate the violation.
+    pub witness: Vec<Value>,
+}
+
+/// Reason for skipping the `logs` check on an existing lab, where the check does not apply.
+pub(crate) const EXISTING_LAB_SKIP_REASON: &str = "the lab keeps running";
+/// Reason for skipping the `logs` check on a cluster, where the check does not apply.
+pub(crate) const LOGS_STAY_IN_CLUSTER: &str = "the transaction logs stay in the pods' volumes";
+/// Reason for skipping a rule of the history that applies to none of its operations.
+pub(crate) const NO_CASES: &str = "the history has no case for it";
+/// The `net` value of a run on a cluster.
+pub const KUBERNETES_NETWORK: &str = "kubernetes";
+
+/// Typed value of [`CheckResult::verdict`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckStatus {
+    /// The check found no violation.
+    Pass,
+    /// The check found a violation.
+    Fail,
+    /// The check did not run.
+    Skipped,
+}
+
+impl CheckStatus {
+    /// Returns the status of a check that was performed.
+    pub(crate) fn pass_if(has_passed: bool) -> Self {
+        if has_passed { Self::Pass } else { Self::Fail }
+    }
+
+    /// Returns the value in `run.json`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Pass => "pass",
+            Self::Fail => "fail",
+            Self::Skipped => "skipped",
+        }
+    }
+}
+
+impl CheckResult {
+    /// Returns the result of a check that did not run.
+    pub(crate) fn skipped(rule: &str, why: &str) -> Self {
+        Self {
+            rule: rule.to_owned(),
+            verdict: CheckStatus::Skipped.name().to_owned(),
+            count: 0,
+            ms: 0.0,
+            message: why.to_owned(),
+            witness: Vec::new(),
+        }
+    }
+
+    /// Returns the result of a check that examined `count` cases.
+    pub(crate) fn performed(rule: &str, count: usize, violation: Option<String>) -> Self {
+        Self {
+            verdict: CheckStatus::pass_if(violation.is_none()).name().to_owned(),
+            count: count as u64,
+            ..Self::skipped(rule, &violation.unwrap_or_default())
+        }
+    }
+
+    /// Returns the check's status. An unknown value in a saved run counts as skipped.
+    pub fn status(&self) -> CheckStatus {
+        let mut performed = [CheckStatus::Pass, CheckStatus::Fail].into_iter();
+        performed
+            .find(|status| status.name() == self.verdict)
+            .unwrap_or(CheckStatus::Skipped)
+    }
+
+    /// Returns true if the check found a violation.
+    pub fn has_failed(&self) -> bool {
+        self.status() == CheckStatus::Fail
+    }
+
+    /// Returns true if the check applies to the run but could not be performed. This is for results
+    /// without an [`Omission`]: those that a runner or an earlier release has saved.
+    pub fn is_incomplete(&self) -> bool {
+        let applies = ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER, NO_CASES]
+            .contains(&self.message.as_str());
+        self.status() == CheckStatus::Skipped && applies
+    }
+}
+
+/// Ranks a violated rule by its distance from the root cause; lower is closer.
+///
+/// Diverging transaction logs cause wrong responses, partial multis and differing trees, so they
+/// rank first. Otherwise a partial multi is a sufficient explanation. A missing watch event often
+/// only follows from an invalid state, so watches rank low. A repair harms no client.
+#[must_use]
+pub fn root_cause_distance(rule: &str) -> u8 {
+    checks::describe_rule(rule).map_or(checks::DEFAULT_RANK, |check| check.rank)
+}
+
+/// Statistics of a run's workload.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LoadRecord {
+    /// Number of clients.
+    #[serde(default)]
+    pub clients: u32,
+    /// Number of clients that used the zookeeper-client crate.
+    #[serde(default)]
+    pub foreign: u32,
+    /// Total number of operations.
+    pub ops: u64,
+    /// Number of successful operations.
+    pub ok: u64,
+    /// Number of operations that returned an error. Many errors are expected in a normal mix.
+    pub failed: u64,
+    /// Number of operations without a response.
+    pub unknown: u64,
+    /// Median latency, in milliseconds.
+    pub p50_ms: f64,
+    /// 99th percentile of the latency, in milliseconds.
+    pub p99_ms: f64,
+    /// The longest write pause in milliseconds, or 0 if no client wrote.
+    pub longest_gap_ms: f64,
+}
+
+impl LoadRecord {
+    /// Returns the longest write pause in milliseconds, if a client wrote.
+    pub fn write_pause_ms(&self) -> Option<f64> {
+        Some(self.longest_gap_ms).filter(|ms| *ms > 0.0)
+    }
+}
+
+/// Result of a user program that ran against the ensemble.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ProgramResult {
+    /// Id of the step, or empty for the user's test command.
+    pub step: String,
+    /// The command line.
+    pub command: String,
+    /// How the program ended, such as `exit code 1`.
+    pub end: String,
+    /// Whether the program succeeded.
+    pub ok: bool,
+    /// Duration of the program, in milliseconds.
+    pub ms: f64,
+    /// When the program ended, in microseconds on the clock of [`RunRecord::lab_start_us`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_us: Option<u64>,
+    /// The last lines of its output. The complete output is in the run directory.
+    pub tail: Vec<String>,
+}
+
+/// Result of a case, as saved in `run.json`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RunRecord {
+    /// Version of this format, 1.
+    pub v: u32,
+    /// The scenario's name.
+    pub name: String,
+    /// Path of the scenario file.
+    pub file: String,
+    /// The seed that determined all random choices.
+    pub seed: HexSeed,
+    /// Start time of the run, in UTC.
+    pub started: String,
+    /// Total duration of the run, in milliseconds.
+    pub ms: f64,
+    /// Time on the system's monotonic clock to which event times (`t_us`) are relative.
+    pub lab_start_us: u64,
+    /// The same time in milliseconds since the Unix epoch, or 0 if it is unknown.
+    #[serde(default)]
+    pub lab_start_unix_ms: u64,
+    /// Name and version of the server program.
+    pub server: String,
+    /// The server version of each node.
+    pub servers: BTreeMap<NodeId, String>,
+    /// Whether any node ran Apache ZooKeeper, if the run got as far as its checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_apache: Option<bool>,
+    /// The `--server` value, for reproducing the run.
+    pub server_word: String,
+    /// The `--version-of` values, for reproducing the run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub version_of: BTreeMap<NodeId, String>,
+    /// The kind of network.
+    pub net: String,
+    /// Number of voters.
+    pub nodes: u8,
+    /// Number of observers.
+    pub observers: u8,
+    /// The verdict.
+    pub verdict: Verdict,
+    /// Whether the case was cut short before it showed a failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfinished: bool,
+    /// Whether the case is inconclusive only because the host was slow, so that another attempt
+    /// can decide it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spoiled_by_host: bool,
+    /// Why each earlier attempt was inconclusive, if `--retries` has repeated the case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_attempts: Vec<String>,
+    /// The exit code for the verdict.
+    pub exit: u8,
+    /// Name of the violated rule, if any.
+    pub rule: Option<String>,
+    /// One-line reason for the verdict. For a pass, what the case left out, if anything.
+    pub message: String,
+    /// Results of the checks.
+    pub checks: Vec<CheckResult>,
+    /// Results of the expectations.
+    pub expects: Vec<ExpectationResult>,
+    /// The checks and the limits that were not checked, or only in part.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omissions: Vec<Omission>,
+    /// The longest host stall, in milliseconds.
+    pub host_stall_max_ms: f64,
+    /// A host stall longer than this, in milliseconds, can excuse a missed expectation.
+    pub host_stall_limit_ms: f64,
+    /// Percentage of the time in which some task waited for a CPU.
+    #[serde(default)]
+    pub host_busy_percent: Option<u64>,
+    /// Statistics of the workload.
+    pub load: LoadRecord,
+    /// Results of the user's programs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub programs: Vec<ProgramResult>,
+    /// The elections and the convergence, if the run got as far as its checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+    /// The incidents, if the run got as far as its checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
+    /// The takeovers between the user's applications, and notes on them.
+    #[serde(default)]
+    pub applications: ApplicationRecord,
+    /// Number of injected faults.
+    pub faults: usize,
+    /// Short descriptions of the executed steps.
+    pub story: Vec<String>,
+    /// The command that reproduces the run.
+    pub repro: String,
+    /// The command that shrinks the failing case.
+    pub shrink: String,
+    /// Path of the run directory.
+    #[serde(default)]
+    pub folder: String,
+    /// Versions of the tools that produced the verdict.
+    pub versions: BTreeMap<String, String>,
+    /// Description of the host.
+    pub machine: String,
+    /// The checksums of the directory's evidence, by relative path. Release 0.7 has none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, FileChecksum>,
+}
+
+impl RunRecord {
+    /// Returns true if the case did not run because the host lacks a feature. Such a case has no
+    /// run directory.
+    pub fn is_unsupported(&self) -> bool {
+        self.verdict == Verdict::Inconclusive && self.folder.is_empty()
+    }
+
+    /// Describes the missed expectations and incomplete checks, apart from the user's programs.
+    pub fn ensemble_problems(&self) -> Vec<String> {
+        let missed = self.expects.iter();
+        let missed = missed.filter(|result| !result.ok && !result.is_about_program());
+        let required = self
+            .omissions
+            .iter()
+            .filter(|omission| omission.is_required);
+        missed
+            .map(ExpectationResult::describe)
+            .chain(Omission::describe_all(required))
+            .collect()
+    }
+
+    /// Returns the case's label: the scenario's file stem and the seed, such as
+    /// `leader-kill-loop/8f21c0`.
+    #[must_use]
+    pub fn label(&self) -> String {
+        let file = matrix::split_selection(&self.file).map_or(&*self.file, |(file, _)| file);
+        let variant = &self.file[file.len()..];
+        let stem = std::path::Path::new(file).file_stem().map_or_else(
+            || self.name.clone(),
+            |stem| stem.to_string_lossy().into_owned(),
+        );
+        format!("{stem}{variant}/{}", self.seed)
+    }
+}
+
+/// A line of `schedule.ndjson`: one action that the runner executed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ScheduleLine {
+    /// Start time, in microseconds since the lab was started.
+    pub t_us: u64,
+    /// Id of the step.
+    pub step: String,
+    /// The action as the plan specifies it.
+    #[serde(rename = "do")]
+    pub do_: String,
+    /// The action with its selectors resolved to nodes.
+    pub resolved: String,
+    /// Whether the action succeeded.
+    pub ok: bool,
+    /// Description of the result.
+    pub text: String,
+}
+
+/// A line of `samples.ndjson`: one node's probed state at one time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    /// Time of the probe, in microseconds since the lab was started.
+    pub t_us: u64,
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's state, such as `serving` or `down`.
+    pub state: String,
+    /// The node's role.
+    pub role: Option<Role>,
+    /// The node's epoch.
+    pub epoch: Option<i64>,
+    /// The node's last zxid.
+    pub zxid: Option<HexZxid>,
+    /// Number of transactions by which the node lagged behind the leader.
+    pub lag: Option<i64>,
+    /// Number of client connections.
+    pub sessions: Option<u64>,
+}
+
+/// The cases of one command and their results so far, as saved in `summary.json`. Each case is in
+/// `cases`, is in `unfinished_cases`, or has not started.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Summary {
+    /// Version of this format, 1.
+    pub v: u32,
+    /// The cases that `zklab run` has resolved at its start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub planned: Vec<PlannedScenario>,
+    /// What the arguments left out, and what the options overrode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// The value of `--inconclusive-as`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inconclusive_as: Option<String>,
+    /// The record of each finished case, without its checks, its account and its checksums.
+    pub cases: Vec<RunRecord>,
+    /// The records of the cases that are running, or were cut short without a failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfinished_cases: Vec<RunRecord>,
+    /// The note of each find that `--accept` has accepted, by the `folder` of its record.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted: BTreeMap<String, String>,
+    /// Number of cases that passed.
+    pub passed: usize,
+    /// Number of cases that failed.
+    pub failed: usize,
+    /// Number of cases without a verdict: inconclusive ones, and those that the host cannot run.
+    pub skipped: usize,
+    /// Number of cases that were not run because the time budget was used up.
+    #[serde(default)]
+    pub left_out: usize,
+    /// Number of the `unfinished_cases`. Release 0.8 has only this number.
+    #[serde(default)]
+    pub unfinished: usize,
+    /// Number of planned cases that have not started, including those in `left_out`.
+    #[serde(default)]
+    pub not_started: u64,
+    /// Number of attempts that `--retries` has added.
+    #[serde(default)]
+    pub retries: usize,
+    /// Total duration, in milliseconds.
+    pub ms: f64,
+    /// Whether the command has not reached its end: it was interrupted or killed, or still runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
+}
+
+impl Summary {
+    /// Splits `skipped` into the cases that the host cannot run and the inconclusive ones.
+    pub fn unsupported_and_inconclusive(&self) -> (usize, usize) {
+        let unsupported = self.cases.iter().filter(|case| case.is_unsupported());
+        // With `--inconclusive-as fail`, both kinds count as failed.
+        let unsupported = unsupported.count().min(self.skipped);
+        (unsupported, self.skipped - unsupported)
+    }
+}

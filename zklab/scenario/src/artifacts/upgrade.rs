@@ -1,0 +1,230 @@
+//! Converts what an earlier release has recorded to what the current one records, in memory.
+//!
+//! Invariant: only this module tells the releases apart. What cannot be converted, because it was
+//! never recorded, is left to `verdict::older_run`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use zklab_base::event::fault_outcome::{DiskEffect, FaultOutcome};
+use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::node::Settings;
+
+use super::availability::Availability;
+use super::facts::{self, RunFacts};
+use crate::spec::expect::{LimitNumbers, LimitUnit};
+
+/// What a run directory contains, depending on the release that wrote it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RunFormat {
+    /// Up to release 0.6: there is no `facts.json`.
+    WithoutFacts,
+    /// Release 0.7: `run.json` has no checksums.
+    WithoutChecksums,
+    Current,
+}
+
+impl RunFormat {
+    /// Determines the format from the checksums and the versions in `run.json`, and from the files.
+    pub(crate) fn of(dir: &Path, has_checksums: bool, versions: &BTreeMap<String, String>) -> Self {
+        // A directory of release 0.7 may have lost its facts.
+        let is_of_0_7 = versions.get("zklab").is_some_and(|name| name == "0.7.0");
+        if has_checksums {
+            Self::Current
+        } else if is_of_0_7 || dir.join(facts::FILE).exists() {
+            Self::WithoutChecksums
+        } else {
+            Self::WithoutFacts
+        }
+    }
+}
+
+/// Fills in the facts that a run's release did not record.
+pub(super) fn facts(facts: &mut RunFacts, format: RunFormat, canaries: Option<&Availability>) {
+    let convergence = &mut facts.convergence;
+    convergence.unconverged_us = (convergence.unconverged_us).or(convergence.time_to_converge_us);
+
+    if !facts.setup.has_writers {
+        let workload = &mut facts.workload;
+        let gap_us = canaries.map(|all| (all.longest_gap_ms * 1000.0).round() as u64);
+        workload.canary_gap_us = gap_us.filter(|_| workload.canary_waits_us.is_none());
+
+        // Release 0.7 measured the gaps between writes, as if a client had always been waiting.
+        if format == RunFormat::WithoutChecksums {
+            workload.assumed_wait_us = workload.stop_us.map(|stop_us| facts.begin_us..stop_us);
+        }
+    }
+
+    if facts.scenario.is_empty() && facts.last_probe.is_none() {
+        "release 0.7 recorded only failures".clone_into(&mut facts.why_probes_are_unknown);
+    }
+}
+
+/// Returns the numbers of a limit whose result has only texts, such as `1 to 3` or `at most 2s`.
+pub(super) fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
+    let (minimum, maximum) = match Vec::from_iter(wanted.split(' '))[..] {
+        ["at", "most", bound] | ["within", bound] => (None, Some(bound)),
+        ["at", "least", bound] => (Some(bound), None),
+        [low, "to", high] => (Some(low), Some(high)),
+        [bound] => (Some(bound), Some(bound)),
+        _ => return None,
+    };
+    let bound = minimum.or(maximum)?;
+    let mut units = [(LimitUnit::Count, Unit::Count), (LimitUnit::Us, Unit::Time)].into_iter();
+    let (unit, syntax) = units.find(|(_, syntax)| syntax.parse(bound).is_ok())?;
+
+    let parse = |text| syntax.parse(text).ok();
+    Some(LimitNumbers {
+        unit,
+        minimum: minimum.and_then(parse),
+        maximum: maximum.and_then(parse),
+        measured: parse(got),
+    })
+}
+
+/// Adds a fault's kind, and the result of a power cut, to an event that has them only as text.
+pub(super) fn event(event: &mut Value) {
+    let is_of_fault = event["kind"] == "fault.on" || event["kind"] == "fault.off";
+    let Some(text) = event["fault"].as_str().filter(|_| is_of_fault) else {
+        return;
+    };
+
+    let kind = infer_fault_kind(text);
+    let outcome = &event["outcome"];
+    let is_of_disk = event["what"].as_str().or(kind) == Some("disk");
+    let is_power_cut = outcome["disk"] == "power-cut"
+        || outcome.is_null()
+            && is_of_disk
+            && DiskEffect::from_description(text) == DiskEffect::PowerCut;
+
+    if is_power_cut {
+        let has_lost_data = !text.ends_with("no un-synced data to drop");
+        event["outcome"] = json!(FaultOutcome::PowerCut(has_lost_data));
+    }
+    if event["what"].is_null() && kind.is_some() {
+        event["what"] = json!(kind);
+    }
+}
+
+fn infer_fault_kind(text: &str) -> Option<&'static str> {
+    let first = text.split_whitespace().next()?;
+    let kinds = [
+        "pause",
+        "partition",
+        "link",
+        "drop",
+        "hold",
+        "disk",
+        "clock",
+        "restart",
+    ];
+    match first {
+        "isolate" | "halves" | "bridge" | "ring" | "majority" | "minority" | "one-way" | "flap" => {
+            Some("partition")
+        }
+        word if word.eq_ignore_ascii_case("kill") || word.starts_with("SIG") => Some("kill"),
+        word => kinds.into_iter().find(|kind| *kind == word),
+    }
+}
+
+/// Returns true if a lab of release 0.8 or later has recorded these events.
+pub(super) fn are_recorded_for_account(events: &[LabEvent]) -> bool {
+    (events.iter()).any(|event| matches!(event.kind, LabEventKind::LabStarted { .. }))
+}
+
+/// Returns the settings that a scenario changes, for a run whose events do not show them.
+pub(super) fn settings(scenario: &str) -> Option<Vec<String>> {
+    let scenario = scenario.parse::<toml::Table>().ok()?;
+    let entries = scenario.get("lab")?.get("set")?.as_table()?;
+
+    let entry = |(key, value): (&String, &toml::Value)| {
+        let text = (value.as_str()).map_or_else(|| value.to_string(), str::to_owned);
+        (key.clone(), text)
+    };
+    let settings = Settings {
+        config: entries.iter().map(entry).collect(),
+        ..Settings::default()
+    };
+    Some(settings.describe_changes(2000)).filter(|changes| !changes.is_empty())
+}
+
+/// A server's zxid at one time.
+pub(super) type ZxidSample = (u64, NodeId, HexZxid);
+
+/// Adds the events for the cut links and for the servers' zxids after a heal, if a run has none.
+/// A run on a cluster has none either. Its partitions and its samples take their place.
+pub(super) fn add_account_events(events: &mut Vec<LabEvent>, mut samples: Vec<ZxidSample>) {
+    if are_recorded_for_account(events) {
+        return;
+    }
+
+    samples.sort_unstable();
+    let derived = [cut_link_events(events), zxid_events(events, &samples)];
+    events.extend(derived.concat());
+}
+
+fn cut_link_events(events: &[LabEvent]) -> Vec<LabEvent> {
+    // The links of each active partition, and whether it is switched on.
+    let mut partitions: BTreeMap<&str, (&[String], bool)> = BTreeMap::new();
+    let mut derived = Vec::new();
+    for event in events {
+        match &event.kind {
+            // A firewall lets the existing connections continue.
+            LabEventKind::FaultOn(fault)
+                if fault.what == FaultKind::Partition && !fault.fault.contains("firewall") =>
+            {
+                partitions.insert(&fault.id, (&fault.links, true));
+            }
+            LabEventKind::FaultOff(fault) if fault.what == FaultKind::Partition => {
+                partitions.remove(fault.id.as_str());
+            }
+            LabEventKind::FaultFlipped { id, on } => {
+                partitions.entry(id).and_modify(|(_, is_on)| *is_on = *on);
+            }
+            _ => continue,
+        }
+
+        let active = partitions.values().filter(|(_, is_on)| *is_on);
+        let links = active.flat_map(|(links, _)| links.to_vec()).collect();
+        derived.push(LabEvent {
+            kind: LabEventKind::LinksCut { links },
+            ..event.clone()
+        });
+    }
+    derived
+}
+
+fn zxid_events(events: &[LabEvent], samples: &[ZxidSample]) -> Vec<LabEvent> {
+    let event = |t_us, node, kind| LabEvent {
+        v: 1,
+        seq: 0,
+        t_us,
+        lab: String::new(),
+        node,
+        src: EventSource::Probe,
+        kind,
+    };
+
+    let mut derived = Vec::new();
+    let mut newest = Vec::new();
+    for &(t_us, node, zxid) in samples {
+        derived.push(event(t_us, Some(node), LabEventKind::NodeZxid { zxid }));
+        newest.push(
+            newest
+                .last()
+                .map_or(zxid, |known: &HexZxid| zxid.max(*known)),
+        );
+    }
+
+    for heal in events {
+        if matches!(heal.kind, LabEventKind::FaultOff(_)) {
+            let earlier = samples.partition_point(|(t_us, ..)| *t_us <= heal.t_us);
+            let zxid = newest[..earlier].last().copied().unwrap_or_default();
+            derived.push(event(heal.t_us, None, LabEventKind::CatchUpGoal { zxid }));
+        }
+    }
+    derived
+}

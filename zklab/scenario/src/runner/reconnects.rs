@@ -1,0 +1,63 @@
+//! Makes a fault of ZooKeeper's leader disconnect the user's programs, as it does on Apache.
+//!
+//! By default, zkd keeps its clients connected during an election. All clients then end up on a
+//! server that never leads, and no later fault of the leader tests their reconnect.
+
+use std::fs;
+
+use zklab_ensemble::fault::owner;
+use zklab_ensemble::supervisor::protocol::{LabInfo, UpRequest};
+
+use super::Case;
+use super::application_faults::ApplicationFault;
+use super::test_options::TestOptions;
+use crate::plan::PlannedStep;
+use crate::spec::LEADER_GAP_KEY as KEY;
+
+/// Returns true if the case tests a user's program with faults that may replace the leader, and
+/// the user has not chosen a value. The rotation's `election` disconnects the clients itself.
+fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
+    let plan = &case.plan;
+    let may_hit_leader = |step: &PlannedStep| {
+        let words = Vec::from_iter(step.do_.split_whitespace());
+        step.exec_command().is_none()
+            && !matches!(words[..], [_, owner::OWNER, ..])
+            && !matches!(words[..], [_, name] if plan.own.apps.iter().any(|app| app.name == name))
+    };
+    let has_faults = match options.and_then(|options| options.rotation.as_ref()) {
+        Some(rotation) => rotation.faults.contains(&ApplicationFault::KillLeader),
+        None => plan.steps.iter().any(may_hit_leader),
+    };
+    has_faults
+        && (case.subject.is_some() || !plan.own.apps.is_empty())
+        && plan.total_nodes() > 1
+        && case.servers.server.has_feed()
+        && plan.own.settings.config.iter().all(|(key, _)| key != KEY)
+}
+
+/// Adds the setting to the request that starts the case's lab, if the case needs it.
+pub(super) fn configure(case: &Case, options: Option<&TestOptions>, request: &mut UpRequest) {
+    if is_needed(case, options) {
+        (request.settings.config).push((KEY.to_owned(), "0".to_owned()));
+    }
+}
+
+/// Returns the note that the setting was added, or that an existing lab lacks it.
+pub(super) fn note(case: &Case, options: &TestOptions, info: &LabInfo) -> Option<String> {
+    if !is_needed(case, Some(options)) {
+        return None;
+    }
+    if case.on.is_none() {
+        return Some(format!(
+            "the servers ran with {KEY}=0, so an election disconnects all clients, as on Apache; \
+             --set or lab.set overrides that"
+        ));
+    }
+    let config = fs::read_to_string(&info.nodes.first()?.config).ok()?;
+    (!config.contains(KEY)).then(|| {
+        format!(
+            "in this lab, an election disconnects only the leader's clients; for all, as on \
+             Apache, start it with --set {KEY}=0"
+        )
+    })
+}

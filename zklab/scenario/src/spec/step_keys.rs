@@ -1,0 +1,402 @@
+//! Validates the keys of a step against its actions.
+//!
+//! Invariant: a key either has an effect on every action that the step may run, or is rejected.
+
+use zklab_base::error::LabError;
+use zklab_base::event::fault_class::FaultGroup;
+use zklab_ensemble::fault::Request;
+use zklab_ensemble::fault::heal::is_heal_target;
+use zklab_ensemble::fault::network::NetworkRequest;
+use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::fault::syntax::to_step;
+
+use super::reader::{Section, SourceFile, Value};
+use super::{UnresolvedStep, action, error_at, paths, private};
+
+/// The keys that are options of an action, each with its keyword in the action's text.
+const OPTION_KEYS: [(&str, &str); 11] = [
+    ("as", "as"),
+    ("style", "style"),
+    ("for", "for"),
+    ("restart_after", "restart-after"),
+    ("lose_unsynced", "lose-unsynced"),
+    ("torn", "torn"),
+    ("from", "from"),
+    ("to", "to"),
+    ("nth", "nth"),
+    ("count", "count"),
+    ("zxid", "zxid"),
+];
+
+const WAIT_HINT: &str = "to wait for some time, write `do = \"wait 5s\"`; other forms are \
+    `wait owner PATH` and `wait app NAME [LOCK]`";
+
+/// Converts an action to step syntax, and checks it against the step's keys. Returns its number of
+/// repetitions and the pause between them, if it has any.
+pub(super) fn normalize_action(
+    section: &Section<'_>,
+    item: &Value<'_>,
+    text: &mut String,
+    apps: &[String],
+) -> Result<Option<(u64, u64)>, LabError> {
+    *text = to_step(text, apps).map_err(|wrong| error_at(item, wrong))?;
+    *text = paths::locate_in_step(item.file(), text);
+    *text = private::change_in_action(text, |settings| private::locate(settings, item.file()))?;
+    let mut repetition = None;
+    if let ("kill-leader", options) = text.split_once(' ').unwrap_or((text, "")) {
+        let kills = action::expand_kill_leader(options).map_err(|why| item.error(why))?;
+        (*text, repetition) = (kills.action, kills.repetition);
+    }
+    check_option_keys(section, text)?;
+    Ok(repetition)
+}
+
+/// Validates a step. `actions` is its `do` value, or `None` if the step runs a program.
+pub(super) fn check_step(
+    section: &Section<'_>,
+    step: &UnresolvedStep,
+    actions: Option<&Value<'_>>,
+    node_count: u8,
+) -> Result<(), LabError> {
+    if let Some(every) = section.get("every").filter(|_| step.repeat.largest() == 1) {
+        return Err(every.error("\"every\" needs a \"repeat\" of at least 2"));
+    }
+
+    let Some(actions) = actions else {
+        return Ok(());
+    };
+    for (item, text) in actions.items().iter().zip(&step.do_) {
+        let owner = action::awaited_owner(text).map(|(_, label)| label);
+        let app = action::awaited_app(text).map(|(name, _)| name.strip_prefix('@').or(Some(name)));
+        if let Some(label) = owner.or(app) {
+            let is_selected = |app: &String| label.is_none_or(|label| label == app);
+            if !step.apps.iter().any(is_selected) {
+                let error = item.error(format!("{text:?} matches no application"));
+                return Err(
+                    error.hint("list the applications in lab.apps; a label is one of their names")
+                );
+            }
+        } else if let Some(length) = action::wait_us(text) {
+            length.map_err(|why| item.error(why).hint(WAIT_HINT))?;
+        } else if text != action::WAIT {
+            check_action(section, step, (item, text), node_count)?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects the option keys that the parser of the action, as `written` in `do`, cannot reject.
+fn check_option_keys(section: &Section<'_>, written: &str) -> Result<(), LabError> {
+    let words = Vec::from_iter(written.split_whitespace());
+    for (key, keyword) in OPTION_KEYS {
+        let Some(value) = section.get(key) else {
+            continue;
+        };
+        let rejected = || value.error(format!("{written:?} does not accept {key:?}"));
+        if words.first() == Some(&action::WAIT) {
+            return Err(rejected().hint(WAIT_HINT));
+        } else if value.is_boolean() && words.first() != Some(&"kill") {
+            return Err(rejected());
+        } else if words.contains(&keyword) {
+            return Err(value.error(format!("{key:?} is also a part of {written:?}")));
+        }
+    }
+    Ok(())
+}
+
+/// Parses an action with each value of `as` and `style`.
+fn check_action(
+    section: &Section<'_>,
+    step: &UnresolvedStep,
+    (item, text): (&Value<'_>, &str),
+    node_count: u8,
+) -> Result<(), LabError> {
+    let options = step.representative_options();
+    registry::parse(text, &options, node_count).map_err(|wrong| error_at(item, wrong))?;
+    for key in ["as", "style"] {
+        for item in section.get(key).iter().flat_map(Value::items) {
+            let mut options = options.clone();
+            match key {
+                "as" => options.as_ = Some(item.text()?),
+                _ => options.style = Some(item.text()?),
+            }
+            registry::parse(text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a `heal` action that names neither a fault nor a step that it can heal.
+pub(super) fn check_heals(source: &SourceFile, steps: &[UnresolvedStep]) -> Result<(), LabError> {
+    let ids = Vec::from_iter(steps.iter().map(|step| step.id.as_str()));
+    for step in steps {
+        for text in &step.do_ {
+            let error = |cause: String| source.error_at_line(step.line, cause);
+            if let Some(id) = action::healed_step(text) {
+                let Some(other) = steps.iter().find(|other| other.id == id) else {
+                    return Err(source.unknown(step.line, "step to heal", id, &ids));
+                };
+                if !injects_one_network_fault(other) {
+                    let cause = format!("step {id:?} does not inject exactly one network fault");
+                    return Err(error(cause).hint("use `for`, `heal` or a group: `heal proc`"));
+                }
+            } else if let ["heal", target] | ["heal", target, "wait"] =
+                Vec::from_iter(text.split_whitespace())[..]
+                && !is_heal_target(target)
+                && target != "wait"
+            {
+                let hint = match ids.contains(&target) {
+                    true => format!("to heal the fault of that step, write `heal step {target}`"),
+                    false => format!(
+                        "use all, {}, a fault id such as f1, or step ID",
+                        FaultGroup::listed_names()
+                    ),
+                };
+                return Err(error(format!("unknown fault {target:?}")).hint(hint));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn injects_one_network_fault(step: &UnresolvedStep) -> bool {
+    let options: StepOptions = step.representative_options();
+    let is_network_fault = |text: &String| {
+        matches!(
+            registry::parse(text, &options, u8::MAX).map(|parsed| parsed.request),
+            Ok(Request::Withhold(_)
+                | Request::Network(NetworkRequest::Partition(_) | NetworkRequest::LinkSet { .. }))
+        )
+    };
+    step.repeat.largest() == 1 && step.do_.iter().all(is_network_fault)
+}
+
+#[cfg(test)]
+mod tests {
+    use zklab_ensemble::fault::registry::TABLE;
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+
+    use crate::plan::Plan;
+    use crate::spec::{STEP_KEYS, Scenario};
+
+    /// The keys that every step accepts.
+    const COMMON_KEYS: [&str; 6] = ["id", "at", "after", "when", "repeat", "optional"];
+
+    /// Every form of action, grouped by the further keys that it accepts.
+    const ACTIONS: [(&str, &str); 9] = [
+        ("as restart_after lose_unsynced", "kill n1"),
+        ("restart_after", "kill web"),
+        (
+            "for",
+            "stop n1; stop web; pause n1; pause web; firewall n1; link n1 delay 1ms; \
+             link web:apps delay 1ms; throttle n1 64kbit; disk n1 full; disk n1 slow-fsync 1ms; \
+             disk n1 fail-fsync eio; clock n1 jump +1h; clock n1 rate 2; clock n1 freeze; \
+             pause-client app web",
+        ),
+        (
+            "for style",
+            "isolate n1; isolate web; isolate web clients include; leader; majority; minority; \
+             halves; bridge; ring; cut n1:n2; cut web:apps; one-way n1>n2; flap n1; flap n1:n2; \
+             partition n1 n2,n3",
+        ),
+        ("for from to nth count zxid", "drop PROPOSAL; hold ACK"),
+        (
+            "for nth",
+            "drop-request; drop-response create; delay request 1s; delay event 1s; route n1; \
+             rewind; disconnect create; expire create; pause-client create",
+        ),
+        (
+            "",
+            "start n1; start web; resume n1; restart n1; restart web; restart all rolling; \
+             link reset; disk n1 bitflip log; disk n1 unreadable any; disk n1 wipe; \
+             disk n1 write-back; clock n1 reset; disconnect; \
+             expire app web; add; add observer; rm n1; wait",
+        ),
+        (
+            "",
+            "heal; heal net; heal proc; heal f1; heal core n1,n2; heal step cut",
+        ),
+        ("within", "exec"),
+    ];
+
+    /// Returns a value of a key that differs from its default.
+    fn sample(key: &str) -> &'static str {
+        match key {
+            "id" => "'other'",
+            "do" | "exec" => "'wait'",
+            "as" => "'host'",
+            "style" => "'jam'",
+            "after" => "'cut+1s'",
+            "when" => "{ epoch = 2 }",
+            "from" | "to" => "'n1'",
+            "zxid" => "'0x100000003'",
+            "repeat" | "nth" | "count" => "2",
+            "optional" | "lose_unsynced" | "torn" => "true",
+            "within" | "for" | "restart_after" | "at" | "every" => "'7s'",
+            _ => panic!("add a sample value for the key {key}"),
+        }
+    }
+
+    /// Returns what the executor would do for a step with these entries, or the error of the check.
+    fn behavior(entries: &str) -> Result<String, String> {
+        let text = format!(
+            "name = 'x'\nlab = {{ nodes = 3, apps = {{ web = 'cat', db = 'cat' }} }}\n\
+             step = [{{ id = 'cut', do = 'cut n1:n2' }},\n{{ {entries} }}]"
+        );
+        let scenario = Scenario::parse("x.toml", &text).map_err(|error| error.cause)?;
+        let plan = Plan::from_scenario(&scenario, HexSeed(1)).unwrap();
+        let steps = plan.steps.iter().map(|step| {
+            let request = step.parse_action(4).unwrap().map(|parsed| parsed.request);
+            let program = step.exec_command().zip(step.options.within_us);
+            let triggers = (step.at_us, &step.after, &step.when);
+            format!(
+                "{:?}",
+                (&step.id, request, program, triggers, step.optional)
+            )
+        });
+        Ok(steps.collect())
+    }
+
+    #[test]
+    fn every_key_changes_every_action_or_is_rejected() {
+        let mut verbs = Vec::from_iter(TABLE.iter().flat_map(|row| row.verbs));
+        for (accepted, actions) in ACTIONS {
+            for action in actions.split("; ") {
+                verbs.retain(|verb| action.split(' ').next() != Some(**verb));
+                let base = match action {
+                    "exec" => "exec = 'true'".to_owned(),
+                    _ => format!("do = '{action}'"),
+                };
+                let plain = behavior(&base).unwrap();
+                for key in STEP_KEYS {
+                    let entries = format!("{base}, {key} = {}", sample(key));
+                    let mut keys = accepted.split(' ').chain(COMMON_KEYS);
+                    let is_accepted = keys.any(|other| other == key);
+                    match behavior(&entries) {
+                        Ok(changed) => assert!(is_accepted && changed != plain, "{entries}"),
+                        Err(cause) => assert!(
+                            !is_accepted && cause.starts_with("x.toml:4"),
+                            "{entries}: {cause}"
+                        ),
+                    }
+                }
+            }
+        }
+        assert!(verbs.is_empty(), "add actions for {verbs:?}");
+    }
+
+    #[test]
+    fn every_key_changes_every_condition_or_is_rejected() {
+        for (condition, accepted) in [
+            ("event = 'node.role'", "node nth"),
+            ("state = 'down', node = 'n2'", ""),
+            ("wire = 'ACK'", "nth from to"),
+            ("quorum = true", ""),
+            ("epoch = 2", ""),
+            ("writes = 2", ""),
+            ("new_writes = 2", ""),
+            ("zxid_count = 2", ""),
+        ] {
+            let step = |more: &str| format!("do = 'drop ACK', when = {{ {condition}{more} }}");
+            let plain = behavior(&step("")).unwrap();
+            for (key, value) in [
+                ("node", "'n1'"),
+                ("nth", "2"),
+                ("from", "'n1'"),
+                ("to", "'n1'"),
+            ] {
+                let entries = step(&format!(", {key} = {value}"));
+                let is_changed = behavior(&entries).ok().map(|changed| changed != plain);
+                assert_eq!(
+                    is_changed,
+                    accepted.contains(key).then_some(true),
+                    "{entries}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn commands_and_waits_are_short_for_keys() {
+        for (short, long) in [
+            (
+                "do = 'zklab kill --as host n1 --for=1s'",
+                "do = 'kill n1', as = 'host', restart_after = '1s'",
+            ),
+            (
+                "do = 'throttle --owner /a 1mbit'",
+                "do = 'throttle owner /a 1mbit'",
+            ),
+            ("do = 'kill-leader'", "do = 'kill leader'"),
+            ("do = 'kill-leader --owner /a'", "do = 'kill owner /a'"),
+            (
+                "do = 'kill-leader --times 3 --every 2s'",
+                "do = 'kill leader for 1s wait', repeat = 3, every = '2s'",
+            ),
+            ("do = 'wait 20s'", "do = 'wait', after = 'cut+20s'"),
+            (
+                "do = 'wait 2s', at = '1s', after = 'cut'",
+                "do = 'wait', at = '3s', after = 'cut+2s'",
+            ),
+            (
+                "do = 'wait 2s', when = { epoch = 2 }",
+                "id = 's2.start', do = 'wait', when = { epoch = 2 } }, { id = 's2', do = 'wait', after = 's2.start+2s'",
+            ),
+        ] {
+            assert_eq!(behavior(short).unwrap(), behavior(long).unwrap(), "{short}");
+        }
+    }
+
+    #[test]
+    fn keys_that_need_another_key_have_an_effect_with_it() {
+        for (base, more) in [
+            ("do = 'wait', repeat = 2", "every = '7s'"),
+            ("do = 'kill n1', lose_unsynced = true", "torn = true"),
+        ] {
+            let changed = behavior(&format!("{base}, {more}")).unwrap();
+            assert_ne!(changed, behavior(base).unwrap());
+        }
+    }
+
+    #[test]
+    fn steps_that_would_fail_or_be_ignored_in_part_are_rejected() {
+        for (entries, cause) in [
+            ("do = 'heal cut'", "unknown fault \"cut\""),
+            ("do = 'wait 20'", "needs a unit"),
+            ("do = 'wait app none'", "matches no application"),
+            ("do = 'wait 2s', for = '1s'", "does not accept"),
+            (
+                "do = 'kill n1 --for 1s', restart_after = '2s'",
+                "also a part of",
+            ),
+            (
+                "do = 'kill-leader --times 2', repeat = 2",
+                "cannot be combined",
+            ),
+            ("do = 'kill-leader --every 1s'", "at least 2"),
+            ("do = 'kill-leader --budget 1s'", "budget"),
+            ("do: 'heal'", "invalid TOML"),
+            ("do = 'heal z1'", "unknown fault"),
+            ("do = 'heal step s2'", "exactly one network fault"),
+            ("do = 'pause n1 for 1s', for = '2s'", "also a part of"),
+            ("do = 'pause n1 for 1s for 2s'", "twice"),
+            (
+                "do = 'drop ACK', nth = 2, when = { zxid_count = 3 }",
+                "twice",
+            ),
+            ("do = 'pause n1', torn = false", "does not accept"),
+            ("do = 'restart web,db rolling'", "only to servers"),
+            ("do = 'disk n1 full every 2'", "fail-fsync"),
+            ("do = 'cut n1:n2 clients include'", "isolates nodes"),
+            ("do = 'isolate n1 clients include', style = 'slow'", "slow"),
+            (
+                "do = ['ring', 'firewall n1'], style = ['drop', 'jam']",
+                "firewall",
+            ),
+            ("do = 'wait', when = { wire = 'ACK', nth = 0 }", "between 1"),
+        ] {
+            let error = behavior(entries).unwrap_err();
+            assert!(error.contains(cause), "{entries}: {error}");
+        }
+    }
+}
