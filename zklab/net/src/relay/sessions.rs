@@ -142,11 +142,28 @@ impl Relay {
         nodes.sort_by_key(|node| Some(*node) != own);
         let login = self.login.get().cloned().unwrap_or_default();
         let mut failure = String::new();
+        let mut was_alive = false;
         for node in nodes {
-            let close = async { close_session(&login, self.host.dial(node, true)?, id).await };
-            let closed = timeout(CLOSE_TIMEOUT, close).await;
-            match closed.unwrap_or(Err(SessionError::Silent)) {
-                Ok(was_alive) => return Ok(was_alive),
+            // A server also confirms a close that it ignores, so only a second attempt shows
+            // whether the session has ended.
+            let close = || async { close_session(&login, self.host.dial(node, true)?, id).await };
+            let close_and_verify = async {
+                if !close().await? {
+                    return Ok(false);
+                }
+                was_alive = true;
+                close().await
+            };
+
+            let is_alive = timeout(CLOSE_TIMEOUT, close_and_verify).await;
+            match is_alive.unwrap_or(Err(SessionError::Silent)) {
+                Ok(false) => return Ok(was_alive),
+                Ok(true) => {
+                    return Err(format!(
+                        "cannot expire session {id}: the lab's user may not delete its ephemeral \
+                         znodes; start the lab with --auth or --jaas of a user who may"
+                    ));
+                }
                 Err(error) if is_lockout(&error) => {
                     return Err(format!(
                         "cannot expire session {id}: {error}; start the lab with --auth or --jaas"
@@ -176,7 +193,8 @@ async fn send_four_letter_words(
     replies
 }
 
-/// Resumes a session and closes it. Its password is a function of its id.
+/// Resumes a session and closes it. Its password is a function of its id. Returns false if the
+/// session had already ended.
 async fn close_session(
     login: &Login,
     dial: UnconnectedSocket,
