@@ -252,6 +252,15 @@ impl Node {
 
     /// Starts the process through a shell that applies `redirections` to its standard streams.
     pub(crate) fn spawn_redirected(&mut self, redirections: &str) {
+        self.spawn_in_shell(":", redirections);
+    }
+
+    /// Starts the process through a shell that first runs `setup`, such as `umask` or `ulimit`.
+    pub(crate) fn spawn_after(&mut self, setup: &str) {
+        self.spawn_in_shell(setup, "");
+    }
+
+    fn spawn_in_shell(&mut self, setup: &str, redirections: &str) {
         self.process = None;
         let fifo = self.dir.path().join("events");
         let _ = fs::remove_file(&fifo);
@@ -260,7 +269,7 @@ impl Node {
         command
             .arg("-c")
             .arg(format!(
-                "exec \"$0\" serve \"$1\" --events \"$2\" {redirections}"
+                "{setup} && exec \"$0\" serve \"$1\" --events \"$2\" {redirections}"
             ))
             .arg(env!("CARGO_BIN_EXE_zkd"))
             .arg(self.config_file())

@@ -128,3 +128,23 @@ fn sighup_does_not_stop_the_server() {
     assert_eq!(node.connect().create("/a", b"").err, 0);
     assert_eq!(node.stop(), Some(0));
 }
+
+#[test]
+fn other_users_cannot_read_the_data_files() {
+    use std::os::unix::fs::MetadataExt;
+
+    for (umask, expected) in [("000", 0o660), ("022", 0o640), ("077", 0o600)] {
+        let mut node = Node::standalone("");
+        node.spawn_after(&format!("umask {umask}"));
+        node.await_serving();
+        assert_eq!(node.connect().create("/a", b"secret").err, 0);
+        assert_eq!(node.stop(), Some(0));
+
+        let [logs, snapshots] = ["log.", "snapshot."].map(|prefix| node.files(prefix));
+        assert!(!logs.is_empty() && !snapshots.is_empty());
+        for file in logs.iter().chain(&snapshots) {
+            let mode = file.metadata().unwrap().mode() & 0o777;
+            assert_eq!(mode, expected, "{} with umask {umask}", file.display());
+        }
+    }
+}

@@ -122,8 +122,8 @@ const DEPENDENCIES: &[FeatureDependentKeys] = &[
     },
     FeatureDependentKeys {
         keys: "autopurge.snapRetainCount",
-        is_active: |config| config.purge_interval_ms != 0,
-        reason: "automatic purging is off; autopurge.purgeInterval turns it on",
+        is_active: |config| !config.never_purges,
+        reason: "autopurge.purgeInterval=0 turns purging off",
     },
 ];
 
@@ -205,7 +205,10 @@ mod tests {
             ("ssl.protocol=TLSv1.3", client_tls),
             ("enforce.auth.schemes=digest", "enforce.auth.enabled=true"),
             ("superUser.1=ann", "java.security.auth.login.config=/j"),
-            ("autopurge.snapRetainCount=9", "autopurge.purgeInterval=1"),
+            (
+                "autopurge.snapRetainCount=9\nautopurge.purgeInterval=0",
+                "autopurge.purgeInterval=1",
+            ),
         ] {
             let key = line.split('=').next().unwrap();
             let found = warnings(line);

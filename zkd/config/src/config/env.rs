@@ -14,7 +14,7 @@ use super::{secrets, settings};
 /// one applies.
 const JVM_FLAG_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
-/// Variables of the official image: name, `zoo.cfg` key and default value.
+/// Variables of the official image: name, `zoo.cfg` key and default value, if there is one.
 const IMAGE_VARIABLES: [(&str, &str, &str); 10] = [
     ("ZOO_DATA_DIR", "dataDir", "/data"),
     ("ZOO_DATA_LOG_DIR", "dataLogDir", "/datalog"),
@@ -26,11 +26,7 @@ const IMAGE_VARIABLES: [(&str, &str, &str); 10] = [
         "autopurge.snapRetainCount",
         "3",
     ),
-    (
-        "ZOO_AUTOPURGE_PURGEINTERVAL",
-        "autopurge.purgeInterval",
-        "0",
-    ),
+    ("ZOO_AUTOPURGE_PURGEINTERVAL", "autopurge.purgeInterval", ""),
     ("ZOO_MAX_CLIENT_CNXNS", "maxClientCnxns", "60"),
     ("ZOO_STANDALONE_ENABLED", "standaloneEnabled", "true"),
     ("ZOO_ADMINSERVER_ENABLED", "admin.enableServer", "false"),
@@ -163,10 +159,14 @@ impl ContainerEnvConfig {
 
         let mut found = Vec::new();
         for (name, key, default) in IMAGE_VARIABLES {
+            let value = get(name).unwrap_or_else(|| default.to_owned());
+            if value.is_empty() {
+                continue;
+            }
             found.push(Property {
                 place: SourceLocation::without_line(name),
                 key: key.to_owned(),
-                value: get(name).unwrap_or_else(|| default.to_owned()),
+                value,
                 is_jvm_flag: false,
             });
         }
@@ -268,7 +268,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            pairs[10..],
+            pairs[9..],
             [
                 "server.1=a:1:2;3",
                 "server.2=b:1:2;3",

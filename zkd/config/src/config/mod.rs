@@ -149,8 +149,11 @@ pub struct Config {
     /// Snapshots kept by a purge (`autopurge.snapRetainCount`), at least 3.
     pub snap_retain_count: u32,
     /// Interval between purges in ms (`autopurge.purgeInterval`, given in hours or with a unit). 0
-    /// disables purging.
+    /// disables the periodic purge.
     pub purge_interval_ms: u64,
+    /// True if `autopurge.purgeInterval` is set to 0. Otherwise a server also purges when its disk
+    /// is nearly full.
+    pub never_purges: bool,
     /// Calls fsync on the transaction log before acknowledging (`forceSync`). `false` can lose
     /// acknowledged writes.
     pub force_sync: bool,
@@ -268,6 +271,7 @@ impl Default for Config {
             db_autocreate: true,
             snap_retain_count: 3,
             purge_interval_ms: 0,
+            never_purges: false,
             force_sync: true,
             fsync_warning_threshold_ms: 1000,
             jute_max_buffer: 0xf_ffff,

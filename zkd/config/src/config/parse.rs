@@ -541,7 +541,7 @@ impl ConfigBuilder {
                 "emulate353TTLNodes has no effect without extendedTypesEnabled=true",
             ),
             (
-                config.purge_interval_ms == 0,
+                config.never_purges,
                 "autopurge.purgeInterval",
                 "old snapshots and transaction logs are never removed and will fill the disk; \
                  autopurge.purgeInterval=1 removes them hourly",

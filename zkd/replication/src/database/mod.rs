@@ -23,10 +23,11 @@ use crate::data_state::{
     has_no_client_changes,
 };
 use crate::ids::{Epoch, ServerId, Zxid};
+use crate::storage::offline::list_snapshots;
 use crate::storage::salvage::{self, ReadMode};
 use crate::storage::{
-    Dir, Disk, IntegrityError, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions,
-    purge,
+    Dir, Disk, DiskFile, IntegrityError, RecoveredData, RecoveryNote, Storage, StorageError,
+    StorageOptions, purge, purge_for_space,
 };
 use crate::tree::DataTree;
 
@@ -57,7 +58,7 @@ pub struct StartSettings {
     /// True if `dataLogDir` is the container image's second volume, which many Compose files do not
     /// keep.
     pub has_disposable_logs: bool,
-    /// `autopurge.snapRetainCount`, if autopurge is on.
+    /// `autopurge.snapRetainCount`, unless the operator has turned purging off.
     pub retained_snapshots: Option<usize>,
 }
 
@@ -260,7 +261,7 @@ impl<D: Disk> Database<D> {
     }
 }
 
-/// Runs autopurge early if `error` shows that a start lacks disk space. Returns true if that has
+/// Purges old files if `error` shows that a start lacks disk space. Returns true if that has
 /// removed a file. A server that would refuse its data keeps all files for the operator.
 pub fn purge_if_full<D: Disk>(
     dirs: &DataDirs<D>,
@@ -276,7 +277,15 @@ pub fn purge_if_full<D: Disk>(
     else {
         return false;
     };
-    let removed = purge(&dirs.disk, count).unwrap_or_default();
+
+    let disk = &dirs.disk;
+    let newest = list_snapshots(disk).unwrap_or_default().pop();
+    let newest_bytes = newest.and_then(|(_, name)| disk.open(Dir::Snap, &name).ok()?.size().ok());
+    let mut removed = purge_for_space(disk, count, newest_bytes.unwrap_or(0)).unwrap_or_default();
+    if removed.is_empty() {
+        // The free space of the volume does not show a user's quota.
+        removed = purge(disk, count).unwrap_or_default();
+    }
     log::warn!("{error}; purged {} old files", removed.len());
     !removed.is_empty()
 }

@@ -17,13 +17,14 @@
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::libc::{EBADF, EINVAL, ENOSYS, EOPNOTSUPP};
+use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use zkd_proto::log;
 
@@ -36,6 +37,15 @@ pub enum Dir {
     Snap,
     /// `dataLogDir/version-2`: transaction logs.
     Log,
+}
+
+/// Size and free space of a volume, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VolumeSpace {
+    /// The size of the volume.
+    pub total: u64,
+    /// The space that an unprivileged process can still use.
+    pub free: u64,
 }
 
 /// File system with the snapshot and log directories. Clones are handles to the same disk.
@@ -113,6 +123,11 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
 
     /// Gives a file the current time if that is possible, for scripts that purge by age.
     fn touch(&self, _dir: Dir, _name: &str) {}
+
+    /// Returns the size and the free space of the volume of `dir`, if they are known.
+    fn space(&self, _dir: Dir) -> Option<VolumeSpace> {
+        None
+    }
 
     /// Returns a number that changes whenever the host restarts, if there is one.
     fn boot_id(&self) -> Option<u64> {
@@ -237,6 +252,8 @@ struct OpenDir {
 
 /// The subdirectory of `dataDir` and `dataLogDir` that holds the data.
 const VERSION_DIR: &str = "version-2";
+/// The permissions of other users, which no new file has: no ACL protects the znodes in it.
+const OTHERS_MODE_BITS: u32 = 0o007;
 /// Name of the file next to [`VERSION_DIR`] that confirms that an empty database is intended.
 const INITIALIZE: &str = "initialize";
 
@@ -471,8 +488,8 @@ impl Disk for RealDisk {
         // Write permission on the directory suffices to replace the file with a copy that this
         // process owns.
         let tmp_path = self.path(dir, &format!("{name}.tmp"));
-        let mut copy = File::create(&tmp_path)?;
-        let mode = std::fs::metadata(&path)?.mode() | 0o600;
+        let mut copy = create_file(&tmp_path, 0o600)?;
+        let mode = (std::fs::metadata(&path)?.mode() | 0o600) & !OTHERS_MODE_BITS;
         copy.set_permissions(std::fs::Permissions::from_mode(mode))?;
         io::copy(&mut File::open(&path)?, &mut copy)?;
         copy.sync_all()?;
@@ -481,12 +498,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, dir: Dir, name: &str) -> io::Result<File> {
-        OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(self.path(dir, name))
+        create_file(&self.path(dir, name), 0o666 & !OTHERS_MODE_BITS)
     }
 
     fn rename(&self, dir: Dir, from: &str, to: &str) -> io::Result<()> {
@@ -506,6 +518,16 @@ impl Disk for RealDisk {
 
     fn is_missing(&self, dir: Dir, name: &str) -> bool {
         matches!(self.path(dir, name).try_exists(), Ok(false))
+    }
+
+    fn space(&self, dir: Dir) -> Option<VolumeSpace> {
+        let volume = statvfs(&self.dir(dir).path).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
+        // Some FUSE file systems report no sizes.
+        (volume.blocks() > 0).then(|| VolumeSpace {
+            total: bytes(volume.blocks()),
+            free: bytes(volume.blocks_available()),
+        })
     }
 
     fn touch(&self, dir: Dir, name: &str) {
@@ -531,6 +553,21 @@ impl Disk for RealDisk {
     fn path(&self, dir: Dir, name: &str) -> PathBuf {
         self.dir(dir).path.join(name)
     }
+}
+
+/// Creates an empty file with `mode`, less the umask. A file that exists loses its contents and the
+/// access of other users.
+fn create_file(path: &Path, mode: u32) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(true);
+    let file = options.mode(mode).open(path)?;
+
+    let found = file.metadata()?.mode();
+    if found & OTHERS_MODE_BITS != 0 {
+        // This fails on a file system whose mount options set all modes.
+        let _ = file.set_permissions(std::fs::Permissions::from_mode(found & !OTHERS_MODE_BITS));
+    }
+    Ok(file)
 }
 
 /// Fsyncs `files` while `other_fsync` runs, so that a slow disk delays the caller only once.

@@ -52,14 +52,14 @@ pub mod worker;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{Dir, Disk, DiskFile, ReadOnlyDisk, RealDisk};
+pub use disk::{Dir, Disk, DiskFile, ReadOnlyDisk, RealDisk, VolumeSpace};
 pub use error::StorageError;
 pub use inspect::{
     LogFileScanner, LogItem, log_names, read_database, snapshot_names, write_database,
 };
 pub use integrity::IntegrityError;
 pub use log_format::LogRecord;
-pub use purge::{RETAIN_MIN, purge, purgeable};
+pub use purge::{RETAIN_MIN, purge, purge_for_space, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
 pub use schedule::{DueAction, snapshot_bytes};

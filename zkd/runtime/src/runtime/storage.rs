@@ -14,6 +14,7 @@ pub(crate) mod inline_sync;
 mod queue;
 pub(super) mod set_aside;
 mod snapshot_task;
+mod space_monitor;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,6 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 use zkd_proto::log;
 
+use crate::config::Config;
 use crate::database::{
     FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS, SnapshotActivity, SnapshotPlan, Upkeep,
 };
@@ -34,7 +36,7 @@ use crate::peer::Input;
 use crate::pipeline::ZkServer;
 use crate::storage::catch_up::{CatchUpReader, durable_end};
 use crate::storage::worker::{self, Completion, Host, WrittenSnapshot};
-use crate::storage::{RealDisk, RecoveredData, Storage, StorageError, purge};
+use crate::storage::{RealDisk, RecoveredData, Storage, StorageError, purge, snapshot_bytes};
 use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
 
@@ -43,6 +45,7 @@ use self::identity_writer::SharedIdentityFiles;
 use self::queue::JobQueue;
 use self::set_aside::DiscardedDirs;
 use self::snapshot_task::SnapshotTask;
+use self::space_monitor::SpaceMonitor;
 use super::error::SnapshotError;
 use super::inbox::DriverSender;
 use super::os::malloc_trim;
@@ -195,12 +198,15 @@ impl StorageThread {
         server: Arc<ZkServer>,
         metrics: Arc<Metrics>,
         driver: DriverSender,
-        slow_sync: Duration,
+        config: &Config,
         backlog: Arc<DiskBacklog>,
     ) -> std::io::Result<Self> {
+        let slow_sync = Duration::from_millis(config.fsync_warning_threshold_ms);
+        let retain_count = config.snap_retain_count as usize;
         let worker = Worker {
             upkeep,
             clean_stop,
+            space: (!config.never_purges).then(|| SpaceMonitor::new(retain_count)),
             ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
         };
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
@@ -306,6 +312,10 @@ struct Worker {
     upkeep: Upkeep,
     /// The `identity` files, while they record a clean stop.
     clean_stop: Option<SharedIdentityFiles>,
+    /// `None` if the operator has turned purging off.
+    space: Option<SpaceMonitor>,
+    /// True if a snapshot is to follow the next flush, because the disk is nearly full.
+    needs_early_snapshot: bool,
 }
 
 /// The state that the threads that write snapshots share.
@@ -453,6 +463,8 @@ impl Worker {
             snapshots: SnapshotThreads::default(),
             upkeep: Upkeep::default(),
             clean_stop: None,
+            space: None,
+            needs_early_snapshot: false,
         }
     }
 
@@ -500,7 +512,35 @@ impl Worker {
         self.snapshots.task(&self.host.server, plan)
     }
 
-    fn take_snapshot(&self, plan: Option<SnapshotPlan<RealDisk>>) {
+    /// Purges old files if a volume is nearly full. Returns true if a snapshot would free more.
+    fn make_space(&mut self) -> bool {
+        let Some(space) = &mut self.space else {
+            return false;
+        };
+        let disk = self.batch_executor.storage().disk();
+        let snapshot_bytes = snapshot_bytes(&self.host.tree().read());
+        let Some(shortage) = space.check(disk, snapshot_bytes) else {
+            return false;
+        };
+
+        let purge = space.purge_work(snapshot_bytes);
+        if shortage.is_urgent {
+            let _old_files = self.host.old_files_lock.lock();
+            purge(disk);
+        } else if !self.host.old_files_lock.is_locked() {
+            let work = move |disk: &RealDisk, _: &DriverSender, old_files: &Mutex<()>| {
+                let _old_files = old_files.lock();
+                purge(disk);
+            };
+            self.spawn_background("purge", Box::new(work));
+        }
+        shortage.is_snapshot_due
+    }
+
+    fn take_snapshot(&mut self, plan: Option<SnapshotPlan<RealDisk>>) {
+        if let (Some(_), Some(space)) = (&plan, &mut self.space) {
+            space.on_snapshot_started();
+        }
         match plan.map(|plan| self.snapshots.task(&self.host.server, plan)) {
             Some(task) if task.plan.blocks_writes => _ = task.run(),
             Some(task) => task.spawn(None),
@@ -539,6 +579,9 @@ impl Worker {
                 self.take_snapshot(plan);
             }
             Job::CheckFiles => {
+                if self.host.server.can_snapshot() {
+                    self.make_space();
+                }
                 let storage = self.batch_executor.storage_mut();
                 let server = &self.host.server;
                 let activity = self.snapshots.activity();
@@ -572,6 +615,18 @@ impl Worker {
                 .set_files_aside(disk, &mut DiscardedDirs::default())?;
         }
 
+        let txn_bytes = writes.iter().map(|write| match write {
+            Write::Txn(proposal) => proposal.txn.len() as u64,
+            _ => 0,
+        });
+        if self
+            .space
+            .as_mut()
+            .is_some_and(|space| space.record_write(txn_bytes.sum()))
+        {
+            self.needs_early_snapshot |= self.make_space();
+        }
+
         let accounted_bytes = self.backlog.accounted_bytes(&writes);
         self.batch_executor
             .submit(writes, batch_id, &mut self.host)?;
@@ -592,7 +647,15 @@ impl Worker {
         if self.batch_executor.flush(&mut self.host)? {
             let (storage, server) = (self.batch_executor.storage_mut(), &self.host.server);
             let activity = || self.snapshots.activity();
-            let plan = self.upkeep.follow_schedule(storage, server, activity);
+            let plan = if std::mem::take(&mut self.needs_early_snapshot)
+                && server.can_snapshot()
+                && activity() == SnapshotActivity::Idle
+            {
+                storage.on_snapshot_started();
+                Some(self.upkeep.plan(storage))
+            } else {
+                self.upkeep.follow_schedule(storage, server, activity)
+            };
             self.take_snapshot(plan);
         }
         Ok(())

@@ -400,15 +400,16 @@ const GENERAL_SETTINGS: &[Setting] = &[
         expected_value_text: "a whole number of hours (0 or less for never), or with a unit: ms, s, m, h, d",
         parse_and_store: |config, value| {
             config.purge_interval_ms = parse_purge_interval_ms(value)?;
+            config.never_purges = config.purge_interval_ms == 0;
             Some(())
         },
         format_value: |config| {
             let ms = config.purge_interval_ms;
-            Some(if ms % HOUR_MS == 0 {
-                (ms / HOUR_MS).to_string()
-            } else {
-                format!("{ms}ms")
-            })
+            match ms {
+                0 if !config.never_purges => None,
+                _ if ms % HOUR_MS == 0 => Some((ms / HOUR_MS).to_string()),
+                _ => Some(format!("{ms}ms")),
+            }
         },
     },
     yes_no!("forceSync", force_sync, |v| v != "no"),

@@ -76,8 +76,7 @@ pub(super) fn start_settings(config: &Config) -> StartSettings {
             .my_id
             .is_some_and(|id| myid.trim().parse() == Ok(id.0)),
         stateful_set: None,
-        retained_snapshots: (config.purge_interval_ms > 0)
-            .then_some(config.snap_retain_count as usize),
+        retained_snapshots: (!config.never_purges).then_some(config.snap_retain_count as usize),
         trusts_damaged: config.history_trust_damaged,
         has_disposable_logs: separate_log_dir(config).is_some()
             && (is_confluents

@@ -245,7 +245,7 @@ async fn start_services(
         Arc::clone(&server),
         Arc::clone(&metrics),
         sender.clone(),
-        Duration::from_millis(config.fsync_warning_threshold_ms),
+        config,
         links.backlog(),
     )
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
@@ -359,7 +359,7 @@ fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
 /// Purges old snapshots and transaction logs at startup and then at every purge interval.
 fn start_autopurge(config: &Config, storage: PurgeHandle) {
     if config.purge_interval_ms == 0 {
-        return; // loading the configuration has warned about this
+        return;
     }
     let interval = Duration::from_millis(config.purge_interval_ms);
     let retain = usize::try_from(config.snap_retain_count).unwrap_or(usize::MAX);

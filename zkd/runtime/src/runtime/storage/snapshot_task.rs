@@ -7,7 +7,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nix::sys::statvfs::statvfs;
 use parking_lot::{Mutex, RwLock};
 use zkd_proto::log;
 
@@ -137,11 +136,8 @@ impl SnapshotTask {
     fn check_free_space(&self) -> Result<(), StorageError> {
         let path = self.plan.disk.path(Dir::Snap, "");
         let needed = snapshot_bytes(&self.server.tree().read());
-        // Some FUSE file systems report no sizes.
-        let is_full = statvfs(&path).is_ok_and(|volume| {
-            let free = u128::from(volume.blocks_available()) * u128::from(volume.fragment_size());
-            volume.blocks() > 0 && free < needed.into()
-        });
+        let space = self.plan.disk.space(Dir::Snap);
+        let is_full = space.is_some_and(|space| space.free < needed);
         if is_full && self.plan.options.compression == Compression::None {
             let source = io::Error::from(nix::errno::Errno::ENOSPC);
             return Err(StorageError::Io {
