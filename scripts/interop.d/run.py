@@ -30,6 +30,7 @@ import test_kazoo  # noqa: E402,F401
 import test_bench  # noqa: E402,F401
 import test_curator  # noqa: E402,F401
 import test_settings  # noqa: E402
+import test_resumed_close  # noqa: E402,F401
 import test_sasl  # noqa: E402
 import test_sync  # noqa: E402,F401
 import test_twins  # noqa: E402,F401

@@ -100,6 +100,8 @@ def start_with_counters(t, **counters):
 def test_sequence_number_overflow(t):
     server = start_with_counters(t, cversion=INT_MAX)
     c = connect(server)
+    t.expect("an ephemeral one", c.create("/old/e", flags=EPHEMERAL | SEQUENTIAL),
+             zkd=(wire.BAD_ARGUMENTS, None), apache=(0, f"/old/e{INT_MAX}"))
     same("the last number", c.made("/old/n", flags=SEQUENTIAL), f"/old/n{INT_MAX}")
     t.expect("the same prefix again", c.create("/old/n", flags=SEQUENTIAL),
              zkd=(0, "/old/n-2147483648"), apache=(wire.NODE_EXISTS, None))

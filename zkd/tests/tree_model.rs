@@ -3,8 +3,10 @@
 //! snapshots that were taken while they were applied.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use zkd::auth::ParsedAcl;
 use zkd::error::ErrorCode;
 use zkd::ids::{SessionId, Xid, Zxid};
 use zkd::jute::{Record, Writer};
@@ -229,7 +231,7 @@ impl Model {
 struct EventCollector(Vec<Event>, Zxid);
 
 impl TriggerSink for EventCollector {
-    fn trigger(&mut self, kind: EventKind, path: &str, acl: &[Acl], zxid: Zxid) {
+    fn trigger(&mut self, kind: EventKind, path: &str, acl: &Arc<ParsedAcl>, zxid: Zxid) {
         assert_eq!(zxid, self.1);
         self.0.push((kind, path.to_owned(), acl.to_vec()));
     }

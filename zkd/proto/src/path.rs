@@ -3,6 +3,8 @@
 //! Paths are plain `&str` everywhere, and only this module validates them. Writes always validate
 //! their path. Reads do not, because an invalid path is just a missing znode.
 
+use std::collections::BTreeMap;
+
 /// Root of the reserved subtree.
 pub const ZOOKEEPER: &str = "/zookeeper";
 /// Root of the quota znodes.
@@ -82,6 +84,45 @@ pub fn name(path: &str) -> &str {
     path.rfind('/').map_or(path, |at| &path[at + 1..])
 }
 
+/// The lengths of a set of paths, which narrow the search for the ancestors of a path in that set.
+/// Looking up every ancestor would take time quadratic in the path's depth.
+#[derive(Debug, Default)]
+pub struct PathLengths {
+    counts: BTreeMap<usize, usize>,
+}
+
+impl PathLengths {
+    /// Records that a path of `len` bytes has entered the set.
+    pub fn add(&mut self, len: usize) {
+        *self.counts.entry(len).or_default() += 1;
+    }
+
+    /// Records that a path of `len` bytes has left the set.
+    pub fn remove(&mut self, len: usize) {
+        match self.counts.get_mut(&len) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.counts.remove(&len),
+        }
+    }
+
+    /// Returns true if the set has no path.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.counts.is_empty()
+    }
+
+    /// Returns the ancestors of `path` that are as long as a path of the set, nearest first.
+    pub fn ancestors<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
+        let lengths = self.counts.range(..path.len()).rev().map(|(len, _)| *len);
+        let is_ancestor = move |len: &usize| match len {
+            0 => false,
+            1 => path.starts_with('/'),
+            _ => path.as_bytes()[*len] == b'/',
+        };
+        lengths.filter(is_ancestor).map(move |len| &path[..len])
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,5 +185,23 @@ mod tests {
         assert_eq!(parent("/"), None);
         assert_eq!(name("/a/b"), "b");
         assert_eq!(name("/"), "");
+    }
+
+    #[test]
+    fn only_ancestors_of_a_known_length_are_candidates() {
+        let mut lengths = PathLengths::default();
+        for len in [0, 1, 2, 3, 4, 4, 6, 8000] {
+            lengths.add(len);
+        }
+        lengths.remove(4);
+        lengths.remove(6);
+
+        let deep = "/a".repeat(4000);
+        assert_eq!(
+            Vec::from_iter(lengths.ancestors(&deep)),
+            ["/a/a", "/a", "/"]
+        );
+        assert_eq!(Vec::from_iter(lengths.ancestors("/é/b")), ["/é", "/"]);
+        assert_eq!(lengths.ancestors("/").count(), 0);
     }
 }

@@ -33,7 +33,7 @@ const DEFAULT_COMMAND_PATH: &str = "/commands";
 #[command(next_help_heading = "Connection options")]
 pub(super) struct AdminArgs {
     /// Authorization header for the admin server: ip, x509 or "digest USER:PASSWORD". The identity
-    /// needs all permissions on /.
+    /// needs all permissions on /; those of world:anyone do not count.
     #[arg(
         long,
         value_name = "VALUE",

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use clap::{Args, ValueEnum};
 use zkd::client::ConnectString;
 use zkd::error::ExitStatus;
+use zkd::tree::SequenceCounter;
 
 use super::connection::ConnectArgs;
 use super::progress::Progress;
@@ -22,7 +23,9 @@ const AFTER_HELP: &str = "\
 Examples:
   zkd du --from zoo.cfg                     the whole tree, from a server's files
   zkd du /app --depth 2 --server zk1:2181   two levels below /app, from a live server
-  zkd du --from snapshot.300000053 --json";
+  zkd du --from snapshot.300000053 --json
+
+A warning on stderr names each znode that has used half of the sequence numbers for its children.";
 
 /// Approximate bytes of a zkd server's memory that a znode takes besides its name and data.
 const ZNODE_OVERHEAD_BYTES: u64 = 120;
@@ -133,7 +136,11 @@ struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    fn add(&mut self, path: &str, data_bytes: u64, child_count: u64) {
+    fn add(&mut self, path: &str, data_bytes: u64, child_count: u64, counter: SequenceCounter) {
+        if let Some(warning) = counter.warning(path) {
+            print_stderr(&format!("warning: {warning}"));
+        }
+
         while (self.open.last()).is_some_and(|(root, _)| !walk::is_within(path, root)) {
             self.close_subtree();
         }
@@ -189,7 +196,8 @@ fn measure(args: &DuArgs) -> Result<ExitStatus, CommandError> {
         let mut znodes = SubtreeWalk::new(&tree, &args.path);
         while let Some((path, node)) = znodes.advance() {
             let data_bytes = node.data().map_or(0, <[u8]>::len);
-            totals.add(path, data_bytes as u64, node.child_count() as u64);
+            let counter = SequenceCounter::from_stored(node.stat_persisted().cversion);
+            totals.add(path, data_bytes as u64, node.child_count() as u64, counter);
         }
     }
     while !totals.open.is_empty() {
@@ -232,7 +240,12 @@ fn add_live_znodes(totals: &mut Totals<'_>, servers: &ConnectString) -> Result<(
             [stat.data_length, stat.num_children].map(|count| count.unsigned_abs().into());
         let user_path = &path[servers.chroot.len()..];
         let user_path = if user_path.is_empty() { "/" } else { user_path };
-        totals.add(user_path, data_bytes, child_count);
+        totals.add(
+            user_path,
+            data_bytes,
+            child_count,
+            SequenceCounter::from_stat(&stat),
+        );
     }
     Ok(())
 }

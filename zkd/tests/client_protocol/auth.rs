@@ -2,7 +2,7 @@
 
 use zkd::auth::sasl::kerberos::{self, GssOutcome};
 use zkd::auth::sasl::{self, Mechanism, SaslConfig, digest_md5};
-use zkd::auth::{AuthConfig, IDENTITIES_MAX};
+use zkd::auth::{AuthConfig, IDENTITIES_MAX, IDENTITY_BYTES_MAX};
 use zkd::config::{Scheme, Schemes, Secret};
 use zkd::jute::Reader;
 use zkd::pipeline::{PrepOptions, ServerOptions};
@@ -442,6 +442,79 @@ fn identities_per_connection_are_limited() {
     );
     assert_eq!(s.err(c, OpCode::Auth, &credentials(IDENTITIES_MAX)), -115);
     assert!(s.is_closed(c));
+}
+
+/// Returns credentials whose identity takes `bytes` of memory.
+fn credentials_of_size(bytes: usize) -> Vec<u8> {
+    let fixed = size_of::<Id>() + "digest".len() + zkd::auth::digest_id(":p").len();
+    auth(
+        "digest",
+        Some(format!("{}:p", "u".repeat(bytes - fixed)).as_bytes()),
+    )
+}
+
+#[test]
+fn the_bytes_of_a_connections_identities_are_limited() {
+    for first in [100, 1_000, IDENTITY_BYTES_MAX - 200] {
+        for (excess, expected) in [(0, 0), (1, -115)] {
+            let mut s = TestServer::new();
+            let c = s.connect();
+            assert_eq!(s.err(c, OpCode::Auth, &credentials_of_size(first)), 0);
+            let second = credentials_of_size(IDENTITY_BYTES_MAX - first + excess);
+            assert_eq!(s.err(c, OpCode::Auth, &second), expected);
+            assert_eq!(s.is_closed(c), expected != 0);
+        }
+    }
+}
+
+#[test]
+fn the_identities_of_all_connections_share_an_eighth_of_the_budget() {
+    let mut s = TestServer::new();
+    s.server.set_client_memory_max(8 * 2 * IDENTITY_BYTES_MAX);
+    let large = credentials_of_size(IDENTITY_BYTES_MAX);
+    let clients = [(); 5].map(|()| s.connect());
+    let errors = [0, 1, 2].map(|index| s.err(clients[index], OpCode::Auth, &large));
+    assert_eq!(errors, [0, 0, -115]);
+    assert_eq!(
+        s.err(clients[3], OpCode::Auth, &credentials_of_size(100)),
+        0
+    );
+
+    s.disconnect(clients[0]);
+    assert_eq!(s.err(clients[4], OpCode::Auth, &large), 0);
+}
+
+#[test]
+fn identities_count_toward_each_request_in_flight() {
+    let own = Acl {
+        perms: 31,
+        id: Id::new("auth", ""),
+    };
+    let expanding = create_acl("/a", b"", Some(&[own]), 2);
+    for (op, body, copies) in [
+        (OpCode::SetData, set_data("/", b"", -1), 1),
+        (OpCode::Create, expanding.clone(), 2),
+        (
+            OpCode::Multi,
+            multi(&vec![(OpCode::Create, expanding); 3]),
+            4,
+        ),
+    ] {
+        let mut s = TestServer::new();
+        // Pipelined requests may take an eighth of this.
+        s.server.set_client_memory_max(8 * 8 * IDENTITY_BYTES_MAX);
+        let c = s.connect();
+        assert_eq!(
+            s.err(c, OpCode::Auth, &credentials_of_size(IDENTITY_BYTES_MAX)),
+            0
+        );
+
+        s.hold = true;
+        s.send(c, &frame(1, op.code(), &body).repeat(10));
+        assert_eq!(s.uncommitted.len(), 8 / copies);
+        s.release();
+        assert_eq!(s.replies(c).len(), 10);
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod audit;
 mod auth;
 mod digests;
+mod event_fan_out;
 mod failover;
 mod golden;
 mod handshake;
@@ -17,6 +18,7 @@ mod memory;
 mod ordering;
 mod pipelining;
 mod reads;
+mod resumed_sessions;
 mod sessions;
 mod stats;
 mod takeover;

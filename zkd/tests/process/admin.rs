@@ -103,6 +103,30 @@ pub(crate) fn restore_on(host: &str, snapshot: &[u8]) -> HttpResponse {
 }
 
 #[test]
+fn the_initial_acl_authorizes_no_privileged_command() {
+    let mut node = Node::standalone("");
+    enable_admin(&node, "");
+    node.start();
+    let commands = [
+        "GET snapshot",
+        "GET top",
+        "POST restore",
+        "POST shed_connections",
+        "POST end_session",
+    ];
+    for command in commands {
+        for caller in ["ip", "digest any:one"] {
+            let line = command.replace(' ', " /commands/");
+            let headers = format!("Authorization: {caller}\r\n");
+            let response = http(&node.address.host, ADMIN_PORT, &line, &headers, b"");
+            assert_eq!(response.status, 403, "{command} as {caller}");
+            assert!(response.text().contains("superDigest"));
+        }
+    }
+    assert!(!snapshot_of(&node).is_empty());
+}
+
+#[test]
 fn a_snapshot_of_one_server_is_restored_for_an_ensemble() {
     let mut source = Node::standalone("");
     enable_admin(&source, "");

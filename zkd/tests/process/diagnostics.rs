@@ -88,7 +88,7 @@ fn the_admin_server_requires_all_permissions_on_the_root() {
         format!("http://{}:{ADMIN_PORT}", node.address.host),
     );
     assert_eq!(top_json(&[&address]).0, Some(4));
-    assert_eq!(top_json(&[&url]).0, Some(0));
+    assert_eq!(top_json(&[&url]).0, Some(1));
     let set_acl = zkd(&["cli", "-server", &address, "setAcl", "/", "world:anyone:r"]);
     assert_eq!(set_acl.0, Some(0));
     let mut client = node.connect();

@@ -5,6 +5,7 @@
 //! concurrent tests and test runs do not conflict. Tests wait for the event feed instead of
 //! sleeping. A wait longer than [`harness::WAIT_TIMEOUT`] fails the test and prints the server log.
 
+mod abusive_clients;
 mod admin;
 mod admin_https;
 mod bad_input;
@@ -36,6 +37,7 @@ mod settings;
 mod shell;
 mod shell_access;
 mod slow_clients;
+mod stalls;
 mod standalone;
 mod startup_errors;
 mod step_down;

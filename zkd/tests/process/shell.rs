@@ -246,6 +246,20 @@ fn deleteall_skips_znodes_that_the_server_removed() {
 }
 
 #[test]
+fn deleteall_splits_deletes_that_exceed_one_request() {
+    let mut node = Node::standalone("");
+    node.start();
+    let mut client = node.connect();
+    let level = format!("/{}", "n".repeat(2000));
+    for depth in 1..=50 {
+        assert_eq!(client.create(&level.repeat(depth), b"").err, 0);
+    }
+    let (code, _, error) = cli(&node.address.client(), &["deleteall", &level]);
+    assert_eq!((code, error.as_str()), (Some(0), ""));
+    assert_eq!(client.children("/"), ["zookeeper"]);
+}
+
+#[test]
 fn unreachable_servers_are_skipped_or_reported() {
     let mut node = Node::standalone("");
     node.start();

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use hashbrown::HashMap;
 
 use crate::ids::ConnId;
-use crate::path;
+use crate::path::PathLengths;
 
 use self::paths::{PathSlot, PathTable};
 use self::watchers::Registration;
@@ -157,8 +157,8 @@ pub struct WatchManager {
     /// Closed connections whose watches have not all been removed yet.
     conns_awaiting_cleanup: Vec<ConnId>,
     counts: WatchCounts,
-    /// Number of recursive watches. A trigger checks ancestors only if there are any.
-    recursive_watch_count: usize,
+    /// The lengths of the paths of the recursive watches.
+    recursive_lengths: PathLengths,
     /// Total memory in bytes of all watches.
     memory_bytes: Arc<AtomicUsize>,
 }
@@ -239,11 +239,9 @@ impl WatchManager {
         let first = out.len();
         self.trigger_at(path, notified, consumed, out);
 
-        if self.recursive_watch_count > 0 && notified & RECURSIVE_WATCH_BIT != 0 {
-            let mut at = path;
-            while let Some(parent) = path::parent(at) {
-                at = parent;
-                if let Some(slot) = self.paths.find(at) {
+        if !self.recursive_lengths.is_empty() && notified & RECURSIVE_WATCH_BIT != 0 {
+            for ancestor in self.recursive_lengths.ancestors(path) {
+                if let Some(slot) = self.paths.find(ancestor) {
                     let watchers = self.paths.watchers(slot).iter();
                     let recursive = watchers.filter(|(_, bits)| bits & RECURSIVE_WATCH_BIT != 0);
                     out.extend(recursive.map(|(conn, _)| conn));
@@ -417,12 +415,19 @@ impl WatchManager {
         for (count, table) in [
             (&mut counts.data_watches, DATA_TABLE),
             (&mut counts.child_watches, CHILD_TABLE),
-            (&mut self.recursive_watch_count, RECURSIVE_WATCH_BIT),
         ] {
             adjust(count, bits_before & table != 0, bits & table != 0);
         }
 
         let is_last = watchers.is_empty();
+        match (
+            bits_before & RECURSIVE_WATCH_BIT,
+            bits & RECURSIVE_WATCH_BIT,
+        ) {
+            (0, RECURSIVE_WATCH_BIT) => self.recursive_lengths.add(self.paths.path(slot).len()),
+            (RECURSIVE_WATCH_BIT, 0) => self.recursive_lengths.remove(self.paths.path(slot).len()),
+            _ => {}
+        }
         if watched.watched_paths.is_empty() {
             self.by_conn.remove(&conn);
         }

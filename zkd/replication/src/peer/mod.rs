@@ -10,6 +10,7 @@
 //!
 //! Apache counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
+mod arrivals;
 mod configuration;
 pub(crate) mod conflict;
 pub mod dispatch;
@@ -390,6 +391,7 @@ struct PeerCore {
     leases: lease::LeaseSchedule,
     /// True if the oracle currently allows this server to continue alone.
     has_oracle_grant: bool,
+    arrivals: arrivals::Arrivals,
     /// True from the start of serving until the first commit.
     awaits_first_commit: bool,
     /// How many times this observer has chosen an observer master.
@@ -429,6 +431,7 @@ impl PeerCore {
             tail: None,
             leases: lease::LeaseSchedule::default(),
             has_oracle_grant: false,
+            arrivals: arrivals::Arrivals::default(),
             awaits_first_commit: false,
             master_choices: 0,
             previous_sources: [None; 2],

@@ -1,6 +1,9 @@
 //! The standalone role: a server without replication. A transaction is committed once it is on the
 //! local disk.
 //!
+//! A request can expand to a far larger transaction, for example through an `auth` entry in its
+//! ACL. As on a leader, requests therefore wait while too many bytes are uncommitted.
+//!
 //! Apache counterpart: `ZooKeeperServer`.
 
 use std::collections::VecDeque;
@@ -23,10 +26,17 @@ pub(super) struct Standalone {
     /// Requests that wait for the disk, oldest first, each with its batch id (`None` until it is
     /// submitted).
     requests_awaiting_disk: VecDeque<(Option<BatchId>, PendingRequest)>,
+    /// The encoded transactions that have not been submitted.
+    unsubmitted_writes: Vec<Write>,
+    /// Total size in bytes of the transactions that wait for the disk.
+    uncommitted_bytes: usize,
+    /// Requests and reconnects that wait for `uncommitted_bytes` to fall, in arrival order.
+    backlog: VecDeque<Input>,
 }
 
 enum PendingRequest {
-    Txn(TxnRecord),
+    /// A transaction and its encoded size in bytes.
+    Txn(TxnRecord, usize),
     Sync(ConnId),
 }
 
@@ -41,10 +51,39 @@ impl Standalone {
             source,
             last_zxid: history.last_zxid,
             requests_awaiting_disk: VecDeque::new(),
+            unsubmitted_writes: Vec::new(),
+            uncommitted_bytes: 0,
+            backlog: VecDeque::new(),
         }
     }
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
+        match input {
+            Input::Wrote(mark) => self.on_batch_durable(core, mark),
+            Input::Request(_) | Input::Revalidate { .. } if !self.is_congested(core) => {
+                self.process(core, input);
+            }
+            Input::Request(_) => self.backlog.push_back(input),
+            Input::Revalidate {
+                session,
+                timeout_ms,
+            } => {
+                self.source
+                    .sessions
+                    .touch(session, timeout_ms, core.now.instant);
+                self.backlog.push_back(input);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns true if requests must wait. Otherwise the backlog is empty.
+    fn is_congested(&self, core: &PeerCore) -> bool {
+        self.uncommitted_bytes > core.limits.unsettled_max
+    }
+
+    /// Processes a request or a reconnect.
+    fn process(&mut self, core: &mut PeerCore, input: Input) {
         match input {
             Input::Request(request) => self.on_request(core, request),
             Input::Revalidate {
@@ -61,14 +100,13 @@ impl Standalone {
                     core.out.deliver.push(Delivery::Readable { session, after });
                 }
             }
-            Input::Wrote(mark) => self.on_batch_durable(core, mark),
             _ => {}
         }
     }
 
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {
         for request in self.source.take_due_requests(core, apply_touches) {
-            self.on_request(core, request);
+            self.step(core, Input::Request(request));
         }
     }
 
@@ -92,8 +130,13 @@ impl Standalone {
         self.source
             .sessions
             .record_txn(request.session, self.last_zxid);
+
+        let encoded = self.source.encoder.encode(&record);
+        let bytes = encoded.txn.len();
+        self.uncommitted_bytes += bytes;
+        self.unsubmitted_writes.push(Write::Txn(encoded));
         self.requests_awaiting_disk
-            .push_back((None, PendingRequest::Txn(record)));
+            .push_back((None, PendingRequest::Txn(record, bytes)));
     }
 
     /// Commits the requests of all batches up to `batch_id`, which are now durable.
@@ -101,9 +144,18 @@ impl Standalone {
         let is_durable = |it: &mut (Option<BatchId>, _)| it.0.is_some_and(|id| id <= batch_id);
         while let Some((_, pending)) = self.requests_awaiting_disk.pop_front_if(is_durable) {
             match pending {
-                PendingRequest::Txn(record) => self.source.deliver(core, record),
+                PendingRequest::Txn(record, bytes) => {
+                    self.uncommitted_bytes -= bytes;
+                    self.source.deliver(core, record);
+                }
                 PendingRequest::Sync(conn) => core.out.deliver.push(Delivery::SyncDone(conn)),
             }
+        }
+
+        while !self.is_congested(core)
+            && let Some(input) = self.backlog.pop_front()
+        {
+            self.process(core, input);
         }
     }
 
@@ -116,16 +168,12 @@ impl Standalone {
             return;
         }
         let mark = core.allocate_batch_id();
-        let mut write = Vec::with_capacity(unsubmitted);
         let start = self.requests_awaiting_disk.len() - unsubmitted;
-        for (slot, pending) in self.requests_awaiting_disk.range_mut(start..) {
+        for (slot, _) in self.requests_awaiting_disk.range_mut(start..) {
             *slot = Some(mark);
-            if let PendingRequest::Txn(record) = pending {
-                write.push(Write::Txn(self.source.encoder.encode(record)));
-            }
         }
         core.out.batches.push(WriteBatch {
-            write,
+            write: std::mem::take(&mut self.unsubmitted_writes),
             mark,
             send_after_write: Vec::new(),
         });

@@ -10,6 +10,9 @@ use crate::record::txn::{TxnHeader, TxnRecord};
 use crate::session::SessionTracker;
 use crate::time::Instant;
 
+/// Time in ms after which sessions that wait for the driver to read its sockets are checked again.
+const EXPIRY_RETRY_MS: u64 = 3;
+
 /// The state from which a server creates transactions.
 pub(super) struct TxnSource {
     pub(super) prep: Prep,
@@ -96,9 +99,15 @@ impl TxnSource {
         let (mut requests, now) = (self.prep.take_unfinished(), core.now.instant);
         if self.next_expiry().is_some_and(|at| at <= now) {
             apply_touches(core, &mut self.sessions);
-            for session in self.sessions.mark_expired_as_closing(now) {
+            let known_until = core.arrivals.known_until(now);
+            for session in self.sessions.mark_expired_as_closing(known_until) {
                 core.server.metrics().stale_sessions_expired.increment();
                 requests.push(Request::expire_session_request(session));
+            }
+
+            if known_until < now && self.next_expiry().is_some_and(|at| at <= now) {
+                core.arrivals.is_read_wanted = true;
+                self.expiry_resumes_at = now + EXPIRY_RETRY_MS;
             }
         }
         requests.extend(self.reaper.on_timeout(core));

@@ -27,6 +27,7 @@ use zkd_proto::log;
 use crate::ids::ConnId;
 use crate::peer::Input;
 use crate::pipeline::{ServerCnxn, Waker, ZkServer};
+use crate::time::Instant;
 
 use self::connection::TaskEnd;
 use self::threads::{Place, TaskWaker};
@@ -44,6 +45,11 @@ pub(super) use self::threads::ClientThreads;
 
 /// Interval between checks for connections that have timed out without a session.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that the kernel gets to deliver what it has held back during a pause of the whole host.
+const DELIVERY_TIME: Duration = Duration::from_millis(5);
+/// Maximum number of rounds in which waiting connections are accepted and read. One accepts at least
+/// 32, so these empty a backlog of 4,096, but new connections cannot delay a timeout for ever.
+const ACCEPT_ROUNDS_MAX: usize = 128;
 
 /// State shared by all client connections.
 pub(super) struct ClientPort {
@@ -52,7 +58,7 @@ pub(super) struct ClientPort {
     pub(super) status: Arc<StatusSource>,
     pub(super) next_conn: AtomicU64,
     pub(super) threads: ClientThreads,
-    pub(super) wakeup_limiter: Arc<WakeupLimiter>,
+    pub(super) wakeup_limiter: WakeupLimiter,
     pub(super) acceptor: ClientAcceptor,
     /// Verifies Kerberos tokens, if Kerberos authentication is enabled for clients.
     pub(super) kerberos: Option<KerberosHelperHandle>,
@@ -77,21 +83,38 @@ impl ClientPort {
         let budget = MemoryBudget::from_config(&server.options().load);
         let bytes = configured.unwrap_or(budget.default_client_memory_max());
         server.set_client_memory_max(usize::try_from(bytes).unwrap_or(usize::MAX));
+
+        let port = Arc::clone(self);
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut last = clock::monotonic_instant();
             loop {
                 ticks.tick().await;
-                let now = clock::monotonic_instant();
-                // After a process stall, clients only appear idle: their data has not been read
-                // yet.
-                if u128::from(now.ms_since(last)) < 2 * SWEEP_INTERVAL.as_millis() {
-                    server.close_timed_out(now);
-                }
-                last = now;
+                server.close_timed_out(port.read_arrivals().await);
             }
         });
+    }
+
+    /// Waits until the connections have read what has arrived so far, including those that have yet
+    /// to be accepted. Returns the time of the call, up to which a client's silence is then known.
+    pub(super) async fn read_arrivals(&self) -> Instant {
+        let began = clock::monotonic_instant();
+        tokio::time::sleep(DELIVERY_TIME).await;
+
+        for _ in 0..ACCEPT_ROUNDS_MAX {
+            let accepted = self.next_conn.load(Ordering::Relaxed);
+            // One poll reports at most 1,024 sockets. The first pass takes many polls if there are
+            // that many, and the second one queues behind all of them.
+            for _ in 0..2 {
+                self.threads.poll_sockets().await;
+                self.wakeup_limiter.wait_until_may_resume().await;
+            }
+            self.threads.poll_sockets().await;
+            if self.next_conn.load(Ordering::Relaxed) == accepted {
+                break;
+            }
+        }
+        began
     }
 
     /// Starts serving an accepted connection, with TLS according to `tls_mode`. `fd_permit` is the

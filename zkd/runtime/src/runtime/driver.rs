@@ -38,7 +38,7 @@ use crate::zab::{BatchId, Outgoing, Write};
 use self::metrics::DriverMetrics;
 use self::slow_log::SlowLog;
 use self::turn::InputQueue;
-use super::client_port::wakeup_limiter::WakeupLimiter;
+use super::client_port::ClientPort;
 use super::election_port::ElectionPort;
 use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender, PeerStatus};
@@ -99,7 +99,9 @@ pub(super) struct RuntimeDriver {
     pub(super) metrics: DriverMetrics,
     pub(super) slow_log: SlowLog,
     pub(super) inline_sync: InlineSyncPolicy,
-    pub(super) wakeup_limiter: Arc<WakeupLimiter>,
+    pub(super) clients: Arc<ClientPort>,
+    /// True while a task reads the sockets for [`DriverInput::ArrivalsRead`].
+    pub(super) is_reading_arrivals: bool,
     pub(super) batches_awaiting_fsync: BatchesAwaitingFsync,
     /// Number of packets and requests that the peer has processed since its last `Ready`.
     pub(super) steps_since_ready: usize,
@@ -113,6 +115,7 @@ impl RuntimeDriver {
     /// Starts the peer. The result must be passed to [`Self::run`].
     pub(super) fn start(&mut self) -> Option<ShutdownCause> {
         self.apply_stored_views();
+        self.peer.set_arrivals_read(clock::monotonic_instant());
         self.peer.start(clock::now());
         self.execute_ready()
     }
@@ -180,8 +183,7 @@ impl RuntimeDriver {
             }
 
             if shutdown.is_none() {
-                self.fire_due_timeout();
-                shutdown = self.execute_ready();
+                shutdown = self.finish_batch(&mut queue).await;
             }
         }
 
@@ -238,15 +240,38 @@ impl RuntimeDriver {
             );
             tokio::time::sleep(POST_STALL_READ_TIME).await;
             // The pings of many idle clients may be queued in the wake-up limiter.
-            self.wakeup_limiter.wait_until_may_resume().await;
+            self.clients.wakeup_limiter.wait_until_may_resume().await;
         }
     }
 
-    fn fire_due_timeout(&mut self) {
-        let now = clock::now();
-        if self.peer.poll_timeout().is_some_and(|at| at <= now.instant) {
-            self.peer.step(now, Input::Timeout);
+    /// Executes the pending `Ready`, and fires the peer's timers if any is due.
+    async fn finish_batch(&mut self, queue: &mut InputQueue) -> Option<ShutdownCause> {
+        let is_due = |driver: &Self| {
+            let deadline = driver.peer.poll_timeout();
+            deadline.is_some_and(|at| at <= clock::monotonic_instant())
+        };
+        if !is_due(self) {
+            return self.execute_ready();
         }
+
+        // The process may have been stalled anywhere in the batch, so the heartbeats come first.
+        if let Some(cause) = self.execute_ready() {
+            return Some(cause);
+        }
+        self.read_heartbeats(queue).await;
+        if is_due(self) {
+            self.peer.step(clock::now(), Input::Timeout);
+        }
+
+        if self.peer.wants_arrivals_read()
+            && !std::mem::replace(&mut self.is_reading_arrivals, true)
+        {
+            let (clients, sender) = (Arc::clone(&self.clients), self.sender.clone());
+            tokio::spawn(async move {
+                sender.send(DriverInput::ArrivalsRead(clients.read_arrivals().await));
+            });
+        }
+        self.execute_ready()
     }
 
     async fn handle_input(&mut self, input: DriverInput, queue: &mut InputQueue) -> InputOutcome {
@@ -270,6 +295,10 @@ impl RuntimeDriver {
             }
             DriverInput::Submits(submits, submitted_us) => {
                 return self.step_submits(submits, submitted_us, queue).await;
+            }
+            DriverInput::ArrivalsRead(at) => {
+                self.is_reading_arrivals = false;
+                self.peer.set_arrivals_read(at);
             }
             DriverInput::StatusRequest(with_deadlines, reply) => {
                 let _ = reply.send(self.status(with_deadlines));

@@ -33,6 +33,8 @@ pub(super) enum DriverInput {
     /// Writes and `sync` requests of one client connection, with their submission time in
     /// microseconds.
     Submits(Vec<DriverSubmission>, u64),
+    /// Everything that arrived at the sockets before this time precedes this message.
+    ArrivalsRead(Instant),
     /// Status request. If the flag is true, the response includes the session deadlines.
     StatusRequest(bool, oneshot::Sender<PeerStatus>),
     /// A restored database is on disk. Its zxid is sent to the requester.

@@ -23,6 +23,11 @@ use super::requests::{TypedRequests, join};
 /// Maximum TTL in ms. It takes 40 bits of the `ephemeralOwner` field.
 const TTL_MAX: i64 = (1 << 40) - 1;
 
+/// Maximum size in bytes of a multi of `deleteall`, far below the default `jute.maxbuffer`.
+const DELETE_BATCH_BYTES_MAX: usize = 128 << 10;
+/// Size in bytes of a delete in a multi, without its path.
+const DELETE_OP_BYTES: usize = 17;
+
 pub(super) type ShellResult = Result<(), ShellError>;
 
 /// Validates a path locally, as zkCli does, and returns the server path.
@@ -240,10 +245,23 @@ pub(super) fn delete_all(requests: TypedRequests<'_>, args: &DeleteAll) -> Shell
 
     // Delete children before their parents.
     all.reverse();
-    for batch in all.chunks(args.batch.max(1)) {
+    let mut rest = &all[..];
+    while !rest.is_empty() {
+        let (batch, later) = rest.split_at(delete_batch_len(rest, args.batch));
         requests.delete_existing(batch)?;
+        rest = later;
     }
     Ok(())
+}
+
+/// Returns how many of the first `paths` one multi deletes: at least one, and at most `count_max`.
+fn delete_batch_len(paths: &[String], count_max: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = paths.iter().take(count_max).take_while(|path| {
+        bytes += DELETE_OP_BYTES + path.len();
+        bytes <= DELETE_BATCH_BYTES_MAX
+    });
+    fitting.count().max(1)
 }
 
 pub(super) fn set_acl(requests: TypedRequests<'_>, out: &mut Output, set: &SetAcl) -> ShellResult {

@@ -6,6 +6,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use hashbrown::HashMap;
+
 /// Formats an address like Java's `getHostAddress` (IPv6 without `::`). An IPv4 peer on a
 /// dual-stack socket is formatted as IPv4.
 #[must_use]
@@ -24,23 +26,52 @@ pub(super) fn is_valid_expression(expression: &str) -> bool {
     parse_cidr(expression).is_some()
 }
 
-/// Returns true if `address`, formatted by [`canonical_address`], is in the range of `expression`.
-pub(super) fn matches(address: &str, expression: &str) -> bool {
-    let (Some((address, _)), Some((range, bits))) = (parse_cidr(address), parse_cidr(expression))
-    else {
-        return false;
-    };
-    match (address, range) {
-        (IpAddr::V4(a), IpAddr::V4(r)) => {
-            same_prefix(u128::from(a.to_bits()), u128::from(r.to_bits()), 32 - bits)
+/// Size of an address range: whether it is IPv4, and the length of its prefix in bits.
+type RangeSize = (bool, u32);
+
+/// The permissions that the `ip` entries of an ACL give to address ranges.
+#[derive(Debug, Default)]
+pub(super) struct RangePermissions {
+    /// The distinct sizes of the ranges. There are at most 162, and a check probes each.
+    sizes: Vec<RangeSize>,
+    by_prefix: HashMap<(RangeSize, [u8; 16]), i32>,
+}
+
+impl RangePermissions {
+    /// Gives `perms` to the range of `expression`, unless that is invalid.
+    pub(super) fn add(&mut self, expression: &str, perms: i32) {
+        let Some((address, bits)) = parse_cidr(expression) else {
+            return;
+        };
+        let size = (address.is_ipv4(), bits);
+        if !self.sizes.contains(&size) {
+            self.sizes.push(size);
         }
-        (IpAddr::V6(a), IpAddr::V6(r)) => same_prefix(a.to_bits(), r.to_bits(), 128 - bits),
-        _ => false,
+        *self
+            .by_prefix
+            .entry((size, prefix(address, bits)))
+            .or_default() |= perms;
+    }
+
+    /// Returns the permissions of `address`, which [`canonical_address`] has formatted.
+    pub(super) fn perms_of(&self, address: &str) -> i32 {
+        let Some((address, _)) = parse_cidr(address) else {
+            return 0;
+        };
+        let sizes = self.sizes.iter().filter(|size| size.0 == address.is_ipv4());
+        let matches =
+            sizes.filter_map(|&size| self.by_prefix.get(&(size, prefix(address, size.1))));
+        matches.fold(0, |all, perms| all | perms)
     }
 }
 
-fn same_prefix(a: u128, b: u128, ignored_bits: u32) -> bool {
-    (a ^ b).checked_shr(ignored_bits).unwrap_or(0) == 0
+/// Returns the number that the first `bits` of `address` form.
+fn prefix(address: IpAddr, bits: u32) -> [u8; 16] {
+    let (number, width) = match address {
+        IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
+        IpAddr::V6(v6) => (v6.to_bits(), 128),
+    };
+    number.unbounded_shr(width - bits).to_ne_bytes()
 }
 
 /// Parses `address[/bits]` into the address and its prefix length.
@@ -116,6 +147,28 @@ mod tests {
         ] {
             assert!(!is_valid_expression(bad), "{bad}");
         }
+    }
+
+    fn matches(address: &str, expression: &str) -> bool {
+        let mut ranges = RangePermissions::default();
+        ranges.add(expression, 1);
+        ranges.perms_of(address) == 1
+    }
+
+    #[test]
+    fn overlapping_ranges_add_up() {
+        let mut ranges = RangePermissions::default();
+        let entries = [
+            ("10.0.0.0/8", 1),
+            ("10.9.9.9/8", 2),
+            ("10.1.0.0/16", 4),
+            ("::/8", 8),
+        ];
+        for (expression, perms) in entries {
+            ranges.add(expression, perms);
+        }
+        let perms = ["10.1.2.3", "10.2.0.0", "0.0.0.1"].map(|address| ranges.perms_of(address));
+        assert_eq!(perms, [7, 3, 0]);
     }
 
     #[test]

@@ -10,6 +10,7 @@
 
 mod digest;
 mod ip;
+mod parsed_acl;
 pub mod sasl;
 mod x509;
 
@@ -26,6 +27,7 @@ use crate::record::data::{Acl, Id, perms};
 use self::sasl::{Mechanism, SaslConfig};
 pub use digest::digest_id;
 pub use ip::canonical_address;
+pub use parsed_acl::ParsedAcl;
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
 pub use zkd_proto::password::session_password;
@@ -104,14 +106,13 @@ impl AuthConfig {
     /// Returns true if `acl` grants any bit of `perm` to one of `ids`, or if ACL checks are
     /// disabled.
     #[must_use]
-    pub fn permits_or_skips_acl(&self, acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
-        // Most znodes are open to anyone, which is much cheaper to check than an identity.
-        let is_open = |entry: &Acl| {
-            entry.perms & perm != 0
-                && entry.id.scheme.as_deref() == Some("world")
-                && entry.id.id.as_deref() == Some("anyone")
-        };
-        self.skip_acl || acl.first().is_some_and(is_open) || self.acl_grants(acl, perm, ids)
+    #[inline]
+    pub fn permits_or_skips_acl(&self, acl: &ParsedAcl, perm: i32, ids: &[Id]) -> bool {
+        self.skip_acl || acl.is_open_for(perm) || self.grants_to_any(acl, perm, ids)
+    }
+
+    fn grants_to_any(&self, acl: &ParsedAcl, perm: i32, ids: &[Id]) -> bool {
+        ids.iter().any(|id| acl.perms_of(id, self) & perm != 0)
     }
 
     /// Returns true if `scheme` is one of the enforced schemes, of which a client needs at least
@@ -121,49 +122,6 @@ impl AuthConfig {
         self.enforced_schemes
             .iter()
             .any(|name| name == scheme.name())
-    }
-
-    /// Returns true if an entry of `acl` grants any bit of `perm` to one of `ids`. The `super`
-    /// identity passes every check.
-    ///
-    /// An empty ACL grants nothing. Apache treats it as open, but never stores one: it stores a
-    /// missing ACL as the open ACL. In zkd, an empty ACL stands for one that a fuzzy snapshot did
-    /// not contain.
-    fn acl_grants(&self, acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
-        let many = acl.len() > LINEAR_SEARCH_MAX && ids.len() > LINEAR_SEARCH_MAX;
-        let set = many.then(|| ids.iter().collect::<HashSet<_>>());
-        let has = |id: &Id| match &set {
-            None => ids.contains(id),
-            Some(set) => set.contains(id),
-        };
-        acl.iter()
-            .any(|entry| entry.perms & perm != 0 && self.acl_id_matches_any(&entry.id, ids, has))
-            || ids.iter().any(|id| id.scheme.as_deref() == Some("super"))
-    }
-
-    /// Returns true if the ACL id `wanted` matches one of `ids`. `has` tests `ids` for an exact
-    /// match.
-    fn acl_id_matches_any(&self, wanted: &Id, ids: &[Id], has: impl Fn(&Id) -> bool) -> bool {
-        let (Some(scheme), Some(expression)) = (wanted.scheme.as_deref(), wanted.id.as_deref())
-        else {
-            return false;
-        };
-        let of_scheme = || {
-            let ids = ids.iter();
-            ids.filter(|id| id.scheme.as_deref() == Some(scheme))
-                .filter_map(|id| id.id.as_deref())
-        };
-        match scheme {
-            "world" => expression == "anyone",
-            "ip" => of_scheme().any(|address| ip::matches(address, expression)),
-            "digest" => self.schemes.has(Scheme::Digest) && has(wanted),
-            "x509" => has(wanted),
-            "sasl" => {
-                self.schemes.has(Scheme::Sasl)
-                    && of_scheme().any(|user| self.sasl.matches(user, expression))
-            }
-            _ => false,
-        }
     }
 
     /// Validates the credentials of an `auth` packet and returns the identities that they prove.
@@ -306,12 +264,18 @@ impl AuthConfig {
 /// every ACL check searches them.
 pub const IDENTITIES_MAX: usize = 1024;
 
-/// Lists of ACL entries or identities up to this length are searched linearly. Longer ones use a
-/// hash set.
+/// Maximum bytes of memory that the identities of one connection take ([`identity_bytes`]).
+pub const IDENTITY_BYTES_MAX: usize = 128 << 10;
+
+/// Maximum number of entries of an ACL, in a request and in a snapshot. Only a `jute.maxbuffer` of
+/// many MiB leaves space for that many.
+pub(crate) const ACL_ENTRIES_MAX: usize = 1 << 20;
+
+/// ACLs up to this length are searched for duplicates linearly. Longer ones use a hash set.
 const LINEAR_SEARCH_MAX: usize = 16;
 
-/// Error: the connection would exceed [`IDENTITIES_MAX`]. The server responds with `AuthFailed`
-/// (-115) and closes it.
+/// Error: the connection would exceed [`IDENTITIES_MAX`] or [`IDENTITY_BYTES_MAX`]. The server
+/// responds with `AuthFailed` (-115) and closes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooManyIdentities;
 
@@ -319,7 +283,8 @@ impl fmt::Display for TooManyIdentities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the client exceeded the limit of {IDENTITIES_MAX} identities per connection"
+            "the client exceeded the limit of {IDENTITIES_MAX} identities per connection, or of \
+             {IDENTITY_BYTES_MAX} bytes for them; add fewer credentials, or shorten the user names"
         )
     }
 }
@@ -380,15 +345,26 @@ pub fn authenticate(
 /// Like [`merge_ids`], but enforces the limit on identities that a client adds.
 ///
 /// # Errors
-/// Fails if the total would exceed [`IDENTITIES_MAX`].
+/// Fails if the total would exceed [`IDENTITIES_MAX`] or [`IDENTITY_BYTES_MAX`].
 pub fn merge_ids_within_limit(ids: &Ids, more: Vec<Id>) -> Result<Ids, TooManyIdentities> {
     if more.iter().all(|id| ids.contains(id)) {
         return Ok(Arc::clone(ids));
     }
-    if ids.len() + more.len() > IDENTITIES_MAX {
+    let merged = merge_ids(ids, more);
+    if merged.len() > IDENTITIES_MAX || identity_bytes(&merged) > IDENTITY_BYTES_MAX {
         return Err(TooManyIdentities);
     }
-    Ok(merge_ids(ids, more))
+    Ok(merged)
+}
+
+/// Returns the bytes of memory that a connection's `ids` take, without the first: its address.
+#[inline]
+pub(crate) fn identity_bytes(ids: &[Id]) -> usize {
+    let length = |text: &Option<String>| text.as_ref().map_or(0, String::len);
+    let added = ids.iter().skip(1);
+    added
+        .map(|id| size_of::<Id>() + length(&id.scheme) + length(&id.id))
+        .sum()
 }
 
 /// Returns the union of `ids` and `more`, without duplicates.
@@ -406,7 +382,7 @@ pub fn merge_ids(ids: &Ids, more: Vec<Id>) -> Ids {
 /// Returns true if `acl` grants any bit of `perm` to one of `ids` under the default configuration.
 #[must_use]
 pub fn check_acl(acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
-    AuthConfig::default().acl_grants(acl, perm, ids)
+    AuthConfig::default().permits_or_skips_acl(&ParsedAcl::new(acl), perm, ids)
 }
 
 /// Calls [`AuthConfig::fixup_acl`] with the default configuration.
@@ -429,6 +405,7 @@ impl AclBuilder {
         let length = |text: &Option<String>| 4 + text.as_ref().map_or(0, String::len);
         let length = 4 + length(&id.scheme) + length(&id.id);
         let bytes_left = self.bytes_left.checked_sub(length);
+        let bytes_left = bytes_left.filter(|_| self.acl.len() < ACL_ENTRIES_MAX);
         self.bytes_left = bytes_left.ok_or(ErrorCode::MarshallingError)?;
         let id = id.clone();
         self.acl.push(Acl { perms, id });
@@ -457,7 +434,7 @@ pub fn redact(acl: &[Acl]) -> Vec<Acl> {
 /// Returns the result of `getACL`: the full ACL with ADMIN, a redacted one with only READ, and
 /// otherwise `None`.
 #[must_use]
-pub fn visible_acl(config: &AuthConfig, acl: &[Acl], ids: &[Id]) -> Option<Vec<Acl>> {
+pub fn visible_acl(config: &AuthConfig, acl: &ParsedAcl, ids: &[Id]) -> Option<Vec<Acl>> {
     if config.permits_or_skips_acl(acl, perms::ADMIN, ids) {
         Some(acl.to_vec())
     } else if config.permits_or_skips_acl(acl, perms::READ, ids) {
@@ -628,15 +605,21 @@ mod tests {
             acl(31, "digest", "u:hash:more"),
         ];
         assert_eq!(
-            visible_acl(&config, &list, &local()).unwrap()[1]
+            visible_acl(&config, &ParsedAcl::new(&list[..]), &local()).unwrap()[1]
                 .id
                 .id
                 .as_deref(),
             Some("u:x")
         );
         let ids = merge_ids(&local(), vec![Id::new("digest", "u:hash:more")]);
-        assert_eq!(visible_acl(&config, &list, &ids).unwrap(), list);
-        assert_eq!(visible_acl(&config, &list[1..], &local()), None);
+        assert_eq!(
+            visible_acl(&config, &ParsedAcl::new(&list[..]), &ids).unwrap(),
+            list
+        );
+        assert_eq!(
+            visible_acl(&config, &ParsedAcl::new(&list[1..]), &local()),
+            None
+        );
     }
 
     #[test]
@@ -644,7 +627,7 @@ mod tests {
         let bob = merge_ids(&local(), vec![Id::new("sasl", "bob")]);
         let entry = [acl(31, "sasl", "bob")];
         let without = AuthConfig::default();
-        assert!(!without.permits_or_skips_acl(&entry, perms::READ, &bob));
+        assert!(!without.permits_or_skips_acl(&ParsedAcl::new(entry.clone()), perms::READ, &bob));
         assert!(without.fixup_acl(Some(&entry), &bob, 1000).is_err());
         assert!(
             without
@@ -655,15 +638,27 @@ mod tests {
             schemes: Schemes::default().with(Scheme::Sasl),
             ..AuthConfig::default()
         };
-        assert!(with.permits_or_skips_acl(&entry, perms::READ, &bob));
-        assert!(!with.permits_or_skips_acl(&[acl(31, "sasl", "ann")], perms::READ, &bob));
+        assert!(with.permits_or_skips_acl(&ParsedAcl::new(entry.clone()), perms::READ, &bob));
+        assert!(!with.permits_or_skips_acl(
+            &ParsedAcl::new([acl(31, "sasl", "ann")]),
+            perms::READ,
+            &bob
+        ));
         assert_eq!(
             with.fixup_acl(Some(&[acl(31, "auth", "")]), &bob, 1000),
             Ok(entry.to_vec())
         );
         let named_super = merge_ids(&local(), vec![Id::new("sasl", "super")]);
-        assert!(with.permits_or_skips_acl(&entry, perms::READ, &named_super));
-        assert!(!with.permits_or_skips_acl(&[acl(31, "digest", "a:b")], perms::READ, &named_super));
+        assert!(with.permits_or_skips_acl(
+            &ParsedAcl::new(entry.clone()),
+            perms::READ,
+            &named_super
+        ));
+        assert!(!with.permits_or_skips_acl(
+            &ParsedAcl::new([acl(31, "digest", "a:b")]),
+            perms::READ,
+            &named_super
+        ));
     }
 
     #[test]

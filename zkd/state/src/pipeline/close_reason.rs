@@ -26,6 +26,11 @@ pub enum CloseReason {
     Sasl(SaslError),
     /// The client authenticated with more identities than a connection may have.
     Identities(auth::TooManyIdentities),
+    /// The identities of all connections would take more than these bytes.
+    IdentityMemory(usize),
+    /// The client resumed this session and sent closeSession, but may not delete all of its
+    /// ephemeral znodes.
+    CloseNotPermitted(SessionId),
     /// The client sent a request without the authentication that the configuration requires.
     NoCredentials,
     /// The client has seen a zxid (first field) newer than this server's last one (second field).
@@ -109,6 +114,17 @@ impl fmt::Display for CloseReason {
             Self::Credentials(error) => error.fmt(f),
             Self::Sasl(error) => write!(f, "SASL authentication failed: {error}"),
             Self::Identities(too_many) => too_many.fmt(f),
+            Self::IdentityMemory(max) => write!(
+                f,
+                "the identities of all clients would exceed {max} bytes, an eighth of \
+                 clientMemoryMaxBytes; add fewer credentials, or raise the limit"
+            ),
+            Self::CloseNotPermitted(session) => write!(
+                f,
+                "ignoring closeSession: the client resumed session {session}, but may not delete \
+                 all of its ephemeral znodes; the session lasts until its timeout. To close it at \
+                 once, the client needs the DELETE permission on their parents"
+            ),
             Self::NoCredentials => write!(
                 f,
                 "the client sent a request without the authentication that enforce.auth.schemes \

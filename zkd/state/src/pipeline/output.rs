@@ -40,6 +40,9 @@ struct Insertion {
     range: Range<usize>,
 }
 
+/// Bytes of memory that one reference to a shared part takes.
+pub(super) const REFERENCE_BYTES: usize = size_of::<Insertion>();
+
 /// Sequence of responses and watch events: a buffer with shared parts inserted into it.
 ///
 /// An offset is an index into `bytes`, and a shared part lies before its own offset. That is never

@@ -36,7 +36,8 @@ use super::connection::{ReadInterest, ServerCnxn};
 use super::read::{ReadContext, ReadRequest, is_read};
 use super::server::ZkServer;
 use super::stats::BatchStats;
-use super::{DriverSubmission, Origin, Prep, Request};
+use super::{DriverSubmission, Origin, Prep, Request, prep};
+use crate::auth::{self, Ids};
 use crate::config::FourLetterWord;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
@@ -526,6 +527,12 @@ impl FrameProcessor<'_, '_> {
                 self.send_or_queue_response(state, xid, code, response);
                 state.phase = ConnectionPhase::Closing;
             }
+            Some(OpCode::CloseSession) if !self.can_close_session(state) => {
+                let response = PreparedResponse::new(None, ErrorCode::Ok);
+                self.send_or_queue_response(state, xid, code, response);
+                state.close_reason = Some(CloseReason::CloseNotPermitted(state.session.id));
+                state.phase = ConnectionPhase::Closing;
+            }
             Some(op) if (op == OpCode::Sync || is_client_write(op)) && state.session.read_only => {
                 let response = PreparedResponse::new(None, ErrorCode::NotReadOnly);
                 self.send_or_queue_response(state, xid, code, response);
@@ -558,6 +565,13 @@ impl FrameProcessor<'_, '_> {
         input.advance(4 + length);
     }
 
+    /// Returns true if a closeSession request of the connection takes effect.
+    fn can_close_session(&self, state: &ConnectionState) -> bool {
+        let session = &state.session;
+        !session.is_resumed
+            || (self.server).can_delete_ephemerals(self.read_ctx.tree, session.id, &session.ids)
+    }
+
     /// Queues a read behind the connection's earlier requests.
     fn queue_read(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, body: Bytes) {
         let ids = Arc::clone(&state.session.ids);
@@ -581,6 +595,8 @@ impl FrameProcessor<'_, '_> {
             Some(OpCode::Multi) if self.server.keeper.is_some() => {
                 !self.removes_large_subtree(state, body)
             }
+            // The permission to close depends on the ephemerals that the earlier writes create.
+            Some(OpCode::CloseSession) if state.session.is_resumed => false,
             Some(OpCode::SetWatches | OpCode::SetWatches2) if body.len() > ALLOWANCE_BYTES => false,
             Some(op) if !is_read(op) || matches!(op, OpCode::Ping | OpCode::Exists) => true,
             None if KeeperOp::from_code(code).is_some_and(KeeperOp::is_write) => {
@@ -684,8 +700,22 @@ impl FrameProcessor<'_, '_> {
         queue.record(state.usage().pending as u64);
     }
 
+    /// Returns the bytes that `ids` add to a write: one copy travels with the request, and each
+    /// `auth` entry of its ACLs expands to another, up to the size of a transaction.
+    #[inline]
+    fn identity_bytes_of_write(&self, ids: &Ids, op: OpCode, body: &[u8]) -> usize {
+        let bytes = auth::identity_bytes(ids);
+        if bytes == 0 {
+            return 0;
+        }
+        let entries = prep::auth_entry_count(op.code(), body).unwrap_or(0);
+        let txn_max = 2 * self.server.options().jute_max_buffer;
+        bytes + (entries * bytes).min(txn_max)
+    }
+
     fn submit(&mut self, state: &mut ConnectionState, xid: Xid, op: OpCode, payload: Bytes) {
-        state.push_submitted(xid, op, &payload, self.now.instant);
+        let identity_bytes = self.identity_bytes_of_write(&state.session.ids, op, &payload);
+        state.push_submitted(xid, op, &payload, identity_bytes, self.now.instant);
         self.record_queue_len(state);
         if op == OpCode::CloseSession {
             state.phase = ConnectionPhase::Closing;

@@ -217,6 +217,7 @@ impl ReadContext<'_> {
                 Ok(())
             }
             OpCode::WhoAmI => {
+                self.spend(auth::identity_bytes(request.ids))?;
                 who_am_i(request.ids, &mut out.bytes);
                 Ok(())
             }
@@ -227,7 +228,10 @@ impl ReadContext<'_> {
 
     fn readable_node(&self, path: &str, ids: &Ids) -> Result<NodeRef<'_>, ReadError> {
         let node = self.tree.node(path).ok_or(ErrorCode::NoNode)?;
-        if self.auth.permits_or_skips_acl(node.acl(), perms::READ, ids) {
+        if self
+            .auth
+            .permits_or_skips_acl(node.parsed_acl(), perms::READ, ids)
+        {
             Ok(node)
         } else {
             Err(ErrorCode::NoAuth.into())
@@ -369,7 +373,7 @@ impl ReadContext<'_> {
         let path = from.str("path")?;
         let node = self.tree.node(&path).ok_or(ErrorCode::NoNode)?;
         self.spend(acl_len(node))?;
-        let acl = auth::visible_acl(self.auth, node.acl(), ids).ok_or(ErrorCode::NoAuth)?;
+        let acl = auth::visible_acl(self.auth, node.parsed_acl(), ids).ok_or(ErrorCode::NoAuth)?;
         let mut out = Writer::new(out);
         out.vector(Some(&acl));
         reply::stat(&mut out, &node.stat());
@@ -502,7 +506,7 @@ impl ReadContext<'_> {
             find(path).is_some_and(|node| {
                 !self
                     .auth
-                    .permits_or_skips_acl(node.acl(), perms::READ, request.ids)
+                    .permits_or_skips_acl(node.parsed_acl(), perms::READ, request.ids)
             })
         };
         let mut fire_or_register =

@@ -13,9 +13,11 @@ mod commit;
 mod detach;
 mod events;
 mod failover;
+mod fan_out;
 mod handshake;
 mod lease;
 mod memory;
+mod resumed_session;
 #[cfg(test)]
 mod tests;
 
@@ -111,8 +113,10 @@ struct ConnectionRegistry {
     by_address: HashMap<IpAddr, u32>,
     /// Connections that wait for session revalidation, in the order of the requests and of the
     /// leader's responses. Two connections can wait for the same session and get different results,
-    /// because it may expire in between.
-    revalidating: VecDeque<(SessionId, ConnId)>,
+    /// because it may expire in between. The last field is the requested timeout in ms.
+    revalidating: VecDeque<(SessionId, ConnId, i32)>,
+    /// On a standalone server, the timeout in ms of each session that has been resumed.
+    renegotiated_timeouts: HashMap<SessionId, i32>,
     /// Whether connections may be waiting for the next leader.
     in_failover: bool,
     /// The last transaction that clients may have seen before the leader was lost.
@@ -320,6 +324,7 @@ impl ZkServer {
         *current = tree;
         self.response_cache.clear();
         drop(current);
+        self.registry.lock().renegotiated_timeouts.clear();
         self.on_truncated(last_zxid);
         self.clear_digest_mismatch();
         self.ignores_digests.store(false, Ordering::Relaxed);
@@ -537,6 +542,7 @@ impl ZkServer {
         cnxn.sending.lock().clear();
         let mut state = cnxn.state_mut();
         state.flow.input_charge = None;
+        state.session.ids_charge = None;
         state.output.clear();
         drop((state, registry));
         self.watches.lock().start_removing_watcher(conn);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
+use crate::auth::ParsedAcl;
 use crate::record::data::{Acl, perms};
 
 /// Slot of an ACL in a tree's ACL table. Within one tree, equal ids mean equal ACLs; `0` is the
@@ -22,7 +23,7 @@ pub(super) const OPEN_ACL_SNAPSHOT_KEY: i64 = -1;
 #[derive(Clone, Debug)]
 struct AclEntry {
     snapshot_key: i64,
-    acl: Arc<[Acl]>,
+    acl: Arc<ParsedAcl>,
     /// Number of znodes that use this ACL.
     ref_count: u32,
     /// False for a key that a fuzzy snapshot used without defining it. Such an ACL grants nothing
@@ -40,6 +41,8 @@ pub(super) struct AclTable {
     next_key: i64,
     /// Size in bytes of all entries in a snapshot.
     pub(super) bytes: u64,
+    /// Bytes of memory that the entries take in addition to `bytes`.
+    pub(super) overhead_bytes: u64,
 }
 
 impl AclTable {
@@ -47,7 +50,7 @@ impl AclTable {
         Self {
             entries: vec![Some(AclEntry {
                 snapshot_key: OPEN_ACL_SNAPSHOT_KEY,
-                acl: Acl::open().into(),
+                acl: Arc::new(ParsedAcl::new(Acl::open())),
                 ref_count: 0,
                 is_defined: true,
             })],
@@ -56,6 +59,7 @@ impl AclTable {
             by_acl: HashMap::new(),
             next_key: 1,
             bytes: 0,
+            overhead_bytes: 0,
         }
     }
 
@@ -106,9 +110,12 @@ impl AclTable {
     pub(super) fn insert_unreferenced(&mut self, key: i64, acl: Arc<[Acl]>) -> AclId {
         if let Some(&slot) = self.by_key.get(&key) {
             // The later definition of a key wins, as in a map.
-            let old = std::mem::replace(&mut self.entry_mut(slot).acl, acl.clone());
+            let parsed = Arc::new(ParsedAcl::new(acl.clone()));
+            self.overhead_bytes += parsed.overhead_bytes();
+            let old = std::mem::replace(&mut self.entry_mut(slot).acl, parsed);
+            self.overhead_bytes -= old.overhead_bytes();
             self.bytes = self.bytes + encoded_len(&acl) - encoded_len(&old);
-            self.by_acl.remove(&old);
+            self.by_acl.remove(old.shared_entries());
             self.by_acl.insert(acl, slot);
             return slot;
         }
@@ -143,7 +150,7 @@ impl AclTable {
         }
     }
 
-    pub(super) fn get(&self, slot: AclId) -> &Arc<[Acl]> {
+    pub(super) fn get(&self, slot: AclId) -> &Arc<ParsedAcl> {
         &self.entry(slot).acl
     }
 
@@ -161,7 +168,9 @@ impl AclTable {
     }
 
     fn insert(&mut self, key: i64, acl: Arc<[Acl]>, is_defined: bool) -> AclId {
+        let acl = Arc::new(ParsedAcl::new(acl));
         self.bytes += encoded_len(&acl);
+        self.overhead_bytes += acl.overhead_bytes();
         let entry = Some(AclEntry {
             snapshot_key: key,
             acl,
@@ -186,9 +195,10 @@ impl AclTable {
             return;
         };
         self.bytes -= encoded_len(&entry.acl);
+        self.overhead_bytes -= entry.acl.overhead_bytes();
         self.by_key.remove(&entry.snapshot_key);
-        if self.by_acl.get(&entry.acl) == Some(&slot) {
-            self.by_acl.remove(&entry.acl);
+        if self.by_acl.get(entry.acl.shared_entries()) == Some(&slot) {
+            self.by_acl.remove(entry.acl.shared_entries());
         }
         self.free.push(slot);
     }

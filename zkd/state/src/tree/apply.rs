@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use super::{DataTree, EphemeralKind, ROOT, byte_count, digest};
+use crate::auth::ParsedAcl;
 use crate::error::ErrorCode;
 use crate::ids::Zxid;
 use crate::jute::{DecodeError, Reader, Record};
@@ -24,7 +25,7 @@ use crate::watch::EventKind;
 pub trait TriggerSink {
     /// Reports the event `kind` at `path`. It must not be sent to clients to which `acl` denies
     /// READ.
-    fn trigger(&mut self, kind: EventKind, path: &str, acl: &[Acl], zxid: Zxid);
+    fn trigger(&mut self, kind: EventKind, path: &str, acl: &Arc<ParsedAcl>, zxid: Zxid);
 
     /// Reports that a TTL znode was created (`true`) or deleted (`false`).
     fn see_ttl_node(&mut self, _is_created: bool) {}
@@ -32,7 +33,7 @@ pub trait TriggerSink {
 
 /// Sink that discards all events.
 impl TriggerSink for () {
-    fn trigger(&mut self, _kind: EventKind, _path: &str, _acl: &[Acl], _zxid: Zxid) {}
+    fn trigger(&mut self, _kind: EventKind, _path: &str, _acl: &Arc<ParsedAcl>, _zxid: Zxid) {}
 }
 
 /// Outcome of applying a transaction, with everything that the response needs.
@@ -415,7 +416,7 @@ impl DataTree {
         sink: &mut impl TriggerSink,
     ) {
         let path = if parent == ROOT { "/" } else { parent_path };
-        let acl: &Arc<[Acl]> = self.acls.get(self.arena.get(parent).acl);
+        let acl = self.acls.get(self.arena.get(parent).acl);
         sink.trigger(EventKind::ChildrenChanged, path, acl, zxid);
     }
 }

@@ -2,20 +2,21 @@
 //!
 //! Invariants:
 //! - Any input produces a tree or an error, never a panic.
-//! - At most one incomplete record (a session, an ACL or a znode) is buffered.
+//! - At most one incomplete record (a session, an ACL entry or a znode) is buffered.
 //! - No byte after the end of the body is consumed.
 //! - Siblings keep the order of the file.
 //!
 //! Counterpart: `DataTree.deserialize`.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use super::acl::AclTable;
 use super::arena::{NodeId, PendingIndex};
 use super::{DataTree, byte_count};
+use crate::auth::ACL_ENTRIES_MAX;
 use crate::ids::SessionId;
-use crate::jute::{DecodeError, Reader};
+use crate::jute::{DecodeError, Reader, Record};
 use crate::record::data::{Acl, StatPersisted};
 
 /// Maximum size in bytes of one record. No server accepts a request this large, so a longer record
@@ -38,8 +39,10 @@ pub struct SnapshotLoader {
     pub(super) phase: LoadPhase,
     pub(super) partial: PartialRecord,
     /// Sessions and ACLs precede the root, so they are kept here until the tree exists.
-    sessions: Vec<(SessionId, i32)>,
+    sessions: BTreeMap<SessionId, i32>,
     acls: AclTable,
+    /// The entries so far of the ACL that is being read.
+    acl_entries: Vec<Acl>,
     pub(super) tree: Option<DataTree>,
     /// Path and slot of the previous znode's parent, which is usually also the parent of the next
     /// one.
@@ -54,6 +57,12 @@ pub(super) enum LoadPhase {
     Sessions(i32),
     AclCount,
     Acls(i32),
+    /// Each entry is a record, because an incomplete record is parsed again for each of its fields.
+    AclEntries {
+        key: i64,
+        entries_left: i32,
+        acls_left: i32,
+    },
     Nodes,
     Done,
 }
@@ -159,7 +168,8 @@ impl SnapshotLoader {
         Self {
             phase: LoadPhase::SessionCount,
             partial: PartialRecord::default(),
-            sessions: Vec::new(),
+            sessions: BTreeMap::new(),
+            acl_entries: Vec::new(),
             acls: AclTable::new(),
             tree: None,
             last_parent: (String::new(), super::ROOT),
@@ -232,17 +242,39 @@ impl SnapshotLoader {
             LoadPhase::Acls(0) => self.phase = LoadPhase::Nodes,
             LoadPhase::Sessions(left) => {
                 let session = SessionId(from.long("session id")?);
-                self.sessions.push((session, from.int("session timeout")?));
+                self.sessions.insert(session, from.int("session timeout")?);
                 self.phase = LoadPhase::Sessions(left - 1);
             }
             LoadPhase::Acls(left) => {
-                let key = from.long("ACL key")?;
-                let acl: Vec<Acl> = from.vector("ACL")?.unwrap_or_default();
+                self.phase = LoadPhase::AclEntries {
+                    key: from.long("ACL key")?,
+                    entries_left: from.int("ACL")?.max(0),
+                    acls_left: left - 1,
+                };
+            }
+            LoadPhase::AclEntries {
+                key,
+                entries_left: 0,
+                acls_left,
+            } => {
+                let acl = std::mem::take(&mut self.acl_entries);
                 // Key -1 always means the open ACL, even if the file defines it.
                 if key != super::acl::OPEN_ACL_SNAPSHOT_KEY {
-                    self.acls.insert_unreferenced(key, Arc::from(acl));
+                    self.acls.insert_unreferenced(key, acl.into());
                 }
-                self.phase = LoadPhase::Acls(left - 1);
+                self.phase = LoadPhase::Acls(acls_left);
+            }
+            LoadPhase::AclEntries {
+                ref mut entries_left,
+                ..
+            } => {
+                if self.acl_entries.len() == ACL_ENTRIES_MAX {
+                    return Err(Invalid(DecodeError::Invalid {
+                        what: "an ACL of more than 1,048,576 entries",
+                    }));
+                }
+                self.acl_entries.push(Acl::decode(&mut from)?);
+                *entries_left -= 1;
             }
             LoadPhase::Nodes => {
                 if let Some(node) = StoredNode::decode(&mut from)? {
@@ -309,12 +341,12 @@ impl DataTree {
     fn from_snapshot_root(
         mut acls: AclTable,
         root: &StoredNode<'_>,
-        sessions: Vec<(SessionId, i32)>,
+        sessions: BTreeMap<SessionId, i32>,
     ) -> Self {
         let acl = acls.acquire_key(root.acl_key);
         let mut tree = Self::with_root(root.stat, root.data, acl);
         tree.acls = acls;
-        tree.sessions = sessions.into_iter().collect();
+        tree.sessions = sessions;
         tree
     }
 
@@ -372,7 +404,7 @@ fn checked_len(have: usize, missing: usize) -> Result<usize, DecodeError> {
     let wanted = have.saturating_add(missing.max(1));
     if wanted > RECORD_LEN_MAX {
         return Err(DecodeError::Length {
-            what: "snapshot record",
+            what: "snapshot record (at most 256 MiB)",
             length: i32::try_from(wanted).unwrap_or(i32::MAX),
         });
     }

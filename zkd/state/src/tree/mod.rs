@@ -20,6 +20,7 @@ mod loader;
 mod parallel_load;
 mod payload;
 mod quota;
+mod sequence;
 mod slab;
 mod snapshot;
 
@@ -31,15 +32,20 @@ pub use ephemeral::{CONTAINER_OWNER, EphemeralKind, TTL_MS_MAX, emulate_353_ttl_
 pub use loader::{LoadProgress, SnapshotLoader};
 pub use parallel_load::{DecodedNodes, NodeDecoder};
 pub use quota::{LIMITS, Quota, QuotaValues, STATS};
+pub use sequence::SequenceCounter;
 pub use snapshot::SnapshotCursor;
 
 pub use crate::watch::EventKind;
 
 use self::acl::AclTable;
 use self::arena::{Arena, NONE, NodeId, ROOT};
+use crate::auth::ParsedAcl;
 use crate::ids::{SessionId, Zxid};
 use crate::path;
 use crate::record::data::{Acl, Stat, StatPersisted, perms};
+
+/// Total size in bytes of the paths after which the other candidates wait for the next reaping.
+const REAPED_PATH_BYTES_MAX: usize = 4 << 20;
 
 /// The complete state of a ZooKeeper database at one zxid.
 #[derive(Debug)]
@@ -91,7 +97,7 @@ impl DataTree {
             ephemerals_count: 0,
             containers: BTreeSet::new(),
             ttls: BTreeSet::new(),
-            quotas: quota::QuotaPaths::new(),
+            quotas: quota::QuotaPaths::default(),
             digest: 0,
             data_size: 1 + byte_count(data),
             last_processed_zxid: Zxid::ZERO,
@@ -278,6 +284,11 @@ impl DataTree {
         self.acls.bytes
     }
 
+    /// Returns the approximate bytes of memory that the distinct ACLs take.
+    pub fn acl_memory_bytes(&self) -> u64 {
+        self.acls.bytes + self.acls.overhead_bytes
+    }
+
     /// Returns the bytes by which [`Self::acl_bytes`] grows if a znode gets `acl`.
     pub(crate) fn added_acl_bytes(&self, acl: &[Acl]) -> u64 {
         self.acls.added_bytes(acl)
@@ -302,6 +313,19 @@ impl DataTree {
             .into_iter()
             .flatten()
             .map(|&id| self.path_of(id))
+    }
+
+    /// Returns the distinct ACLs of the parents of a session's ephemerals, which decide who may
+    /// delete them.
+    pub(crate) fn ephemeral_parent_acls(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = &ParsedAcl> {
+        let ephemerals = self.ephemerals.get(&session).into_iter().flatten();
+        let slots = ephemerals.map(|&id| self.arena.get(self.arena.parent(id)).acl);
+        let mut seen = BTreeSet::new();
+        let distinct = slots.filter(move |slot| seen.insert(*slot));
+        distinct.map(|slot| &**self.acls.get(slot))
     }
 
     /// Returns the sessions that own ephemerals.
@@ -377,7 +401,16 @@ impl DataTree {
             });
             due.truncate(max);
         }
-        due.into_iter().map(|id| self.path_of(id)).collect()
+
+        // A znode stores only its name, so its path can be far larger than its memory.
+        let mut bytes = 0;
+        let paths = due.into_iter().map(|id| self.path_of(id));
+        let fitting = paths.take_while(|path| {
+            let earlier_bytes = bytes;
+            bytes += path.len();
+            earlier_bytes < REAPED_PATH_BYTES_MAX
+        });
+        fitting.collect()
     }
 
     fn path_of(&self, id: NodeId) -> String {
@@ -421,6 +454,11 @@ impl<'a> NodeRef<'a> {
     /// it.
     #[must_use]
     pub fn acl(self) -> &'a [Acl] {
+        self.tree.acls.get(self.acl_id())
+    }
+
+    /// Returns the znode's ACL in the form that permission checks need.
+    pub(crate) fn parsed_acl(self) -> &'a ParsedAcl {
         self.tree.acls.get(self.acl_id())
     }
 

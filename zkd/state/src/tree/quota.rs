@@ -11,7 +11,7 @@ use hashbrown::HashSet;
 
 use super::DataTree;
 use super::arena::{NONE, NodeId};
-use crate::path;
+use crate::path::{self, PathLengths};
 
 /// Name of the znode that holds a quota's limits.
 pub const LIMITS: &str = "zookeeper_limits";
@@ -96,7 +96,35 @@ pub struct Quota {
 }
 
 /// Set of the paths that have a quota, that is, a `zookeeper_limits` znode.
-pub(super) type QuotaPaths = HashSet<Box<str>>;
+#[derive(Debug, Default)]
+pub(super) struct QuotaPaths {
+    paths: HashSet<Box<str>>,
+    lengths: PathLengths,
+}
+
+impl QuotaPaths {
+    fn insert(&mut self, path: &str) {
+        if self.paths.insert(path.into()) {
+            self.lengths.add(path.len());
+        }
+    }
+
+    fn remove(&mut self, path: &str) {
+        if self.paths.remove(path) {
+            self.lengths.remove(path.len());
+        }
+    }
+
+    /// Returns `path` if it has a quota, or else its nearest ancestor with one.
+    #[inline]
+    fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
+        if self.paths.is_empty() {
+            return None;
+        }
+        let mut candidates = std::iter::once(path).chain(self.lengths.ancestors(path));
+        candidates.find(|candidate| self.paths.contains(*candidate))
+    }
+}
 
 /// Returns the path that the quota znode `name` under `parent` refers to, if `name` is `wanted`.
 ///
@@ -111,7 +139,7 @@ impl DataTree {
     /// Returns the quota that applies to `path`: its own, or that of its nearest ancestor with one.
     #[must_use]
     pub fn quota(&self, path: &str) -> Option<Quota> {
-        let top = self.nearest_path_with_quota(path)?;
+        let top = self.quotas.nearest(path)?;
         let values = |name| {
             self.arena
                 .lookup(&format!("{}{top}/{name}", path::QUOTA))
@@ -130,25 +158,12 @@ impl DataTree {
     pub fn quotas(&self) -> Vec<Quota> {
         let mut quotas: Vec<Quota> = self
             .quotas
+            .paths
             .iter()
             .filter_map(|top| self.quota(top))
             .collect();
         quotas.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         quotas
-    }
-
-    fn nearest_path_with_quota<'a>(&self, path: &'a str) -> Option<&'a str> {
-        if self.quotas.is_empty() {
-            return None;
-        }
-        let mut at = path;
-        while at.len() > 1 {
-            if self.quotas.contains(at) {
-                return Some(at);
-            }
-            at = path::parent(at)?;
-        }
-        None
     }
 
     /// Updates quotas after a znode was created: registers a new limit, computes a new stats znode,
@@ -161,7 +176,7 @@ impl DataTree {
         bytes: i64,
     ) {
         if let Some(target) = path_limited_by_node(parent, name, LIMITS) {
-            self.quotas.insert(target.into());
+            self.quotas.insert(target);
         }
         if let Some(target) = path_limited_by_node(parent, name, STATS) {
             self.recompute_usage(target);
@@ -185,7 +200,7 @@ impl DataTree {
 
     /// Adds `count` znodes and `bytes` bytes to the usage of the quota that applies to `path`.
     pub(super) fn add_quota_usage(&mut self, path: &str, count: i64, bytes: i64) {
-        let Some(top) = self.nearest_path_with_quota(path) else {
+        let Some(top) = self.quotas.nearest(path) else {
             return;
         };
         let Some(stats) = self.arena.lookup(&format!("{}{top}/{STATS}", path::QUOTA)) else {
@@ -230,7 +245,7 @@ impl DataTree {
     /// Finds all quotas after loading and recomputes their usage, because the statistics in a fuzzy
     /// snapshot may not match its znodes.
     pub(super) fn rebuild_quotas_after_load(&mut self) {
-        self.quotas.clear();
+        self.quotas = QuotaPaths::default();
         let Some(top) = self.arena.lookup(path::QUOTA) else {
             return;
         };
@@ -245,7 +260,7 @@ impl DataTree {
         });
         for target in targets {
             self.recompute_usage(&target);
-            self.quotas.insert(target.into());
+            self.quotas.insert(&target);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The admin server: Apache ZooKeeper's admin commands, and the probes `/live` and `/ready`.
 //!
 //! Invariant: a command that changes state or exports all data requires all permissions on `/`.
+//! Those of `world:anyone` do not count, because the initial ACL gives them to every caller.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use super::body::Body;
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
 use super::http::{self, Handler, HttpRequest};
-use crate::auth;
+use crate::auth::{self, ParsedAcl};
 use crate::prng::Prng;
 use crate::record::data::{Id, perms};
 use crate::runtime::os::clock;
@@ -33,6 +34,11 @@ const BODY_MAX: usize = 64 << 10;
 
 /// Apache's error text while the server is not serving clients.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+
+/// Error text for a caller that lacks a permission. It starts with Apache's.
+const NOT_AUTHORIZED: &str = "Not authorized (the permissions of world:anyone do not count): set \
+    DigestAuthenticationProvider.superDigest and send that user's password, or give the caller's \
+    identity the permissions cdrwa in the ACL of /";
 
 /// HTTP handler of the admin port.
 pub(super) struct AdminServer {
@@ -218,8 +224,8 @@ impl AdminServer {
         self.run_status_command(Command::SetTraceMask).await
     }
 
-    /// Runs `top` or `end_session`. Both are privileged, because a session id is enough to take the
-    /// session over.
+    /// Runs `top` or `end_session`. `top` is privileged because it shows paths and session ids,
+    /// whatever the ACLs.
     async fn run_diagnostic(
         &self,
         command: DiagnosticCommand,
@@ -256,20 +262,13 @@ impl AdminServer {
         name: &str,
         request: &HttpRequest,
     ) -> Result<Vec<Id>, (StatusCode, String)> {
-        let is_world_ignored = name == DiagnosticCommand::EndSession.name();
-        self.authorize(request, is_world_ignored)
-            .inspect_err(|(_, error)| {
-                log::warn!(peer = %request.peer, "rejected the admin command {name}: {error}");
-            })
+        self.authorize(request).inspect_err(|(_, error)| {
+            log::warn!(peer = %request.peer, "rejected the admin command {name}: {error}");
+        })
     }
 
-    /// Checks that the requester has all permissions on `/`, and returns its identities. With
-    /// `is_world_ignored`, permissions that everyone has, as in the initial ACL, do not count.
-    fn authorize(
-        &self,
-        request: &HttpRequest,
-        is_world_ignored: bool,
-    ) -> Result<Vec<Id>, (StatusCode, String)> {
+    /// Checks that the requester has all permissions on `/`, and returns its identities.
+    fn authorize(&self, request: &HttpRequest) -> Result<Vec<Id>, (StatusCode, String)> {
         let header = request.inner.headers().get(AUTHORIZATION);
         let Some(header) = header else {
             let error = "Auth info is missing for the command";
@@ -290,9 +289,8 @@ impl AdminServer {
         let tree = server.tree().read();
         let acl = tree.node("/").map(|root| root.acl().to_vec());
         let mut acl = acl.unwrap_or_default();
-        if is_world_ignored {
-            acl.retain(|entry| entry.id.scheme.as_deref() != Some("world"));
-        }
+        acl.retain(|entry| entry.id.scheme.as_deref() != Some("world"));
+        let acl = ParsedAcl::new(acl);
 
         let mut bits = (0..5)
             .map(|bit| 1 << bit)
@@ -300,11 +298,8 @@ impl AdminServer {
         let options = &server.options().auth;
         if bits.all(|bit| options.permits_or_skips_acl(&acl, bit, &ids)) {
             Ok(ids)
-        } else if is_world_ignored {
-            let error = "Not authorized (the permissions of world:anyone do not count)";
-            Err((StatusCode::FORBIDDEN, error.to_owned()))
         } else {
-            Err((StatusCode::FORBIDDEN, "Not authorized".to_owned()))
+            Err((StatusCode::FORBIDDEN, NOT_AUTHORIZED.to_owned()))
         }
     }
 

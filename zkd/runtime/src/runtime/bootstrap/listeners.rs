@@ -100,12 +100,11 @@ fn forward_election_events(
     });
 }
 
-pub(crate) async fn open_client_port(
+pub(super) async fn open_client_port(
     status: &Arc<StatusSource>,
     event_log: &mut EventLog,
     connections_max: usize,
-    wakeup_limiter: Arc<WakeupLimiter>,
-) -> Result<(), ServeError> {
+) -> Result<Arc<ClientPort>, ServeError> {
     let config = &status.startup_config;
     let acceptor = ClientAcceptor::from_config(config).map_err(ServeError::invalid_config)?;
 
@@ -136,7 +135,7 @@ pub(crate) async fn open_client_port(
         status: Arc::clone(status),
         next_conn: AtomicU64::new(1),
         threads,
-        wakeup_limiter,
+        wakeup_limiter: WakeupLimiter::default(),
         acceptor,
         kerberos: KerberosHelperHandle::from_config(
             config,
@@ -153,7 +152,7 @@ pub(crate) async fn open_client_port(
         let clients = Arc::clone(&clients);
         tokio::spawn(kind.accept_and_rebind_loop(port, slots, clients));
     }
-    Ok(())
+    Ok(clients)
 }
 
 /// Kind of client port: `clientPort`, or the TLS-only `secureClientPort`.

@@ -206,6 +206,9 @@ fn emit_recovered(
             metrics.digest_mismatches_count.increment();
         }
     }
+    for warning in recovered.tree.sequence_warnings() {
+        log::warn!("{warning}");
+    }
     event_log.emit(PeerEvent::Recovered {
         zxid: recovered.last_zxid.0,
         znodes: recovered.tree.node_count() as u64,
@@ -259,9 +262,8 @@ async fn start_services(
         &server, config, &metrics, &sender, &dirs.disk,
     ));
 
-    let limiter = Arc::default();
     let slots = fd_budget.client_connections_max;
-    open_client_port(&status, &mut event_log, slots, Arc::clone(&limiter)).await?;
+    let clients = open_client_port(&status, &mut event_log, slots).await?;
     admin::start_http_services(&status, &mut event_log, storage.snapshots()).await?;
 
     start_autopurge(config, storage.purge_handle());
@@ -288,7 +290,8 @@ async fn start_services(
         metrics: DriverMetrics::new(metrics),
         slow_log: SlowLog::default(),
         inline_sync: InlineSyncPolicy::default(),
-        wakeup_limiter: limiter,
+        clients,
+        is_reading_arrivals: false,
         batches_awaiting_fsync: std::collections::VecDeque::new(),
         steps_since_ready: 0,
         serving_since: Instant::default(),

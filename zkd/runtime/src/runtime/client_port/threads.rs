@@ -132,6 +132,15 @@ impl ClientThreads {
         self.threads.is_empty()
     }
 
+    /// Waits until this thread and each client thread has polled its sockets, and has run the tasks
+    /// of those that were ready.
+    pub(super) async fn poll_sockets(&self) {
+        tokio::task::yield_now().await;
+        for thread in &self.threads {
+            let _ = thread.handle.spawn(tokio::task::yield_now()).await;
+        }
+    }
+
     /// Spawns `serve(socket)` at `place`. Of the client threads, it takes the one with the fewest
     /// connections.
     pub(super) fn spawn<F>(

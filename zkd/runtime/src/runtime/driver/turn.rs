@@ -182,6 +182,13 @@ impl RuntimeDriver {
         if exit.is_some() || !queue.is_turn_over {
             return exit;
         }
+        self.read_heartbeats(queue).await;
+        self.peer.keep_alive(clock::now());
+        self.execute_ready()
+    }
+
+    /// Lets the connections read, processes the packets of the heartbeat links, and starts a turn.
+    pub(super) async fn read_heartbeats(&mut self, queue: &mut InputQueue) {
         tokio::task::yield_now().await;
         queue.begin_turn();
         queue.record_work(BYTES_PER_CLOCK_READ);
@@ -189,8 +196,6 @@ impl RuntimeDriver {
         queue
             .received
             .retain(|input| !self.step_if_heartbeat(input));
-        self.peer.keep_alive(clock::now());
-        self.execute_ready()
     }
 
     /// Processes `input` and returns true if it holds packets of a heartbeat link.

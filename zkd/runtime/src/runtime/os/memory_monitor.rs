@@ -64,7 +64,7 @@ pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budg
             }
 
             let tree = server.tree().read();
-            let data = tree.memory().used + tree.acl_bytes();
+            let data = tree.memory().used + tree.acl_memory_bytes();
             drop(tree);
             if sizes_client_budget {
                 let watches = server.watches().lock().memory_bytes() as u64;

@@ -20,7 +20,10 @@ use self::digest_md5::Challenge;
 use self::kerberos::{GssOutcome, PrincipalMapping};
 
 /// Name of the superuser, whose password can be overridden in `zoo.cfg`.
-const SUPERUSER_NAME: &str = "super";
+pub(super) const SUPERUSER_NAME: &str = "super";
+
+/// Maximum size in bytes of a client's token. A Kerberos ticket has at most half as many.
+const TOKEN_BYTES_MAX: usize = 128 << 10;
 
 /// SASL settings for client connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,6 +106,10 @@ impl Exchange {
     ) -> Result<SaslStep, SaslError> {
         let (users, place) = match &config.mechanism {
             Mechanism::None => return Ok(SaslStep::Absent),
+            _ if token.len() > TOKEN_BYTES_MAX => {
+                *self = Self::Over;
+                return Err(SaslError::Malformed("the token exceeds 128 KiB"));
+            }
             Mechanism::Unusable(why) => return Err(SaslError::Unusable(why.clone())),
             Mechanism::DigestMd5 { users, place } => (users, place),
             Mechanism::Kerberos(_) => return self.queue_kerberos_token(token),
@@ -188,11 +195,6 @@ impl SaslConfig {
             ids.push(Id::new("super", ""));
         }
         ids
-    }
-
-    /// Returns true if the ACL id `expression` matches `user`.
-    pub(super) fn matches(&self, user: &str, expression: &str) -> bool {
-        user == expression || user == SUPERUSER_NAME || self.any_user.as_deref() == Some(expression)
     }
 }
 

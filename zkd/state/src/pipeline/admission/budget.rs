@@ -66,6 +66,8 @@ pub enum Account {
     Reserved,
     /// Watch events that are not sent yet.
     Events,
+    /// The identities of the connections. They may fill an eighth of the budget.
+    Identities,
     /// Not memory, but the bytes that commits will have to encode for reads between two writes.
     QueuedReads,
 }
@@ -95,7 +97,7 @@ pub struct ClientBudget {
     limit: AtomicUsize,
     /// See [`Self::set_ceiling`].
     ceiling: AtomicUsize,
-    used: [AtomicUsize; 6],
+    used: [AtomicUsize; 7],
     /// Number of open connections, which divide the input allowances among them.
     pub(in crate::pipeline) connections: AtomicUsize,
     /// Number of open connections that use TLS, whose record buffers hold no charge.
@@ -200,7 +202,9 @@ impl ClientBudget {
 
     #[inline]
     fn used_outside_shares(&self) -> usize {
-        self.used(Account::Events) + self.used(Account::IdleRequests)
+        self.used(Account::Events)
+            + self.used(Account::IdleRequests)
+            + self.used(Account::Identities)
     }
 
     /// Returns true if a connection must be closed. Below the ceiling, an overdrawn share only makes
@@ -298,6 +302,11 @@ impl ClientBudget {
     /// Returns true if a connection may exceed its allowance by up to [`TURN_BYTES`] at once.
     pub(crate) fn has_capacity(&self, account: Account) -> bool {
         !self.has_waiters(account) && self.can_fit(account, TURN_BYTES)
+    }
+
+    /// Returns the bytes that the identities of all connections may take.
+    pub(crate) fn identity_bytes_max(&self) -> usize {
+        self.limit() / 8
     }
 
     /// Charges `bytes` regardless of the limit.

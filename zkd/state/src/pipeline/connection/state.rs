@@ -573,6 +573,7 @@ impl ConnectionState {
         xid: Xid,
         op: OpCode,
         payload: &Bytes,
+        identity_bytes: usize,
         received: Instant,
     ) {
         let serial = self.pending.take_serial();
@@ -590,6 +591,7 @@ impl ConnectionState {
             op,
             request_body: payload.clone(),
             ids: Arc::clone(&self.session.ids),
+            identity_bytes: u32::try_from(identity_bytes).unwrap_or(u32::MAX),
             received,
         });
     }

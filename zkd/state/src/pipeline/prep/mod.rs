@@ -42,11 +42,11 @@ use crate::record::txn::{
 };
 use crate::session::SessionTracker;
 use crate::time::Now;
-use crate::tree::{DataTree, EphemeralKind, TTL_MS_MAX, digest};
+use crate::tree::{DataTree, EphemeralKind, SequenceCounter, TTL_MS_MAX, digest};
 
 use self::close_session::PendingCloses;
 use self::operation::{CreateMode, CreateOp, Operation, SetDataOp};
-pub(super) use self::operation::{MultiPart, split_multi};
+pub(super) use self::operation::{MultiPart, auth_entry_count, split_multi};
 use self::outstanding_changes::{OutstandingChanges, PendingNodeState};
 use self::sequence::OverflowSequences;
 use super::{Origin, Request};
@@ -344,6 +344,9 @@ impl Prep {
         let acl = self.fixup_acl(context, create.acl, create.path.len() + data_len)?;
         let parent = self.require_node(context, parent_path)?;
         self.check_acl(context, parent_path, &parent, perms::CREATE)?;
+
+        let counter = SequenceCounter::from_stored(parent.stat.cversion);
+        sequence::check_counter(counter, parent_path, mode, context.request.session)?;
 
         let parent_len = parent_path.len();
         let mut path = create.path;

@@ -408,6 +408,38 @@ pub(in crate::pipeline) fn split_multi(body: &[u8]) -> Result<Vec<MultiPart<'_>>
     }
 }
 
+/// Returns the number of `auth` entries in the ACLs of a valid request with the opcode `code`.
+pub(in crate::pipeline) fn auth_entry_count(code: i32, body: &[u8]) -> Result<usize, DecodeError> {
+    let mut from = Reader::new(body);
+    match (OpCode::from_code(code), KeeperOp::from_code(code)) {
+        (Some(OpCode::Multi), _) => {
+            let parts = split_multi(body)?.into_iter();
+            return parts
+                .map(|part| auth_entry_count(part.code, part.body))
+                .sum();
+        }
+        (
+            Some(OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl),
+            _,
+        )
+        | (_, Some(KeeperOp::CreateIfNotExists)) => {
+            from.skip("path")?;
+            from.skip("data")?;
+        }
+        (Some(OpCode::SetAcl), _) => _ = from.skip("path")?,
+        _ => return Ok(0),
+    }
+
+    let mut count = 0;
+    for _ in 0..from.int("acl")? {
+        from.int("perms")?;
+        count += usize::from(from.rest().starts_with(b"\0\0\0\x04auth"));
+        from.skip("scheme")?;
+        from.skip("id")?;
+    }
+    Ok(count)
+}
+
 fn skip_path(from: &mut Reader<'_>) -> Result<(), DecodeError> {
     if from.skip("path")? {
         Ok(())

@@ -22,6 +22,7 @@ use std::sync::{Arc, LazyLock};
 use hashbrown::HashMap;
 
 use self::path_map::PathMap;
+use crate::auth::ParsedAcl;
 use crate::ids::{SessionId, Zxid};
 use crate::record::data::{Acl, StatPersisted};
 use crate::tree::{DataTree, EphemeralKind, digest};
@@ -47,17 +48,17 @@ enum PendingAcl {
     Open,
     /// The ACL that the znode has in the tree.
     Unchanged,
-    Changed(Arc<[Acl]>),
+    Changed(Arc<ParsedAcl>),
 }
 
-static OPEN_ACL: LazyLock<Vec<Acl>> = LazyLock::new(Acl::open);
+static OPEN_ACL: LazyLock<ParsedAcl> = LazyLock::new(|| ParsedAcl::new(Acl::open()));
 
 impl PendingAcl {
     fn changed_to(acl: &[Acl]) -> Self {
-        if acl == *OPEN_ACL {
+        if *acl == **OPEN_ACL {
             Self::Open
         } else {
-            Self::Changed(acl.into())
+            Self::Changed(Arc::new(ParsedAcl::new(acl)))
         }
     }
 }
@@ -89,14 +90,14 @@ impl PendingNodeState {
         &self,
         tree: &DataTree,
         path: &str,
-        check: impl FnOnce(&[Acl]) -> T,
+        check: impl FnOnce(&ParsedAcl) -> T,
     ) -> T {
         match &self.acl {
             PendingAcl::Open => check(&OPEN_ACL),
             PendingAcl::Changed(acl) => check(acl),
             PendingAcl::Unchanged => match tree.node(path) {
-                Some(node) => check(node.acl()),
-                None => check(&[]),
+                Some(node) => check(node.parsed_acl()),
+                None => check(&ParsedAcl::new([])),
             },
         }
     }

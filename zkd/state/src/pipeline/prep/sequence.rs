@@ -1,5 +1,6 @@
-//! Sequence numbers after 2147483647. They continue from -2147483648, as ZooKeeper's guide
-//! specifies.
+//! Sequence numbers after 2147483647. Those of persistent znodes continue from -2147483648, as
+//! ZooKeeper's guide specifies. An ephemeral znode gets none, because locks and elections depend on
+//! the order.
 //!
 //! The counter is the parent's stored cversion, which the tree only ever raises, so it stays
 //! at 2147483647. It must stay there, or trees and digests would differ in a mixed ensemble. An
@@ -13,10 +14,34 @@
 use hashbrown::HashMap;
 use zkd_proto::log;
 
-use crate::tree::{DataTree, NodeRef};
+use super::operation::CreateMode;
+use crate::error::ErrorCode;
+use crate::ids::SessionId;
+use crate::tree::{DataTree, NodeRef, SequenceCounter};
 
 /// Highest sequence number that the stored cversion can represent.
 const CVERSION_MAX: i32 = i32::MAX;
+
+/// Warns if the `counter` of `parent` is near its limit, and rejects an ephemeral sequential create
+/// of `session` at the limit.
+#[inline]
+pub(super) fn check_counter(
+    counter: SequenceCounter,
+    parent: &str,
+    mode: CreateMode,
+    session: SessionId,
+) -> Result<(), ErrorCode> {
+    let is_rejected = mode.ephemeral && mode.sequential && counter.is_exhausted();
+    if (is_rejected || counter.is_warning_due())
+        && let Some(warning) = counter.warning(parent)
+    {
+        log::warn!(peer = %session, "{warning}");
+    }
+    if is_rejected {
+        return Err(ErrorCode::BadArguments);
+    }
+    Ok(())
+}
 
 /// Next sequence number of each parent whose cversion has reached its maximum.
 #[derive(Debug, Default)]
@@ -43,8 +68,8 @@ impl OverflowSequences {
             None => {
                 log::warn!(
                     parent,
-                    "the sequence counter of this znode has overflowed: new children get negative \
-                     numbers, which lock and queue recipes may sort wrongly; delete and recreate \
+                    "the sequence counter of this znode has overflowed: persistent children get \
+                     negative numbers, which queue recipes may sort wrongly; delete and recreate \
                      the znode while it is unused"
                 );
                 let next = next_after_children(tree, parent, prefix);

@@ -8,8 +8,8 @@ use crate::jute::Record;
 use crate::pipeline::{Origin, Request};
 use crate::record::data::{Acl, Id, perms};
 use crate::record::opcode::OpCode;
-use crate::record::proto::{SetAclRequest, SetDataRequest};
-use crate::record::txn::Txn;
+use crate::record::proto::{CreateRequest, SetAclRequest, SetDataRequest};
+use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::session::SessionTracker;
 use crate::time::Now;
 use crate::tree::DataTree;
@@ -110,4 +110,48 @@ fn the_growth_allowance_is_renewed_only_below_the_soft_memory_limit() {
     assert!((0..200).any(|n| grow(&mut leader, n) == ErrorCode::QuotaExceeded));
     leader.prep.set_over_memory_limit(false);
     assert_eq!(grow(&mut leader, 200), ErrorCode::Ok);
+}
+
+#[test]
+fn an_ephemeral_sequential_create_fails_once_the_counter_is_exhausted() {
+    let (sequential, ephemeral) = (2, 1);
+    for flags in [0, ephemeral, sequential, ephemeral | sequential] {
+        let mut leader = TestLeader::new();
+        let earlier = TxnRecord {
+            header: TxnHeader {
+                client_id: SessionId(1),
+                cxid: Xid(1),
+                zxid: Zxid::ZERO,
+                time: 0,
+                kind: OpCode::Create.code(),
+            },
+            txn: Txn::Create(CreateTxn {
+                path: "/earlier".to_owned(),
+                data: None,
+                acl: None,
+                ephemeral: false,
+                parent_cversion: i32::MAX - 2,
+            }),
+            digest: None,
+        };
+        leader.tree.apply(&earlier, &mut ());
+        assert!(leader.tree.sequence_warnings()[0].contains("\"/\" has 2 of"));
+
+        let results = ["/a", "/b", "/c", "/d"].map(|path| {
+            let create = CreateRequest {
+                path: path.to_owned(),
+                data: None,
+                acl: Some(Acl::open()),
+                flags,
+            };
+            leader.prepare(OpCode::Create, create.to_vec())
+        });
+        let is_lock = flags == ephemeral | sequential;
+        let at_limit = if is_lock {
+            ErrorCode::BadArguments
+        } else {
+            ErrorCode::Ok
+        };
+        assert_eq!(results, [ErrorCode::Ok, ErrorCode::Ok, at_limit, at_limit]);
+    }
 }

@@ -14,8 +14,10 @@ use crate::config::Scheme;
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
 use crate::jute::{Reader, Record, Writer};
+use crate::pipeline::admission::budget::{Account, charged_request_bytes};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, PreparedResponse};
 use crate::pipeline::{CloseReason, ReadInterest};
+use crate::record::data::Id;
 use crate::record::opcode::OpCode;
 use crate::record::proto::{AuthPacket, SaslToken};
 
@@ -39,12 +41,8 @@ impl FrameProcessor<'_, '_> {
                 ids
             });
 
-        let reason = match ids.map(|more| auth::merge_ids_within_limit(&state.session.ids, more)) {
-            Ok(Ok(ids)) => {
-                state.session.ids = ids;
-                None
-            }
-            Ok(Err(too_many)) => Some(CloseReason::Identities(too_many)),
+        let reason = match ids {
+            Ok(more) => self.add_identities(state, more).err(),
             Err(error @ auth::CredentialsError::Ensemble(_)) => {
                 state.close_reason = Some(CloseReason::Credentials(error));
                 state.shut_down();
@@ -66,6 +64,33 @@ impl FrameProcessor<'_, '_> {
             state.close_reason = reason;
             state.phase = ConnectionPhase::Closing;
         }
+    }
+
+    /// Adds `more` to the connection's identities, unless they would exceed the limits of one
+    /// connection or of all together.
+    fn add_identities(
+        &self,
+        state: &mut ConnectionState,
+        more: Vec<Id>,
+    ) -> Result<(), CloseReason> {
+        let session = &mut state.session;
+        let ids =
+            auth::merge_ids_within_limit(&session.ids, more).map_err(CloseReason::Identities)?;
+
+        let budget = self.server.budget();
+        let bytes = charged_request_bytes(auth::identity_bytes(&ids));
+        let charge = session.ids_charge.as_ref();
+        let held = charge.map_or(0, |charge| charge.bytes_in(Account::Identities));
+        if bytes > held {
+            let max = budget.identity_bytes_max();
+            if budget.used(Account::Identities) + bytes - held > max {
+                return Err(CloseReason::IdentityMemory(max));
+            }
+            session.ids_charge = Some(budget.charge(Account::Identities, bytes));
+        }
+
+        session.ids = ids;
+        Ok(())
     }
 
     /// Updates the metrics for an `auth` packet of the `ensemble` scheme.

@@ -314,7 +314,7 @@ impl ResponseBuilder<'_> {
     }
 
     fn may_read(&self, context: &ReadContext<'_>, node: NodeRef<'_>) -> bool {
-        (context.auth).permits_or_skips_acl(node.acl(), perms::READ, &self.read.ids)
+        (context.auth).permits_or_skips_acl(node.parsed_acl(), perms::READ, &self.read.ids)
     }
 
     fn examine_children(&mut self, parent: NodeRef<'_>) -> Result<(), ReadError> {

@@ -7,8 +7,10 @@ use std::sync::atomic::Ordering;
 use parking_lot::MutexGuard;
 use zkd_proto::log;
 
-use super::events::EventBlock;
+use super::events::{EventBlock, may_receive_event};
+use super::fan_out::EventFanOut;
 use super::{ConnectionRegistry, ZkServer};
+use crate::auth::ParsedAcl;
 use crate::error::ErrorCode;
 use crate::event::ServerState;
 use crate::ids::{ConnId, ServerId, SessionId, Zxid};
@@ -16,7 +18,6 @@ use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, Sessi
 use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, ServerCnxn, audit, session_move};
 use crate::planted::{self, Planted};
-use crate::record::data::{Acl, perms};
 use crate::record::opcode::OpCode;
 use crate::record::txn::{Txn, TxnRecord};
 use crate::time::Instant;
@@ -31,6 +32,9 @@ pub(super) struct CommitBatch<'a> {
     /// Reusable buffer for the watchers of one event.
     watchers: Vec<ConnId>,
     pub(super) events: EventBlock<'a>,
+    /// Whether the current transaction can have many events, which are collected in `fan_out`.
+    collects_events: bool,
+    fan_out: Option<Box<EventFanOut>>,
     stats: BatchStats<'a>,
     now: Instant,
 }
@@ -48,7 +52,7 @@ impl TriggerSink for CommitBatch<'_> {
 
     /// Queues an event for each watcher that may read the znode. A one-shot watch is used up even
     /// if the ACL suppresses its event.
-    fn trigger(&mut self, kind: EventKind, path: &str, acl: &[Acl], zxid: Zxid) {
+    fn trigger(&mut self, kind: EventKind, path: &str, acl: &Arc<ParsedAcl>, zxid: Zxid) {
         self.watchers.clear();
         let mut watches = self.server.watches.lock();
         watches.trigger(kind, path, &mut self.watchers);
@@ -63,28 +67,16 @@ impl TriggerSink for CommitBatch<'_> {
             return;
         }
 
-        let mut events = 0;
-        let event_len = self.events.encode(kind, path, zxid);
-        for conn in &self.watchers {
-            let Some(cnxn) = self.registry.by_id.get(conn) else {
-                continue;
-            };
-            let mut state = cnxn.state_mut();
-            state.on_watch_fired();
+        let (events, event_len) = if self.collects_events {
+            let connections = &self.registry.by_id;
+            let fan_out = self.fan_out.get_or_insert_default();
             let auth = &self.server.options.auth;
-            let may_read = auth.permits_or_skips_acl(acl, perms::READ, &state.session.ids);
-            if state.is_output_finished() || !may_read {
-                continue;
-            }
-
-            self.events
-                .append_to(&mut state.output, self.watchers.len());
-            state.counters.sent += 1;
-            events += 1;
-            state.activity.counts_mut(self.now).events += 1;
-            self.stats.sent += 1;
-            schedule_wake(&mut state, cnxn, &mut self.to_wake);
-        }
+            let events = fan_out.select_readers(&self.watchers, acl, connections, auth);
+            (events, fan_out.push_event(kind, path, zxid))
+        } else {
+            let event_len = self.events.encode(kind, path, zxid);
+            (self.send_current_event(acl), event_len)
+        };
 
         if events > 0 {
             let event_bytes = events * event_len as u64;
@@ -141,6 +133,8 @@ impl<'a> CommitBatch<'a> {
             to_wake: Vec::new(),
             watchers: Vec::new(),
             events: EventBlock::new(server.budget()),
+            collects_events: false,
+            fan_out: None,
             stats: BatchStats::new(&server.metrics),
             now,
         }
@@ -149,6 +143,52 @@ impl<'a> CommitBatch<'a> {
     /// Releases the registry. Returns the connections to wake and the batch's statistics.
     pub(super) fn finish(self) -> (Vec<Arc<ServerCnxn>>, BatchStats<'a>) {
         (self.to_wake, self.stats)
+    }
+
+    /// Sends the event that was just encoded to its watchers, and returns how many get it.
+    fn send_current_event(&mut self, acl: &ParsedAcl) -> u64 {
+        let mut events = 0;
+        for conn in &self.watchers {
+            let Some(cnxn) = self.registry.by_id.get(conn) else {
+                continue;
+            };
+            let mut state = cnxn.state_mut();
+            state.on_watch_fired();
+            let auth = &self.server.options.auth;
+            if state.is_output_finished() || !may_receive_event(auth, acl, &state.session.ids) {
+                continue;
+            }
+
+            self.events
+                .append_to(&mut state.output, self.watchers.len());
+            state.counters.sent += 1;
+            events += 1;
+            state.activity.counts_mut(self.now).events += 1;
+            self.stats.sent += 1;
+            schedule_wake(&mut state, cnxn, &mut self.to_wake);
+        }
+        events
+    }
+
+    /// Works like [`Self::change_tree`], but locks each watcher once instead of for each event.
+    fn change_tree_with_many_events(
+        &mut self,
+        tree: &mut DataTree,
+        record: &TxnRecord,
+    ) -> TxnResult {
+        self.collects_events = true;
+        let applied = self.change_tree(tree, record);
+        self.collects_events = false;
+
+        if let Some(fan_out) = self.fan_out.take() {
+            fan_out.send(&mut self.events, |cnxn, state, events| {
+                state.counters.sent += events;
+                state.activity.counts_mut(self.now).events += events;
+                self.stats.sent += events;
+                schedule_wake(state, cnxn, &mut self.to_wake);
+            });
+        }
+        applied
     }
 
     /// Compares the tree's digest with the expected digest in `record`, if it has one.
@@ -281,7 +321,14 @@ impl<'a> CommitBatch<'a> {
         if self.server.outstanding_tracker.has_ready_responses() || self.registry.in_failover {
             self.respond_to_earlier_requests(tree, record);
         }
-        let applied = self.change_tree(tree, record);
+        let applied = match &record.txn {
+            Txn::Multi(_) => self.change_tree_with_many_events(tree, record),
+            Txn::CloseSession(_) => {
+                self.registry.renegotiated_timeouts.remove(&session);
+                self.change_tree_with_many_events(tree, record)
+            }
+            _ => self.change_tree(tree, record),
+        };
 
         let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
             return;
@@ -376,14 +423,20 @@ impl<'a> CommitBatch<'a> {
 
     pub(super) fn on_revalidated(&mut self, session: SessionId, valid: bool) {
         let waiting = self.registry.revalidating.iter();
-        let Some(at) = waiting.into_iter().position(|(id, _)| *id == session) else {
+        let Some(at) = waiting.into_iter().position(|(id, ..)| *id == session) else {
             return;
         };
-        let (_, conn) = self
+        let (_, conn, timeout_ms) = self
             .registry
             .revalidating
             .remove(at)
             .expect("the index was just found");
+        if valid && self.server.has_unlogged_timeouts() {
+            self.registry
+                .renegotiated_timeouts
+                .insert(session, timeout_ms);
+        }
+
         let Some(cnxn) = self.registry.by_id.get(&conn).cloned() else {
             return;
         };

@@ -47,7 +47,7 @@ impl ZkServer {
             return cnxn.close_with(CloseReason::Ahead(request.last_zxid_seen, last_zxid));
         }
 
-        let timeout_ms = request.timeout_ms.clamp(
+        let requested_ms = request.timeout_ms.clamp(
             self.options.min_session_timeout_ms,
             self.options.max_session_timeout_ms,
         );
@@ -58,10 +58,14 @@ impl ZkServer {
             return interest;
         }
 
-        let session = if reattach {
-            request.session_id
+        let (session, timeout_ms) = if reattach {
+            let session = request.session_id;
+            (
+                session,
+                self.timeout_for_resume(cnxn, session, requested_ms),
+            )
         } else {
-            self.allocate_session()
+            (self.allocate_session(), requested_ms)
         };
         cnxn.touch().bind_session(session, timeout_ms);
         cnxn.touch().begin_lease(now.instant);
@@ -136,7 +140,9 @@ impl ZkServer {
                 session,
                 timeout_ms,
             };
-            registry.revalidating.push_back((session, cnxn.id()));
+            registry
+                .revalidating
+                .push_back((session, cnxn.id(), timeout_ms));
             // The `sync` request must follow the revalidation. From then on, the leader rejects the
             // session's requests from other servers, so the `sync` request covers all earlier
             // writes.
@@ -238,6 +244,8 @@ impl ZkServer {
 
         state.phase = phase;
         state.session.id = session;
+        state.session.is_resumed =
+            matches!(phase, ConnectionPhase::Handshaking { reattach: true, .. });
         state.session.timeout_ms = timeout_ms;
         drop(state);
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::auth::Ids;
+use crate::auth::{self, Ids};
 use crate::error::ErrorCode;
 use crate::ids::{Xid, Zxid};
 use crate::pipeline::admission::budget::Charge;
@@ -16,7 +16,7 @@ use crate::time::Instant;
 /// Queue of a connection's pending requests, with their total size.
 pub(super) struct PendingQueue {
     requests: VecDeque<PendingRequest>,
-    /// Total size in bytes of `requests`.
+    /// Total size in bytes of `requests`, with their identities.
     bytes: usize,
     /// Total size in bytes of the large ones among `requests`.
     large_bytes: usize,
@@ -76,7 +76,7 @@ impl PendingQueue {
     }
 
     pub(super) fn push_back(&mut self, request: PendingRequest) {
-        self.add_bytes(request.body_len());
+        self.add_bytes(&request);
         if request.serial_if_awaiting_leader().is_some() {
             self.submitted += 1;
             self.largest_write_bytes = self.largest_write_bytes.max(request.body_len());
@@ -86,14 +86,14 @@ impl PendingQueue {
 
     /// Puts back the unprocessed rest of the read that was just removed.
     pub(super) fn push_front(&mut self, request: PendingRequest) {
-        self.add_bytes(request.body_len());
+        self.add_bytes(&request);
         self.requests.push_front(request);
     }
 
     pub(super) fn pop_front(&mut self) -> Option<PendingRequest> {
         let front = self.requests.pop_front()?;
         let bytes = front.body_len();
-        self.bytes -= bytes;
+        self.bytes -= bytes + front.identity_bytes();
         if bytes > self.large_threshold {
             self.large_bytes -= bytes;
         }
@@ -136,8 +136,9 @@ impl PendingQueue {
         self.next_serial - 1
     }
 
-    fn add_bytes(&mut self, bytes: usize) {
-        self.bytes += bytes;
+    fn add_bytes(&mut self, request: &PendingRequest) {
+        let bytes = request.body_len();
+        self.bytes += bytes + request.identity_bytes();
         if bytes > self.large_threshold {
             self.large_bytes += bytes;
         }
@@ -157,6 +158,8 @@ pub(crate) enum PendingRequest {
         /// The request body, kept for resending and for the response to a `sync` request.
         request_body: Bytes,
         ids: Ids,
+        /// The bytes that `ids` take in the request and in its transaction.
+        identity_bytes: u32,
         received: Instant,
     },
     /// A read that waits for earlier requests, or for a turn.
@@ -183,6 +186,18 @@ impl PendingRequest {
         match self {
             Self::Attaching { serial } | Self::AwaitingLeader { serial, .. } => Some(*serial),
             Self::Read { .. } | Self::KeeperRead(_) | Self::Prepared { .. } => None,
+        }
+    }
+
+    /// Returns the size in bytes of the request's identities. Each request may keep a set of its
+    /// own in memory, and a learner sends a copy to the leader with each write.
+    #[inline]
+    fn identity_bytes(&self) -> usize {
+        match self {
+            Self::AwaitingLeader { identity_bytes, .. } => *identity_bytes as usize,
+            Self::Read { ids, .. } => auth::identity_bytes(ids),
+            Self::KeeperRead(read) => auth::identity_bytes(&read.ids),
+            Self::Prepared { .. } | Self::Attaching { .. } => 0,
         }
     }
 

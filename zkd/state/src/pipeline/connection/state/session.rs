@@ -3,6 +3,7 @@
 use crate::auth::Ids;
 use crate::auth::sasl::Exchange;
 use crate::ids::SessionId;
+use crate::pipeline::admission::budget::Charge;
 use crate::time::Instant;
 
 /// Whether a session is global or local.
@@ -26,10 +27,15 @@ pub(crate) struct ClientSession {
     /// writes are rejected.
     pub(crate) read_only: bool,
     pub(crate) scope: SessionScope,
+    /// Whether the session existed before this connection. Any client that knows a session's id can
+    /// resume it.
+    pub(crate) is_resumed: bool,
     /// Time at which the handshake completed.
     pub(crate) served_since: Instant,
     /// The identities that ACLs are checked against. They do not survive a reconnect.
     pub(crate) ids: Ids,
+    /// The memory of `ids`, once a client has added more than a few.
+    pub(crate) ids_charge: Option<Charge>,
     pub(crate) sasl: Exchange,
 }
 
@@ -40,8 +46,10 @@ impl ClientSession {
             timeout_ms: 0,
             read_only: false,
             scope: SessionScope::Global,
+            is_resumed: false,
             served_since: Instant::default(),
             ids,
+            ids_charge: None,
             sasl: Exchange::default(),
         }
     }
