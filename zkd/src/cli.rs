@@ -138,6 +138,10 @@ impl Command {
         if self.copies_data() {
             restrict_output_to_owner();
         }
+        if !matches!(self, Self::Serve(_) | Self::Kerberos(_)) {
+            crate::command::out_of_memory::report_as_error();
+        }
+
         match self {
             Self::Serve(args) => serve::run(args),
             Self::Check(args) => check::run(args),

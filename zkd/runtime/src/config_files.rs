@@ -17,6 +17,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{User, getuid};
@@ -52,6 +53,9 @@ struct LoadOptions<'a> {
     /// The variables of the container, if the configuration is that of the image.
     image: Option<&'a ImageVariables>,
 }
+
+/// Maximum size in bytes of a file of settings or keys.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Configuration used without a file: standalone on the loopback address, with data in
 /// `./zkd-data`.
@@ -464,9 +468,36 @@ fn apache_misdecoded_paths(path: &Path) -> Vec<PathBuf> {
     vec![latin1.into(), marks.into()]
 }
 
+/// Reads a file of settings or keys, which may also be a pipe or an endless device.
+///
+/// # Errors
+/// Any I/O error, and `FileTooLarge` beyond 16 MiB.
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?
+        .take(FILE_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        let problem = format!(
+            "the file exceeds the limit of {} MiB; check the path",
+            FILE_BYTES_MAX >> 20
+        );
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
+    }
+    Ok(bytes)
+}
+
+/// Reads a file of settings as UTF-8.
+///
+/// # Errors
+/// Any I/O error, `FileTooLarge` beyond 16 MiB, and `InvalidData` for another encoding.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    io::read_to_string(&read_bytes(path)?[..])
+}
+
 fn read(path: &Path) -> Result<String, ConfigError> {
     let fail = |what: String| ConfigError::without_line_number(&path.display().to_string(), what);
-    let bytes = fs::read(path).map_err(|error| fail(format!("failed to read: {error}")))?;
+    let bytes = read_bytes(path).map_err(|error| fail(format!("failed to read: {error}")))?;
     decode_text(bytes).map_err(|what| fail(what.to_owned()))
 }
 

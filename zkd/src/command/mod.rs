@@ -20,6 +20,7 @@ pub(crate) mod history;
 pub(crate) mod init;
 pub(crate) mod kerberos;
 pub(crate) mod manual;
+pub(crate) mod out_of_memory;
 mod path_walk;
 mod progress;
 pub(crate) mod purge;

@@ -2,6 +2,7 @@
 
 mod files;
 mod history;
+mod input_limits;
 mod restore;
 
 use std::fs;

@@ -235,7 +235,7 @@ impl Txn {
     /// Decodes the body of a transaction of type `kind`.
     ///
     /// # Errors
-    /// If the type is unknown or the body is malformed.
+    /// If the type is unknown, the body is malformed, or a multi contains a multi.
     pub fn decode(kind: i32, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let unknown = DecodeError::Value {
             what: "txn type",
@@ -262,7 +262,16 @@ impl Txn {
                 },
             }),
             OpCode::Error => Self::Error(ErrorTxn::decode(from)?),
-            OpCode::Multi => Self::Multi(MultiTxn::decode(from)?),
+            OpCode::Multi => {
+                let multi = MultiTxn::decode(from)?;
+                // No server creates this, and code that descends into it could exhaust its stack.
+                if multi.ops.iter().any(|op| op.kind == kind) {
+                    return Err(DecodeError::Invalid {
+                        what: "a multi inside a multi",
+                    });
+                }
+                Self::Multi(multi)
+            }
             _ => return Err(unknown),
         })
     }

@@ -4,7 +4,7 @@
 //! command-line options override them. Counterparts: `ZKClientConfig`, `ZooKeeperSaslClient`.
 
 use std::path::Path;
-use std::{fs, io};
+use std::io;
 
 use crate::auth::sasl::NonceKey;
 use crate::client::SaslCredentials;
@@ -106,7 +106,7 @@ impl ClientOptions<'_> {
 /// Returns the name and the text of a properties file.
 fn read_properties(path: &Path) -> Result<(String, String), ClientConfigError> {
     let file = path.display().to_string();
-    match fs::read_to_string(path) {
+    match super::read_text(path) {
         Ok(text) => Ok((file, text)),
         Err(error) => Err(ClientConfigError::UnreadableProperties { file, error }),
     }

@@ -312,7 +312,7 @@ fn read_script(directory: &Path, name: &str) -> Result<Option<Script>, ConfigErr
         return Ok(None);
     };
     let place = SourceLocation::without_line(&path);
-    let bytes = fs::read(&path)
+    let bytes = super::read_bytes(Path::new(&path))
         .map_err(|error| flags_error(place, &format!("failed to read the script: {error}")))?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let script = Script { path, text };

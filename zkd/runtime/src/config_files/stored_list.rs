@@ -65,7 +65,7 @@ pub(crate) fn apply_dynamic_file(
 
 /// Returns the stored list if it has the version in the name `dynamic_file`.
 fn stored_list_for(config: &Config, dynamic_file: &str) -> Option<View> {
-    let bytes = std::fs::read(config.data_dir.join(STATE_FILE)).ok()?;
+    let bytes = super::read_bytes(&config.data_dir.join(STATE_FILE)).ok()?;
     let state: StateJson = checked_json::parse(&bytes).ok()?;
     let stored = View::parse(&state.members).ok()?;
 

@@ -44,7 +44,7 @@ impl Volumes {
     /// warning if the file would hide data that an earlier release, which ignored it, has written.
     pub(super) fn bitnami_config_file(&self) -> Option<Result<PathBuf, ConfigWarning>> {
         let file = Some(self.root.join(BITNAMI_CONFIG_FILE)).filter(|file| file.is_file())?;
-        let text = fs::read(&file).unwrap_or_default();
+        let text = super::read_bytes(&file).unwrap_or_default();
         let parsed = Config::parse(&String::from_utf8_lossy(&text), "");
         let used = parsed.map(|(config, _)| [config.data_dir, config.data_log_dir]);
         let is_used = |dir: &Path| used.iter().flatten().any(|it| is_same_dir(it, dir));

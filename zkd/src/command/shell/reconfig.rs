@@ -1,6 +1,5 @@
 //! The `config` and `reconfig` commands. The chroot does not apply to `/zookeeper/config`.
 
-use std::fs;
 
 use zkd::config::{Membership, bracket_host};
 use zkd::jute::Record;
@@ -55,7 +54,7 @@ pub(super) fn change(
     let mut new_members = lower(&args.members);
     if let Some(file) = &args.file {
         let name = file.display().to_string();
-        let text = fs::read_to_string(file);
+        let text = zkd::config_files::read_text(file.as_ref());
         let text =
             text.map_err(|error| ShellError::usage(format!("{name}: failed to read: {error}")))?;
         let members = Membership::parse_file(&text, &name);

@@ -19,6 +19,7 @@ use zkd::auth;
 use zkd::ids::SessionId;
 use zkd::path;
 use zkd::record::data::{Acl, Id, perms};
+use zkd::status::ProcessStatus;
 use zkd::tree::{EphemeralKind, TTL_MS_MAX};
 
 use super::super::{print_stderr, walk};
@@ -247,11 +248,22 @@ fn parse_perms(letters: &str) -> Option<i32> {
 
 /// Reads an export from a file or, for `-`, from stdin. Returns its znodes in path order.
 pub(super) fn read(file: &Path) -> Result<Vec<ImportedZnode>, ImportError> {
-    if file != Path::new("-") {
-        return parse(&std::fs::read(file)?);
-    }
+    let input: Box<dyn Read> = if file == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(std::fs::File::open(file)?)
+    };
+
+    // The parsed znodes take at least as much memory again, and the input may be endless.
+    let max = ProcessStatus::memory_limit_bytes() / 4;
     let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes)?;
+    if input.take(max).read_to_end(&mut bytes)? as u64 == max {
+        let problem = format!(
+            "the export exceeds {} MiB, a quarter of this process's memory; import smaller subtrees",
+            max >> 20
+        );
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem).into());
+    }
     parse(&bytes)
 }
 

@@ -158,7 +158,7 @@ impl AdminServer {
         let status = Arc::clone(&diagnostics.status);
         let interval_ms = status.startup_config.admin.rate_interval_ms;
         // The file may not exist: the configuration can come from environment variables.
-        let initial = std::fs::read_to_string(&status.startup_config.file).ok();
+        let initial = crate::config_files::read_text(status.startup_config.file.as_ref()).ok();
         Self {
             status,
             diagnostics,

@@ -20,7 +20,10 @@ pub(super) fn unindented_copy(path: &Path, store: StoreText<'_>) -> io::Result<O
 
 fn copy_at_depth(path: &Path, depth: usize, store: StoreText<'_>) -> io::Result<Option<String>> {
     // The library reports a file that cannot be read.
-    let Some(bytes) = fs::read(path).ok().filter(|_| depth <= INCLUDE_DEPTH_MAX) else {
+    let Some(bytes) = crate::config_files::read_bytes(path)
+        .ok()
+        .filter(|_| depth <= INCLUDE_DEPTH_MAX)
+    else {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(&bytes);

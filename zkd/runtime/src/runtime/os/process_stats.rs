@@ -44,6 +44,12 @@ impl ProcessStatus {
         pages(1).saturating_sub(pages(2)) * sysconf_or(SysconfVar::PAGE_SIZE, 4096)
     }
 
+    /// Returns the bytes of memory that the host, the cgroups and the resource limits allow.
+    #[must_use]
+    pub fn memory_limit_bytes() -> u64 {
+        memory_limit::process_limit()
+    }
+
     /// Returns the memory limit of this process's cgroup, if it has one, and the bytes of it that
     /// other processes use.
     #[must_use]

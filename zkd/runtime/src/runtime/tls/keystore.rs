@@ -167,7 +167,7 @@ fn read(location: Option<&Path>, key: &str) -> Result<Vec<u8>, TlsLoadError> {
     if metadata.len() > LENGTH_MAX {
         return Err(fail(StoreError::TooLarge));
     }
-    fs::read(path).map_err(|error| fail(error.into()))
+    crate::config_files::read_bytes(path).map_err(|error| fail(error.into()))
 }
 
 /// Returns the password, from its file if there is one, without a trailing newline.
@@ -175,7 +175,7 @@ fn password(file: &StoreFile, key: &str) -> Result<String, TlsLoadError> {
     let Some(path) = &file.password_path else {
         return Ok(file.password.0.clone());
     };
-    let text = fs::read_to_string(path).map_err(|error| {
+    let text = crate::config_files::read_text(path).map_err(|error| {
         StoreError::Io(error).in_file(format!("{key}.passwordPath={}", path.display()))
     })?;
     let text = text.strip_suffix('\n').unwrap_or(&text);
