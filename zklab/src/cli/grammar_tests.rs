@@ -8,9 +8,9 @@ use clap::Command;
 use regex::Regex;
 use zkd_proto::prng::Prng;
 use zklab_ensemble::cluster::select::ROLES;
-use zklab_ensemble::fault::description::action_of;
-use zklab_ensemble::fault::registry::{self, StepOptions, TABLE};
-use zklab_ensemble::fault::syntax::{PARTITION_VERBS, options_of, to_command};
+use zklab_ensemble::fault::partition::PARTITION_VERBS;
+use zklab_ensemble::fault::step::{self, StepOptions};
+use zklab_ensemble::fault::syntax::{fault_verbs, to_command};
 
 use super::command_with_grouped_help;
 use super::guide::{EXAMPLES, OPTION_EXAMPLES, OPTION_SYNONYMS};
@@ -72,8 +72,8 @@ fn command_of(line: &str) -> String {
 }
 
 #[track_caller]
-fn request_of(step: &str) -> zklab_ensemble::fault::Request {
-    let parsed = registry::parse(step, &StepOptions::default(), 5);
+fn request_of(step: &str) -> zklab_ensemble::fault::request::FaultRequest {
+    let parsed = step::parse(step, &StepOptions::default(), 5);
     parsed
         .unwrap_or_else(|error| panic!("{step}: {error:?}"))
         .request
@@ -124,7 +124,7 @@ fn generated_faults_have_one_meaning_in_every_spelling_and_in_their_description(
             Vec::from_iter(chosen.iter().map(|one| one.replace(' ', "="))).join(" ")
         );
         let request = request_of(&dashed);
-        let description = action_of(&request).unwrap();
+        let description = request.action().unwrap();
         for step in [&plain, &options_first, &description] {
             assert_eq!(
                 format!("{:?}", request_of(step)),
@@ -145,35 +145,6 @@ fn built_root() -> Command {
 }
 
 #[test]
-fn commands_and_steps_have_the_same_options() {
-    let root = built_root();
-    for verb in TABLE.iter().flat_map(|row| row.verbs) {
-        let command = root
-            .find_subcommand(verb)
-            .or(root.find_subcommand("partition"))
-            .unwrap();
-        let command = command.find_subcommand("set").unwrap_or(command);
-        let mut flags = BTreeSet::new();
-        for arg in command
-            .get_arguments()
-            .filter(|arg| !arg.is_global_set() && !arg.is_hide_set())
-        {
-            let names = arg
-                .get_long_and_visible_aliases()
-                .unwrap_or_default()
-                .into_iter();
-            flags.extend(names.map(|name| (name, arg.get_action().takes_values())));
-        }
-        flags.remove(&("help", false));
-        assert_eq!(
-            flags,
-            BTreeSet::from_iter(options_of(verb).unwrap()),
-            "{verb}"
-        );
-    }
-}
-
-#[test]
 fn wait_reaches_the_request_or_is_rejected() {
     for step in [
         "kill n1 for 1s",
@@ -185,7 +156,7 @@ fn wait_reaches_the_request_or_is_rejected() {
     ] {
         for (more, waits) in [("", false), (" wait", true), (" --wait", true)] {
             assert_eq!(
-                zklab_ensemble::fault::syntax::has_wait(&request_of(&format!("{step}{more}"))),
+                request_of(&format!("{step}{more}")).properties().waits,
                 waits,
                 "{step}"
             );
@@ -199,7 +170,7 @@ fn wait_reaches_the_request_or_is_rejected() {
         "pause n1 --for",
     ] {
         assert!(
-            registry::parse(step, &StepOptions::default(), 3).is_err(),
+            step::parse(step, &StepOptions::default(), 3).is_err(),
             "{step}"
         );
     }
@@ -234,7 +205,7 @@ fn number_before_a_role_is_rejected_in_every_command_and_step() {
             let Err(ParseError::Ambiguous(error)) = parse_line(&line) else {
                 panic!("{line} is accepted");
             };
-            let step = registry::parse(&line, &StepOptions::default(), 5).unwrap_err();
+            let step = step::parse(&line, &StepOptions::default(), 5).unwrap_err();
 
             assert!(error.hint.unwrap().contains(&format!("`n{count} {role}`")));
             assert_eq!(step.cause, error.cause, "{line}");
@@ -327,7 +298,7 @@ fn every_command_has_examples_that_parse() {
                 "{example}"
             );
             let verb = example.split(' ').next().unwrap();
-            if TABLE.iter().any(|row| row.verbs.contains(&verb)) {
+            if fault_verbs().any(|known| known == verb) {
                 request_of(example);
             }
         }

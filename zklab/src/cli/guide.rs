@@ -4,7 +4,8 @@
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use zklab_base::error::closest_match;
-use zklab_ensemble::fault::syntax::{PARTITION_VERBS, options_of};
+use zklab_ensemble::fault::partition::PARTITION_VERBS;
+use zklab_ensemble::fault::syntax::options_of;
 
 /// Words, and the examples for them. A row starts with the name of a command, or else it is one use
 /// of a command.

@@ -4,18 +4,17 @@ pub mod bench;
 pub mod chaos;
 pub mod client;
 pub mod digest;
+mod exec;
 pub mod export;
 pub(crate) mod external;
 #[cfg(test)]
 mod grammar_tests;
 pub(crate) mod guide;
 mod help;
+mod kill_leader;
 pub(crate) mod kubernetes;
 pub mod lab;
 pub(crate) mod lab_options;
-pub mod message;
-pub mod network;
-pub mod nodes;
 pub mod observe;
 pub(crate) mod parse;
 pub mod pcap;
@@ -27,19 +26,16 @@ pub mod value;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use zklab_ensemble::fault::command::FaultCommand;
 
 pub use self::chaos::{ChaosArgs, ReplayArgs, ScenarioCommand, ShrinkArgs};
 pub use self::client::{CliArgs, ClientCli, ClientCommand};
 pub use self::digest::DigestArgs;
+pub use self::exec::ExecArgs;
 pub use self::export::ExportCommand;
 pub use self::help::command_with_grouped_help;
+pub use self::kill_leader::KillLeaderArgs;
 pub use self::lab::{DownArgs, StatusArgs, UpArgs};
-pub use self::message::MessageFaultArgs;
-pub use self::network::{ExecArgs, HealArgs, LinkCommand, LinkSetArgs, PartitionArgs};
-pub use self::nodes::{
-    AddArgs, ClockArgs, DiskArgs, KillArgs, KillLeaderArgs, NodesArgs, PauseArgs, RestartArgs,
-    RmArgs, StopArgs,
-};
 pub use self::observe::{CheckArgs, EnvArgs, EventsArgs, LoadArgs, LogsArgs, WaitArgs};
 pub use self::pcap::PcapArgs;
 pub use self::report::{ReportArgs, WatchArgs};
@@ -134,30 +130,10 @@ pub enum Command {
     Status(StatusArgs),
     /// Wait until a quorum serves, or the given nodes have caught up
     Wait(WaitArgs),
-    /// Add a node to a running lab
-    Add(AddArgs),
-    /// Remove a node from a running lab
-    Rm(RmArgs),
     /// Kill the leader and time each phase of the failover
     KillLeader(KillLeaderArgs),
-    /// Kill nodes (SIGKILL)
-    Kill(KillArgs),
     /// Compare the data trees of all nodes at the same zxid
     Digest(DigestArgs),
-    /// Inject disk faults: slow or failing fsync, full disk, damage
-    Disk(DiskArgs),
-    /// Skew the wall clocks of nodes
-    Clock(ClockArgs),
-    /// Start nodes that are down
-    Start(NodesArgs),
-    /// Stop nodes gracefully (SIGTERM)
-    Stop(StopArgs),
-    /// Restart nodes
-    Restart(RestartArgs),
-    /// Pause nodes (SIGSTOP)
-    Pause(PauseArgs),
-    /// Resume paused nodes (SIGCONT)
-    Resume(NodesArgs),
     /// Print the server logs
     Logs(LogsArgs),
     /// Print the lab's events: elections, faults, state changes
@@ -165,27 +141,14 @@ pub enum Command {
     /// Run a command of zkCli, or open its shell: zklab cli ls /
     #[command(override_usage = "zklab cli [OPTIONS] [NODE] <COMMAND> …")]
     Cli(CliArgs),
-    /// Limit the bandwidth of links: zklab throttle leader 64kbit
-    Throttle(network::ThrottleArgs),
-    /// Add delay, packet loss or a rate limit to links; show links
-    Link {
-        /// The subcommand to run.
-        #[command(subcommand)]
-        command: LinkCommand,
-    },
-    /// Partition the network; also: zklab isolate leader
-    Partition(PartitionArgs),
-    /// Drop a message between servers and block its connection
-    Drop(MessageFaultArgs),
-    /// Delay a message between servers until the fault is healed
-    Hold(MessageFaultArgs),
-    /// The commands for client faults and client traffic.
+    /// The commands that inject and heal faults.
+    #[command(flatten)]
+    Fault(FaultCommand),
+    /// The commands for client traffic.
     #[command(flatten)]
     Relay(relay::RelayCommand),
     /// Capture packets for Wireshark or tcpdump
     Pcap(PcapArgs),
-    /// Remove active faults
-    Heal(HealArgs),
     /// Run a program that uses a node's links
     Exec(ExecArgs),
     /// Run a workload and record its history

@@ -13,7 +13,7 @@ use clap_complete::Shell;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{CompleteEnv, Shells};
 use zklab_base::error::{ErrorContext as _, LabError};
-use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_ensemble::cluster::select::ROLES;
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;

@@ -25,7 +25,7 @@ pub(super) fn run(context: &Context, args: &KillLeaderArgs) -> Result<Exit, LabE
         check_writable(file)?;
     }
 
-    let (exit, epoch) = match &args.owner {
+    let (exit, epoch) = match &args.kills.owner {
         Some(path) => (super::kill_owner::run(context, args, path)?, None),
         None => kill_servers(context, args)?,
     };
@@ -74,12 +74,12 @@ fn check_writable(file: &Path) -> Result<(), LabError> {
 /// Kills the leaders. Returns the exit status, and the epoch that followed the last kill.
 fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Option<i64>), LabError> {
     let out = &context.out;
-    let at_once = (args.restart || args.times > 1).then_some(0);
+    let at_once = (args.kills.restart || args.kills.times > 1).then_some(0);
     let request = Request::KillLeader(KillLeaderRequest {
-        times: args.times,
-        every_ms: millis(args.every),
-        restart_after_ms: args.restart_after.map(millis).or(at_once),
-        death: args.as_,
+        times: args.kills.times,
+        every_ms: millis(args.kills.every.unwrap_or_default()),
+        restart_after_ms: args.kills.restart_after.map(millis).or(at_once),
+        death: args.kills.as_.unwrap_or_default(),
         budget_ms: args.budget.map(millis),
         timeout_ms: millis(args.timeout),
     });
@@ -91,11 +91,11 @@ fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Optio
         connection.call(&request, |message| {
             if let InterimMessage::News(ProgressMessage::Reelection(reelection)) = message {
                 number += 1;
-                if args.times == 1 {
+                if args.kills.times == 1 {
                     progress.line(out, &election::waterfall(out, &reelection));
                 } else {
                     progress.line(out, &election::table_row(out, number, &reelection));
-                    progress.set_message(&format!("{number} of {}", args.times));
+                    progress.set_message(&format!("{number} of {}", args.kills.times));
                 }
             }
             true
@@ -106,7 +106,7 @@ fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Optio
     };
 
     if let [kill] = &report.kills[..]
-        && (args.restart || args.restart_after.is_some())
+        && (args.kills.restart || args.kills.restart_after.is_some())
     {
         out.line(&format!("{} was restarted, and serves again", kill.victim));
     }

@@ -13,11 +13,14 @@ use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::owner::ZnodeOwner;
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::fault::action::ActionReport;
 use zklab_ensemble::fault::owner::OwnerReport;
+use zklab_ensemble::fault::process::{KillRequest, StartRequest};
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::takeover::Takeover;
 use zklab_ensemble::observe::stall::LostTime;
 use zklab_ensemble::supervisor::kill_leader::{BudgetVerdict, budget_verdict};
-use zklab_ensemble::supervisor::protocol::{ActionReport, Fault, LabInfo, Request};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
 use super::up::millis;
 use super::{Context, events};
@@ -41,9 +44,9 @@ struct KillResult {
 pub(super) fn run(context: &Context, args: &KillLeaderArgs, path: &str) -> Result<Exit, LabError> {
     let out = &context.out;
     let (mut kills, mut exit) = (Vec::new(), Exit::Ok);
-    for number in 0..args.times {
+    for number in 0..args.kills.times {
         if number > 0 {
-            sleep(args.every);
+            sleep(args.kills.every.unwrap_or_default());
         }
         let kill = kill_once(context, args, path)?;
         if exit != Exit::Missed && kill.exit != Exit::Ok {
@@ -128,15 +131,15 @@ fn kill_once(
     ));
 
     let begin_us = now_us().saturating_sub(info.start_us);
-    let request = Fault::Kill {
+    let request = FaultRequest::Kill(KillRequest {
         nodes: vec![app.to_owned()],
         signal: Signal::SIGKILL as i32,
-        restart_after_ms: args.restart_after.map(millis),
+        restart_after_ms: args.kills.restart_after.map(millis),
         lose_unsynced: false,
         torn: false,
-        death: args.as_,
+        death: args.kills.as_.unwrap_or_default(),
         wait: false,
-    };
+    });
     context.request_supervisor::<ActionReport>(&Request::Fault(request))?;
 
     let limit = (args.timeout).saturating_add(Duration::from_millis(before.timeout_ms));
@@ -165,7 +168,7 @@ fn kill_once(
 
 /// Restarts the victim, or waits for its timer, if the options ask for that.
 fn restart(context: &Context, args: &KillLeaderArgs, app: &str) -> Result<(), LabError> {
-    if let Some(after) = args.restart_after {
+    if let Some(after) = args.kills.restart_after {
         let begin = Instant::now();
         while begin.elapsed() < after {
             let info: LabInfo = context.request_supervisor(&Request::Info)?;
@@ -174,9 +177,11 @@ fn restart(context: &Context, args: &KillLeaderArgs, app: &str) -> Result<(), La
             }
             sleep(POLL_INTERVAL);
         }
-    } else if args.restart || args.times > 1 {
+    } else if args.kills.restart || args.kills.times > 1 {
         let nodes = vec![app.to_owned()];
-        context.request_supervisor::<ActionReport>(&Request::Fault(Fault::Start { nodes }))?;
+        context.request_supervisor::<ActionReport>(&Request::Fault(FaultRequest::Start(
+            StartRequest { nodes },
+        )))?;
     }
     Ok(())
 }

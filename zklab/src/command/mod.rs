@@ -16,6 +16,7 @@ mod events;
 mod exec;
 mod export;
 mod external;
+mod fault;
 mod hangup;
 mod import;
 mod interrupt;
@@ -24,10 +25,6 @@ mod kill_owner;
 mod labs;
 mod load;
 mod logs;
-mod members;
-mod message;
-mod network;
-mod nodes;
 mod pcap;
 mod queue;
 mod relay;
@@ -53,12 +50,12 @@ use zklab_base::id::NodeId;
 use zklab_bench::baseline;
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::Status;
-use zklab_ensemble::fault::owner::{self, OWNER, OwnerReport};
+use zklab_ensemble::fault::owner::OwnerReport;
 use zklab_ensemble::supervisor::client::{
     Connection, SUPERVISE_SUBCOMMAND, TRY_NETWORK, try_network,
 };
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NodeInfo, Request};
+use zklab_ensemble::supervisor::protocol::{LabInfo, NodeInfo, Request};
 use zklab_ensemble::supervisor::reaper::{self, REAPER_SUBCOMMAND};
 use zklab_net::probe::login::Login;
 use zklab_scenario::runner::kubernetes;
@@ -66,7 +63,7 @@ use zklab_scenario::runner::program::{WATCHDOG, run_watchdog};
 use zklab_scenario::sweep::framework;
 
 use crate::cli::parse::{Invocation, ParseError, parse};
-use crate::cli::{Color, Command, NodesArgs, guide};
+use crate::cli::{Color, Command, guide};
 use crate::report::Printer;
 
 /// Global options and output settings passed to every command.
@@ -91,28 +88,6 @@ impl Context {
     fn find_owner(&self, path: &str) -> Result<OwnerReport, LabError> {
         let path = path.to_owned();
         self.request_supervisor(&Request::Owner { path })
-    }
-
-    /// Adds the application that `--owner` selects to a command's targets, and prints its name.
-    fn with_owner(
-        &self,
-        targets: Vec<String>,
-        path: Option<String>,
-        may_have_exited: bool,
-    ) -> Result<Vec<String>, LabError> {
-        let Some(path) = path else {
-            return Ok(targets);
-        };
-        let report = self.find_owner(&path)?;
-        let app = report.application(may_have_exited)?;
-        self.out.line(&format!("{app} owns {}", report.path));
-        let words = targets.iter().map(String::as_str).chain([OWNER, &path]);
-        Ok(owner::substitute(&Vec::from_iter(words), app))
-    }
-
-    /// Returns the selectors of a command that needs running targets.
-    fn targets(&self, args: NodesArgs) -> Result<Vec<String>, LabError> {
-        self.with_owner(args.nodes, args.owner, false)
     }
 
     /// Resolves node selectors; no selectors means all nodes. Queries the lab's status only if a
@@ -264,33 +239,15 @@ fn dispatch(context: &mut Context, command: Command) -> Result<Exit, LabError> {
         Command::Down(args) => labs::down(context, args),
         Command::Ls => labs::ls(context),
         Command::Status(args) => labs::status(context, &args),
-        Command::Throttle(args) => network::throttle(context, args),
-        Command::Link { command } => network::link(context, command),
-        Command::Partition(args) => network::partition(context, args),
-        Command::Drop(args) => message::drop_or_hold_messages(context, args, false),
-        Command::Hold(args) => message::drop_or_hold_messages(context, args, true),
         Command::Relay(command) => relay::run(context, command),
         Command::Pcap(args) => pcap::run(context, args),
-        Command::Heal(args) => network::heal(context, args),
         Command::Exec(args) => exec::run(context, &args),
         Command::Demo => demo::run(context),
         Command::Wait(args) => wait::run(context, &args),
         Command::Env(args) => labs::env(context, &args),
-        Command::Add(args) => members::add(context, &args),
-        Command::Rm(args) => members::rm(context, args),
         Command::KillLeader(args) => kill_leader::run(context, &args),
-        Command::Kill(args) => nodes::kill(context, args),
         Command::Digest(args) => digest::run(context, &args),
-        Command::Disk(args) => nodes::disk(context, args),
-        Command::Clock(args) => nodes::clock(context, args),
-        Command::Start(args) => start::run(context, args),
-        Command::Stop(args) => nodes::stop(context, args),
-        Command::Resume(args) => {
-            let nodes = context.targets(args)?;
-            nodes::execute(context, &Request::Fault(Fault::Resume { nodes }))
-        }
-        Command::Pause(args) => nodes::pause(context, args),
-        Command::Restart(args) => nodes::restart(context, args),
+        Command::Fault(command) => fault::run(context, command),
         Command::Logs(args) => logs::run(context, &args),
         Command::Events(args) => events::run(context, &args),
         Command::Load(args) => load::run(context, args),

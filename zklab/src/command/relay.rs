@@ -1,4 +1,4 @@
-//! The commands for the lab's clients: request faults, `rules`, `sessions` and `trace`.
+//! The commands for the lab's clients: `rules`, `sessions` and `trace`.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,46 +10,22 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use zklab_base::error::{ErrorContext, Exit, LabError};
-use zklab_ensemble::fault::client::{ClientRequest, delay_action, set_duration};
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
-use zklab_net::relay::spec::{has_operation, has_path, parse_request_selector, parse_times};
+use zklab_ensemble::fault::client::ClientRequest;
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
+use zklab_net::relay::spec::{has_operation, has_path, parse_request_selector};
 use zklab_net::relay::trace::{TraceReader, rotated_file_path};
-use zklab_net::relay::{
-    ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, TraceRecord, WORKLOAD_APP_NAME,
-};
+use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord, WORKLOAD_APP_NAME};
 
-use super::up::millis;
 use super::{Context, hangup};
-use crate::cli::relay::{ClientFaultArgs, ClientSelectionArgs, RelayCommand, TraceArgs};
+use crate::cli::relay::{RelayCommand, TraceArgs};
 use crate::report::terminal::relay as terminal;
 
 /// Interval at which `trace` checks for new records.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) fn run(context: &Context, command: RelayCommand) -> Result<Exit, LabError> {
-    let on_requests = |action, args| request_fault(context, action, args);
     match command {
-        RelayCommand::DropRequest(args) => on_requests(ClientAction::DropRequest, args)?,
-        RelayCommand::DropResponse(args) => on_requests(ClientAction::DropResponse, args)?,
-        RelayCommand::Disconnect(args) => on_requests(ClientAction::Disconnect, args)?,
-        RelayCommand::Expire(args) => on_requests(ClientAction::Expire, args)?,
-        RelayCommand::PauseClient { expire, args } => {
-            on_requests(ClientAction::Pause { ms: None, expire }, args)?;
-        }
-        RelayCommand::Delay {
-            message,
-            duration,
-            args,
-        } => {
-            let action = delay_action(&message, millis(duration));
-            on_requests(action.map_err(|error| LabError::usage(error.cause))?, args)?;
-        }
-        RelayCommand::Route { node: to, args } => {
-            inject(context, ClientFault::new(ClientAction::Route { to }), args)?;
-        }
-        RelayCommand::Rewind(args) => {
-            inject(context, ClientFault::new(ClientAction::Rewind), args)?;
-        }
         RelayCommand::Rules => {
             terminal::rules(&context.out, &call_relay(context, ClientRequest::Rules)?)
         }
@@ -65,50 +41,7 @@ fn call_relay<T: DeserializeOwned>(
     context: &Context,
     request: ClientRequest,
 ) -> Result<T, LabError> {
-    context.request_supervisor(&Request::Fault(Fault::Client(request)))
-}
-
-fn request_fault(
-    context: &Context,
-    action: ClientAction,
-    args: ClientFaultArgs,
-) -> Result<(), LabError> {
-    let mut fault = ClientFault {
-        mode: args.mode,
-        watch: (args.watch || args.no_watch).then_some(args.watch),
-        versioned: (args.versioned || args.unversioned).then_some(args.versioned),
-        successful: args.successful,
-        larger_than: args.larger_than,
-        all: args.all,
-        after_ms: args.after.map_or(0, millis),
-        outage_ms: args.outage.map_or(0, millis),
-        ..ClientFault::new(action)
-    };
-    let selector: Vec<&str> = args.op.iter().chain(&args.path).map(|a| &**a).collect();
-    fault
-        .set_request_selector(&selector)
-        .map_err(LabError::usage)?;
-    inject(context, fault, args.rule)
-}
-
-fn inject(
-    context: &Context,
-    mut fault: ClientFault,
-    args: ClientSelectionArgs,
-) -> Result<(), LabError> {
-    (fault.app, fault.session, fault.owner) = (args.app, args.session, args.owner);
-    fault.nth = args.nth;
-    if let Some(times) = &args.times {
-        fault.times = parse_times(times).map_err(LabError::usage)?;
-    }
-    if let Some(duration) = args.for_ {
-        set_duration(&mut fault, millis(duration));
-    }
-    fault.validate().map_err(LabError::usage)?;
-    let wait_ms = args.wait.then(|| millis(args.timeout));
-    let report = call_relay(context, ClientRequest::Inject { fault, wait_ms })?;
-    terminal::fault(&context.out, &report);
-    Ok(())
+    context.request_supervisor(&Request::Fault(FaultRequest::Client(request)))
 }
 
 fn trace(context: &Context, args: &TraceArgs) -> Result<(), LabError> {

@@ -1,20 +1,18 @@
-//! `zklab start`: starts nodes, and explains the election or synchronization that follows.
+//! Explains the election or synchronization that follows `zklab start`.
 
 use std::time::Duration;
 
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::account::{Account, describe_catch_ups};
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
+use super::Context;
 use super::wait::await_caught_up;
-use super::{Context, nodes};
-use crate::cli::NodesArgs;
 
-pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> {
-    let nodes = context.with_owner(args.nodes, args.owner, true)?;
-    let exit = nodes::execute(context, &Request::Fault(Fault::Start { nodes }))?;
+/// Prints what followed a start that has ended with `exit`.
+pub(super) fn explain(context: &Context, exit: Exit) -> Result<(), LabError> {
     if context.out.json || context.out.quiet {
-        return Ok(exit);
+        return Ok(());
     }
 
     let since_us = context.started_us;
@@ -23,7 +21,7 @@ pub(super) fn run(context: &Context, args: NodesArgs) -> Result<Exit, LabError> 
     if exit == Exit::Missed {
         print_lagging_nodes(context)?;
     }
-    Ok(exit)
+    Ok(())
 }
 
 fn print_account(context: &Context, account: &Account) {

@@ -28,15 +28,15 @@ const REQUESTS: [&str; 24] = [
     r#"{"cmd":"watch","message":"SNAP","from":["T"],"count":0}"#,
     r#"{"cmd":"withhold","message":"SNAP","hold":true,"to":["T"]}"#,
     r#"{"cmd":"withhold","message":"SNAP","hold":false,"from":["T"],"to":["T"]}"#,
-    r#"{"cmd":"network","do":"link-set","links":["T"],"change":{"delay_us":1}}"#,
-    r#"{"cmd":"network","do":"link-set","links":["T"],"change":{"delay_us":18446744073709551615}}"#,
-    r#"{"cmd":"network","do":"link-reset","links":["T>web"]}"#,
-    r#"{"cmd":"network","do":"link-show","links":["T:clients"]}"#,
-    r#"{"cmd":"network","do":"partition","words":["isolate","T"],"style":"jam","clients":"include","wait":false}"#,
-    r#"{"cmd":"network","do":"partition","words":["cut","T:clients"],"style":"reset","wait":false}"#,
-    r#"{"cmd":"network","do":"partition","words":["one-way","web>T"],"style":"drop","wait":false}"#,
-    r#"{"cmd":"network","do":"partition","words":["flap","T"],"style":"slow","wait":false}"#,
-    r#"{"cmd":"network","do":"heal","core":["T"],"wait":true}"#,
+    r#"{"cmd":"link-set","links":["T"],"change":{"delay_us":1}}"#,
+    r#"{"cmd":"link-set","links":["T"],"change":{"delay_us":18446744073709551615}}"#,
+    r#"{"cmd":"link-reset","links":["T>web"]}"#,
+    r#"{"cmd":"link-show","links":["T:clients"]}"#,
+    r#"{"cmd":"partition","words":["isolate","T"],"style":"jam","clients":"include","wait":false}"#,
+    r#"{"cmd":"partition","words":["cut","T:clients"],"style":"reset","wait":false}"#,
+    r#"{"cmd":"partition","words":["one-way","web>T"],"style":"drop","wait":false}"#,
+    r#"{"cmd":"partition","words":["flap","T"],"style":"slow","wait":false}"#,
+    r#"{"cmd":"heal","core":["T"],"wait":true}"#,
 ];
 
 const TARGETS: [&str; 8] = [
@@ -137,7 +137,7 @@ fn check_matrix(setup: Option<&str>) {
 }
 
 fn heal(lab: &LabFixture, what: &Value) {
-    let request = json!({"cmd": "network", "do": "heal", "what": what, "core": [], "wait": false});
+    let request = json!({"cmd": "heal", "what": what, "core": [], "wait": false});
     call(lab, &request.to_string());
 }
 

@@ -8,7 +8,7 @@
 //! up to 53 bits.
 
 pub mod election;
-pub mod fault_class;
+pub mod fault_kind;
 pub mod fault_outcome;
 pub mod owner;
 
@@ -17,7 +17,7 @@ use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 use zkd_proto::ids::Zxid;
 
 use self::election::ElectionRecord;
-use self::fault_class::{FaultGroup, FaultImpact};
+pub use self::fault_kind::FaultKind;
 use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
 use crate::id::{NodeId, VotingRole};
@@ -127,71 +127,6 @@ impl HexZxid {
     pub fn all_in(text: &str) -> impl Iterator<Item = Self> {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric());
         words.filter_map(Self::parse)
-    }
-}
-
-/// Kind of an injected fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum FaultKind {
-    /// The network is partitioned.
-    Partition,
-    /// A link is slow or loses packets.
-    Link,
-    /// A process or a whole host was killed.
-    Kill,
-    /// A process is suspended with SIGSTOP.
-    Pause,
-    /// A process was stopped gracefully.
-    Stop,
-    /// A process is being restarted.
-    Restart,
-    /// Protocol messages are dropped.
-    Drop,
-    /// Protocol messages are delayed until the fault is healed.
-    Hold,
-    /// A disk fails or is slow.
-    Disk,
-    /// A wall clock is skewed.
-    Clock,
-    /// A client's requests, connection or session are disturbed.
-    Client,
-}
-
-impl FaultKind {
-    /// Returns the letter that the ids of such faults start with.
-    #[must_use]
-    pub fn id_prefix_letter(self) -> char {
-        match self {
-            Self::Partition => 'f',
-            Self::Link => 'l',
-            Self::Kill => 'k',
-            Self::Pause => 'p',
-            Self::Stop => 's',
-            Self::Restart => 'r',
-            Self::Drop | Self::Hold => 'h',
-            Self::Disk => 'd',
-            Self::Clock => 'c',
-            Self::Client => 'q',
-        }
-    }
-
-    /// Returns true if the fault terminates a process. Such a fault ends when the node runs again.
-    #[must_use]
-    pub fn ends_processes(self) -> bool {
-        self.impact() == FaultImpact::Terminated
-    }
-
-    /// Returns true for network faults.
-    #[must_use]
-    pub fn is_of_network(self) -> bool {
-        self.group() == FaultGroup::Network
-    }
-
-    /// Returns true for process faults.
-    #[must_use]
-    pub fn is_of_process(self) -> bool {
-        self.group() == FaultGroup::Process
     }
 }
 

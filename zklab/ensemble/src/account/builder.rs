@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::event::{FaultDetails, FaultKind};
 use zklab_base::id::NodeId;
 

@@ -8,7 +8,6 @@
 //! durable, `interceptor` handles the calls, and `syscall` receives them.
 
 mod bad_blocks;
-mod bit_flip;
 pub mod damage;
 mod data_files;
 mod durable_state;
@@ -32,7 +31,6 @@ use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 
 use self::bad_blocks::BadBlocks;
-pub use self::bit_flip::{FlipTarget, FlippedBit};
 use self::durable_state::{DurableState, WRITE_BACK_DELAY};
 pub use self::power_loss::PowerLossReport;
 use crate::clock_skew::TimedWaitHandler;

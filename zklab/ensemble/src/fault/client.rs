@@ -1,9 +1,10 @@
-//! Faults for clients and their requests: the supervisor requests and the step syntax. The `relay`
-//! module applies them.
+//! Faults for clients and their requests. The `relay` module applies them.
 
+use zklab_net::relay::HexSessionId;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zklab_base::clock::now_us;
@@ -14,58 +15,224 @@ use zklab_net::relay::{
     ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, RuleStatus, SessionStatus, WORKLOAD_APP_NAME,
 };
 
-use super::Request;
-use super::amount::Unit;
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
-    us_to_ms_ceil, validate_node,
-};
+use super::definition::{EffectCondition, FaultDefinition, FaultProperties};
+use super::description::ActionText;
+use super::options::{parse_millis, parse_timeout_ms};
+use super::shape::{LabShape, unknown_name};
 use crate::cluster::{Ensemble, select, status};
 
-/// Entry of the client faults in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &[
-        "drop-request",
-        "drop-response",
-        "delay",
-        "disconnect",
-        "expire",
-        "pause-client",
-        "route",
-        "rewind",
-    ],
-    how: &[],
-    random: None,
-    sort: None,
-    chaos: "",
-    step: parse_step,
-};
+const SELECTOR_HELP: &str = "OP is an operation such as create, delete, setData, multi, getData, \
+    exists, getChildren, addWatch, setWatches or connect; or read, write or any; or a \
+    comma-separated list. PATH is a pattern in which * matches within a segment and ** across \
+    segments. A lab on a loopback network must have been started with --relay. \
+    TLS connections are not affected.\
+    \n\nExamples:\
+    \n  zklab drop-response create '/locks/*'\
+    \n  zklab drop-request setData /config --app web --nth 2\
+    \n  zklab delay event 2s /config\
+    \n  zklab disconnect --outage 1s\
+    \n  zklab expire --owner /locks\
+    \n  zklab pause-client --owner /locks";
 
-/// Step keywords that take a value.
-const KEYS: [&str; 10] = [
-    "app",
-    "session",
-    "owner",
-    "mode",
-    "larger-than",
-    "nth",
-    "times",
-    "after",
-    "outage",
-    "for",
-];
-/// Step keywords without a value.
-const FLAGS: [&str; 7] = [
-    "watch",
-    "no-watch",
-    "versioned",
-    "unversioned",
-    "successful",
-    "all",
-    "expire",
-];
-/// Time for which a step waits for a pause of unknown length to end, in milliseconds.
-const PAUSE_END_TIMEOUT_MS: u64 = 80_000;
+/// The commands that inject faults into clients.
+#[derive(Debug, Subcommand)]
+pub enum ClientFaultCommand {
+    /// Close a client's connection instead of sending its request
+    DropRequest(ClientFaultArgs),
+    /// Apply a request, drop its response and close the connection
+    DropResponse(ClientFaultArgs),
+    /// Delay a client request, a response or a watch event
+    Delay {
+        /// Type of message to delay; later messages wait behind it
+        #[arg(value_parser = ["request", "response", "event"])]
+        message: String,
+        /// Length of the delay
+        #[arg(value_parser = parse_millis)]
+        duration: u64,
+        /// The selected messages.
+        #[command(flatten)]
+        args: ClientFaultArgs,
+    },
+    /// Disconnect clients, now or after a given response
+    Disconnect(ClientFaultArgs),
+    /// Expire a session, now or after a given response
+    Expire(ClientFaultArgs),
+    /// Pause a client's process until its session has expired
+    PauseClient {
+        /// End the session at once instead of at its timeout
+        #[arg(long)]
+        expire: bool,
+        /// The selected clients.
+        #[command(flatten)]
+        args: ClientFaultArgs,
+    },
+    /// Send a client's next connection to a given server
+    Route {
+        /// The server, such as n2 or leader
+        node: String,
+        /// The selected clients.
+        #[command(flatten)]
+        args: ClientSelectionArgs,
+    },
+    /// Make servers reject clients as after a restore from backup
+    Rewind(ClientSelectionArgs),
+}
+
+/// Selection of clients and occurrences, common to all client faults.
+#[derive(Debug, Args)]
+pub struct ClientSelectionArgs {
+    /// Select this application; `clients` is every program that uses `zklab env`
+    #[arg(long, value_name = "NAME")]
+    app: Option<String>,
+    /// Select this session
+    #[arg(long, value_name = "ID", allow_negative_numbers = true)]
+    session: Option<HexSessionId>,
+    /// Select the session that owns this ephemeral znode, or holds the lock at this path
+    #[arg(long, value_name = "PATH")]
+    owner: Option<String>,
+    /// Start at the Nth match
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    nth: u32,
+    /// Number of matches to hit, or `all` (default: 1; all for rewind)
+    #[arg(long, value_name = "N")]
+    times: Option<String>,
+    /// Heal the fault this long after the command; for pause-client, the length of the pause
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+    /// Wait until the fault has fired and ended
+    #[arg(long)]
+    wait: bool,
+    /// Timeout for --wait (exit code 3); the fault stays active
+    #[arg(long, default_value = "60s", value_parser = parse_timeout_ms, value_name = "DURATION")]
+    #[arg(requires = "wait")]
+    timeout: u64,
+}
+
+/// Arguments of the client faults that can select requests.
+#[derive(Debug, Args)]
+#[command(after_help = SELECTOR_HELP)]
+pub struct ClientFaultArgs {
+    /// Operation to match
+    op: Option<String>,
+    /// Path pattern to match
+    path: Option<String>,
+    /// Match only creates in this mode, such as ephemeral-sequential
+    #[arg(long)]
+    #[arg(hide_short_help = true)]
+    mode: Option<String>,
+    /// Match only requests that set a watch
+    #[arg(long)]
+    #[arg(hide_short_help = true)]
+    watch: bool,
+    /// Match only requests that set no watch
+    #[arg(long, conflicts_with = "watch")]
+    #[arg(hide_short_help = true)]
+    no_watch: bool,
+    /// Match only requests with an expected version
+    #[arg(long)]
+    #[arg(hide_short_help = true)]
+    versioned: bool,
+    /// Match only requests without an expected version
+    #[arg(long, conflicts_with = "versioned")]
+    #[arg(hide_short_help = true)]
+    unversioned: bool,
+    /// Match only responses without an error
+    #[arg(long)]
+    #[arg(hide_short_help = true)]
+    successful: bool,
+    /// Match only messages above this size
+    #[arg(long, value_name = "BYTES")]
+    #[arg(hide_short_help = true)]
+    larger_than: Option<u64>,
+    /// Select all clients. Without OP or PATH, expire and pause-client require --all, --app,
+    /// --session or --owner
+    #[arg(long)]
+    all: bool,
+    /// For disconnect, expire and pause-client with OP: act this long after the response
+    #[arg(long, value_parser = parse_millis, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
+    after: Option<u64>,
+    /// Reject the session's reconnections for this long, or `until-healed`. New sessions connect
+    #[arg(long, value_parser = parse_outage, value_name = "DURATION")]
+    outage: Option<u64>,
+    #[command(flatten)]
+    rule: ClientSelectionArgs,
+}
+
+fn parse_outage(text: &str) -> Result<u64, String> {
+    match text {
+        "until-healed" => Ok(ClientFault::UNTIL_HEALED_MS),
+        _ => parse_millis(text),
+    }
+}
+
+impl ClientFaultCommand {
+    pub(super) fn into_request(self) -> Result<ClientRequest, String> {
+        match self {
+            Self::DropRequest(args) => args.into_request(ClientAction::DropRequest),
+            Self::DropResponse(args) => args.into_request(ClientAction::DropResponse),
+            Self::Disconnect(args) => args.into_request(ClientAction::Disconnect),
+            Self::Expire(args) => args.into_request(ClientAction::Expire),
+            Self::PauseClient { expire, args } => {
+                args.into_request(ClientAction::Pause { ms: None, expire })
+            }
+            Self::Delay {
+                message,
+                duration: ms,
+                args,
+            } => args.into_request(match message.as_str() {
+                "request" => ClientAction::DelayRequest { ms },
+                "response" => ClientAction::DelayResponse { ms },
+                _ => ClientAction::DelayEvent { ms },
+            }),
+            Self::Route { node: to, args } => {
+                args.into_request(ClientFault::new(ClientAction::Route { to }))
+            }
+            Self::Rewind(args) => args.into_request(ClientFault::new(ClientAction::Rewind)),
+        }
+    }
+}
+
+impl ClientFaultArgs {
+    fn into_request(self, action: ClientAction) -> Result<ClientRequest, String> {
+        let mut fault = ClientFault {
+            mode: self.mode,
+            watch: (self.watch || self.no_watch).then_some(self.watch),
+            versioned: (self.versioned || self.unversioned).then_some(self.versioned),
+            successful: self.successful,
+            larger_than: self.larger_than,
+            all: self.all,
+            after_ms: self.after.unwrap_or(0),
+            outage_ms: self.outage.unwrap_or(0),
+            ..ClientFault::new(action)
+        };
+        let selector = Vec::from_iter(self.op.iter().chain(&self.path).map(String::as_str));
+        fault.set_request_selector(&selector)?;
+        self.rule.into_request(fault)
+    }
+}
+
+impl ClientSelectionArgs {
+    fn into_request(self, mut fault: ClientFault) -> Result<ClientRequest, String> {
+        fault.app = self.app;
+        fault.session = self.session;
+        fault.owner = self.owner;
+        fault.nth = self.nth;
+        if let Some(times) = &self.times {
+            fault.times = parse_times(times)?;
+        }
+
+        // `for` is the length of a pause, and the lifetime of any other rule.
+        match &mut fault.action {
+            ClientAction::Pause { ms, .. } => *ms = self.for_ms,
+            _ => fault.for_ms = self.for_ms,
+        }
+
+        fault.validate()?;
+        let wait_ms = self.wait.then_some(self.timeout);
+        Ok(ClientRequest::Inject { fault, wait_ms })
+    }
+}
 
 const TLS_NOTE: &str = "request faults are unavailable for TLS connections, because the relay \
     cannot decrypt them; use the plaintext addresses from `zklab env`";
@@ -93,6 +260,55 @@ pub enum ClientRequest {
         /// The process id.
         pid: u32,
     },
+}
+
+impl FaultDefinition for ClientRequest {
+    fn action(&self) -> Option<ActionText> {
+        match self {
+            Self::Inject { fault, .. } => Some(ActionText::new(&fault.to_string(), &[])),
+            _ => None,
+        }
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        let Self::Inject { fault, .. } = self else {
+            return Vec::new();
+        };
+        let mut selectors = Vec::from_iter(&mut fault.app);
+        if let ClientAction::Route { to } = &mut fault.action {
+            selectors.push(to);
+        }
+        selectors
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        let Self::Inject { fault, .. } = self else {
+            return Ok(());
+        };
+        if let ClientAction::Route { to } = &fault.action {
+            lab.check_node(to)?;
+        }
+        validate_app(fault, lab.apps.iter().map(String::as_str))
+    }
+
+    fn properties(&self) -> FaultProperties {
+        let base = FaultProperties::new(EffectCondition::TrafficMatches);
+        let Self::Inject { fault, wait_ms } = self else {
+            return base;
+        };
+
+        let lasts_ms = match fault.action {
+            _ if !fault.is_immediate() => fault.for_ms,
+            ClientAction::Pause { ms, .. } => ms,
+            _ if fault.outage_ms == ClientFault::UNTIL_HEALED_MS => fault.for_ms,
+            _ => Some(fault.outage_ms),
+        };
+        FaultProperties {
+            lasts_ms,
+            waits: wait_ms.is_some(),
+            ..base
+        }
+    }
 }
 
 /// Report of a command that injects a client fault.
@@ -253,9 +469,7 @@ async fn resolve_fault_targets(
     fault: &mut ClientFault,
 ) -> Result<(), LabError> {
     let apps = lab.apps.iter().map(|app| app.request.name.as_str());
-    if let Err(error) = validate_app(fault, apps) {
-        return Err(LabError::usage(error.cause).hint(error.hint.unwrap_or_default()));
-    }
+    validate_app(fault, apps)?;
 
     if let ClientAction::Route { to } = &mut fault.action {
         let current = status::probe_all_nodes(lab).await;
@@ -289,168 +503,21 @@ async fn resolve_fault_targets(
 fn validate_app<'a>(
     fault: &ClientFault,
     apps: impl Iterator<Item = &'a str>,
-) -> Result<(), StepParseError> {
+) -> Result<(), LabError> {
     let known: Vec<&str> = apps
         .chain([OTHER_CLIENTS_APP_NAME, WORKLOAD_APP_NAME])
         .collect();
     match fault.app.as_deref().filter(|app| !known.contains(app)) {
-        Some(app) => Err(StepParseError::unknown_token("application", app, &known)),
+        Some(app) => Err(unknown_name("application", app, &known)),
         None => Ok(()),
     }
-}
-
-/// Parses a client fault in step syntax, such as `drop-response create /locks/* nth 2`.
-///
-/// # Errors
-/// Fails if a token is unknown, or an option does not apply to the action.
-pub fn parse_text(text: &str) -> Result<ClientFault, StepParseError> {
-    parse_fault(&text.split_whitespace().collect::<Vec<_>>(), None)
-}
-
-fn parse_step(
-    words: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<ParsedStep, StepParseError> {
-    let fault = parse_fault(words, options.for_us.map(us_to_ms_ceil))?;
-    validate_app(&fault, options.apps.iter().map(String::as_str))?;
-    let (mut lasts_ms, mut wait_ms) = (fault.for_ms.unwrap_or(0), None);
-    match &fault.action {
-        ClientAction::Route { to } => validate_node(to, node_count)?,
-        ClientAction::Pause { ms, .. } if fault.is_immediate() => match ms {
-            Some(ms) => lasts_ms = *ms,
-            None => wait_ms = Some(PAUSE_END_TIMEOUT_MS),
-        },
-        _ if fault.outage_ms == ClientFault::UNTIL_HEALED_MS => {}
-        _ if fault.is_immediate() => lasts_ms = fault.outage_ms,
-        _ => {}
-    }
-    Ok(ParsedStep {
-        request: Request::Client(ClientRequest::Inject { fault, wait_ms }),
-        needs: RequiredLabFeatures::default(),
-        lasts_us: lasts_ms * 1000,
-    })
-}
-
-fn parse_fault(words: &[&str], for_ms: Option<u64>) -> Result<ClientFault, StepParseError> {
-    let (action, rest) = parse_action(words)?;
-    let mut fault = ClientFault::new(action);
-    let is_keyword = |word: &&str| KEYS.contains(word) || FLAGS.contains(word);
-    let (selector, options) = rest.split_at(rest.iter().position(is_keyword).unwrap_or(rest.len()));
-    fault
-        .set_request_selector(selector)
-        .map_err(StepParseError::new)?;
-    if let Some(ms) = for_ms {
-        set_duration(&mut fault, ms);
-    }
-
-    let mut options = options.iter().copied();
-    while let Some(key) = options.next() {
-        match (key, &mut fault.action) {
-            ("watch" | "no-watch", _) => fault.watch = Some(key == "watch"),
-            ("versioned" | "unversioned", _) => fault.versioned = Some(key == "versioned"),
-            ("successful", _) => fault.successful = true,
-            ("all", _) => fault.all = true,
-            ("expire", ClientAction::Pause { expire, .. }) => *expire = true,
-            _ if KEYS.contains(&key) => {
-                let value = options.next().ok_or_else(|| missing_value(key))?;
-                set_option(&mut fault, key, value).map_err(StepParseError::new)?;
-            }
-            _ => {
-                let known = [&KEYS[..], &FLAGS[..6]].concat();
-                return Err(StepParseError::unknown_token("option", key, &known));
-            }
-        }
-    }
-
-    fault.validate().map_err(StepParseError::new)?;
-    Ok(fault)
-}
-
-/// Parses the action at the start of a step, and returns it with the remaining tokens.
-fn parse_action<'a, 'b>(
-    words: &'a [&'b str],
-) -> Result<(ClientAction, &'a [&'b str]), StepParseError> {
-    let (action, count) = match *words {
-        ["drop-request", ..] => (ClientAction::DropRequest, 1),
-        ["drop-response", ..] => (ClientAction::DropResponse, 1),
-        ["disconnect", ..] => (ClientAction::Disconnect, 1),
-        ["expire", ..] => (ClientAction::Expire, 1),
-        ["rewind", ..] => (ClientAction::Rewind, 1),
-        ["pause-client", ..] => {
-            let ms = None;
-            let expire = false;
-            (ClientAction::Pause { ms, expire }, 1)
-        }
-        ["route", to, ..] => (ClientAction::Route { to: to.to_owned() }, 2),
-        ["route"] => return Err(StepParseError::new("\"route\" needs a node")),
-        ["delay", what, time, ..] => {
-            let ms = parse_ms(time).map_err(StepParseError::new)?;
-            (delay_action(what, ms)?, 3)
-        }
-        ["delay", ..] => {
-            let error = StepParseError::new("\"delay\" needs a message type and a duration");
-            return Err(error.hint("for example: delay response 2s getData /config"));
-        }
-        _ => {
-            let verb = words.first().unwrap_or(&"");
-            return Err(StepParseError::unknown_token(
-                "action",
-                verb,
-                DESCRIPTOR.verbs,
-            ));
-        }
-    };
-    Ok((action, &words[count..]))
-}
-
-/// Returns the action that delays a `request`, `response` or `event`.
-pub fn delay_action(what: &str, ms: u64) -> Result<ClientAction, StepParseError> {
-    match what {
-        "request" => Ok(ClientAction::DelayRequest { ms }),
-        "response" => Ok(ClientAction::DelayResponse { ms }),
-        "event" => Ok(ClientAction::DelayEvent { ms }),
-        _ => {
-            let known = ["request", "response", "event"];
-            Err(StepParseError::unknown_token("message type", what, &known))
-        }
-    }
-}
-
-fn parse_ms(text: &str) -> Result<u64, String> {
-    Unit::Time.parse(text).map(us_to_ms_ceil)
-}
-
-/// Applies the option `for`, which is the length of a pause and the lifetime of any other rule.
-pub fn set_duration(fault: &mut ClientFault, duration_ms: u64) {
-    match &mut fault.action {
-        ClientAction::Pause { ms, .. } => *ms = Some(duration_ms),
-        _ => fault.for_ms = Some(duration_ms),
-    }
-}
-
-fn set_option(fault: &mut ClientFault, key: &str, value: &str) -> Result<(), String> {
-    let invalid = |_| format!("invalid value {value:?} for {key:?}: expected a number");
-    match key {
-        "app" => fault.app = Some(value.to_owned()),
-        "session" => fault.session = Some(value.parse()?),
-        "owner" => fault.owner = Some(value.to_owned()),
-        "mode" => fault.mode = Some(value.to_owned()),
-        "larger-than" => fault.larger_than = Some(value.parse().map_err(invalid)?),
-        "nth" => fault.nth = value.parse().map_err(invalid)?,
-        "times" => fault.times = parse_times(value)?,
-        "after" => fault.after_ms = parse_ms(value)?,
-        "outage" if value == "until-healed" => fault.outage_ms = ClientFault::UNTIL_HEALED_MS,
-        "outage" => fault.outage_ms = parse_ms(value)?,
-        _ => set_duration(fault, parse_ms(value)?),
-    }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::registry::parse;
+    use crate::fault::request::FaultRequest;
+use crate::fault::step::{StepOptions, parse};
 
     #[test]
     fn steps_round_trip_through_their_text() {
@@ -470,13 +537,13 @@ mod tests {
         ] {
             let step = parse(text, &StepOptions::default(), 3).unwrap();
             let json = serde_json::to_string(&step.request).unwrap();
-            let Request::Client(ClientRequest::Inject { fault, .. }) =
+            let FaultRequest::Client(ClientRequest::Inject { fault, .. }) =
                 serde_json::from_str(&json).unwrap()
             else {
                 panic!("{json}")
             };
             assert_eq!(fault.to_string(), text);
-            assert_eq!(parse_text(text), Ok(fault));
+            assert_eq!(crate::fault::step::parse_client_fault(text), Some(fault));
         }
     }
 
@@ -495,11 +562,11 @@ mod tests {
             ("drop-request create locks", "starts with /"),
             ("drop-request create app web", "unknown application"),
             ("drop-request nth 0", "start at 1"),
-            ("drop-request nth", "has no value"),
+            ("drop-request nth", "a value is required"),
             ("drop-request after 1s", "does not accept"),
             ("drop-request mode ephemeal", "did you mean ephemeral?"),
             ("drop-request successful", "selects responses"),
-            ("delay 2s", "needs a message type"),
+            ("delay 2s", "possible values: request"),
             ("delay event 2s getData", "no operation"),
             ("delay event 25h", "at most 24h"),
             ("expire", "needs a client"),
@@ -507,7 +574,7 @@ mod tests {
             ("disconnect nth 2", "only with an operation"),
             ("disconnect for 2s", "outage"),
             ("route n9", "unknown node"),
-            ("route n1 create", "selects connections"),
+            ("route n1 create", "unexpected argument 'create'"),
         ] {
             let cause = parse(text, &StepOptions::default(), 3).unwrap_err().cause;
             assert!(cause.contains(expected), "{text}: {cause}");

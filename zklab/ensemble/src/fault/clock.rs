@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use clap::Args;
 use serde::{Deserialize, Serialize};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, LabError};
@@ -9,27 +10,80 @@ use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
 
 use super::action::{ActionReport, NodeAction, build_action_report, select_nodes};
-use super::description::describe;
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
-    split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
+use super::definition::{
+    EffectCondition, FaultDefinition, FaultProperties, RequiredLabFeatures, describe,
 };
-use super::{HealTimer, Request};
+use super::description::ActionText;
+use super::options::parse_millis;
+use super::shape::LabShape;
+use super::timer::HealTimer;
 use crate::clock_skew::{self, RATE_MAX, Skew};
 use crate::cluster::Ensemble;
 use crate::cluster::faults::FaultEffect;
 use crate::cluster::target::Target;
 
-/// Entry of the clock fault in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["clock"],
-    how: &["jump", "rate", "freeze", "reset"],
-    random: Some("clock"),
-    sort: Some("clock"),
-    chaos: r#"  { kind = "clock", do = ["jump +1h", "jump -1h", "jump -1h rate 1.2", "rate 10", "freeze"], weight = 1 },
-"#,
-    step: |words, options, count| parse_step(&words[1..], options, count),
-};
+/// Arguments of `zklab clock`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Changes only the wall clock that the server process sees; this works for zkd \
+        and for a JVM. The monotonic clock, which drives sessions and timeouts, is not affected. \
+        The skew survives a restart of the node, until `zklab heal clock`.\n\n\
+        Example: zklab clock leader --jump +1h --for 10s"
+)]
+pub struct ClockArgs {
+    /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
+    /// any-follower, not-leader, all
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Move the clock forward or back: 1h, -30s
+    #[arg(long, value_parser = clock_skew::parse_jump, value_name = "DURATION", allow_hyphen_values = true)]
+    jump: Option<i64>,
+    /// Run the clock at this multiple of real time
+    #[arg(long, value_parser = parse_rate, value_name = "N")]
+    rate: Option<f64>,
+    /// Stop the clock
+    #[arg(long, conflicts_with = "rate")]
+    freeze: bool,
+    /// Restore the correct time
+    #[arg(long, conflicts_with_all = ["jump", "rate", "freeze", "for_ms"])]
+    reset: bool,
+    /// Heal the fault after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+}
+
+fn parse_rate(text: &str) -> Result<f64, String> {
+    let rate = text
+        .parse()
+        .ok()
+        .filter(|rate| (0.0..=RATE_MAX).contains(rate));
+    rate.ok_or_else(|| format!("{text:?} is not a rate between 0 and {RATE_MAX}"))
+}
+
+impl ClockArgs {
+    pub(super) fn into_request(self) -> Result<ClockRequest, LabError> {
+        let jump_us = self.jump.unwrap_or(0);
+        let rate = if self.freeze {
+            0.0
+        } else {
+            self.rate.unwrap_or(1.0)
+        };
+        if jump_us == 0 && (rate - 1.0).abs() < f64::EPSILON && !self.reset {
+            return Err(LabError::usage("no clock fault was specified").hint(
+                "use --jump +1h, --jump -30s, --rate 1.05 or --freeze; use --reset alone to restore \
+                 the clock",
+            ));
+        }
+
+        Ok(ClockRequest {
+            nodes: self.nodes,
+            jump_us,
+            rate,
+            reset: self.reset,
+            for_ms: self.for_ms,
+        })
+    }
+}
 
 /// Request to skew or restore the wall clocks of nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,7 +94,7 @@ pub struct ClockRequest {
     #[serde(default)]
     pub jump_us: i64,
     /// Speed of the clock relative to real time; 0 freezes it.
-    #[serde(default = "as_fast_as_time")]
+    #[serde(default = "real_time_rate")]
     pub rate: f64,
     /// Restore the real time. Cannot be combined with a jump or a rate.
     #[serde(default)]
@@ -50,28 +104,60 @@ pub struct ClockRequest {
     pub for_ms: Option<u64>,
 }
 
-fn as_fast_as_time() -> f64 {
+fn real_time_rate() -> f64 {
     1.0
+}
+
+impl FaultDefinition for ClockRequest {
+    fn action(&self) -> Option<ActionText> {
+        let rate = self.rate.to_string();
+        let text = ActionText::new("clock", &self.nodes)
+            .option(
+                "jump",
+                (self.jump_us != 0).then(|| clock_skew::format_signed(self.jump_us)),
+            )
+            .option("rate", (rate != "0" && rate != "1").then_some(&rate))
+            .flag("freeze", rate == "0")
+            .flag("reset", self.reset);
+        Some(text.millis("for", self.for_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_nodes(&self.nodes)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        let base = match self.reset {
+            true => FaultProperties::of_undo(),
+            false => FaultProperties::new(EffectCondition::ServerRuns),
+        };
+        let needs = RequiredLabFeatures {
+            clocks: true,
+            ..base.needs
+        };
+        FaultProperties {
+            needs,
+            lasts_ms: self.for_ms,
+            ..base
+        }
+    }
 }
 
 /// Skews or restores the wall clocks of nodes. For a node that is down, this applies from its next
 /// start.
 ///
 /// # Errors
-/// Fails if this host does not support clock faults, a node is unknown, a process cannot be
-/// patched, or the request specifies no change. No clock is changed in these cases.
+/// Fails if this host does not support clock faults, a node is unknown, or a process cannot be
+/// patched. No clock is changed in these cases.
 pub async fn skew_or_restore_clocks(
     lab: &Arc<Ensemble>,
     request: &ClockRequest,
 ) -> Result<ActionReport, LabError> {
     clock_skew::check_host_support()?;
-    let has_no_skew = request.jump_us == 0 && (request.rate - 1.0).abs() < f64::EPSILON;
-    if has_no_skew != request.reset {
-        return Err(LabError::usage("no clock fault was specified").hint(
-            "use --jump +1h, --jump -30s, --rate 1.05 or --freeze; use --reset alone to restore \
-             the clock",
-        ));
-    }
 
     let skew = Skew::from_now(request.jump_us, request.rate)?;
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
@@ -89,7 +175,7 @@ pub async fn skew_or_restore_clocks(
 
         let mut text = "wall clock restored".to_owned();
         if !request.reset {
-            let description = describe(&Request::Clock(request.clone()), &[id]);
+            let description = describe(request, &[id]);
             let fault = lab.new_fault(FaultKind::Clock, description);
             let effect = FaultEffect {
                 skew: Some(skew),
@@ -177,66 +263,4 @@ pub(super) fn end_fault(lab: &Ensemble, fault_id: &str) -> Result<(), LabError> 
     lab.set_wall_clock(id, newest_skew(lab, id, Some(fault_id)))?;
     lab.mark_fault_healed(now_us(), fault_id);
     Ok(())
-}
-
-/// Parses a step such as `clock n2 jump +1h`, `clock leader rate 1.2` or `clock n2 freeze`.
-fn parse_step(
-    rest: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<ParsedStep, StepParseError> {
-    const STEP_KEYWORDS: [&str; 4] = ["jump", "rate", "freeze", "reset"];
-    let hint = "clock n2 jump +1h, clock leader rate 1.2, clock n2 freeze";
-    let (nodes, mut settings) = split_nodes_and_settings(rest, &STEP_KEYWORDS, node_count);
-
-    let mut jump_us = 0;
-    let mut rate = None;
-    let mut reset = false;
-    while let Some((key, after)) = settings.split_first() {
-        settings = after.get(1..).unwrap_or_default();
-        match (*key, after) {
-            ("freeze", _) => (rate, settings) = (Some(0.0), after),
-            ("reset", _) => (reset, settings) = (true, after),
-            ("jump", [text, ..]) => {
-                jump_us = clock_skew::parse_jump(text).map_err(StepParseError::new)?
-            }
-            ("rate", [text, ..]) => {
-                let number = text
-                    .parse()
-                    .ok()
-                    .filter(|rate| (0.0..=RATE_MAX).contains(rate));
-                rate = Some(number.ok_or_else(|| {
-                    StepParseError::new(format!("{text:?} is not a rate between 0 and {RATE_MAX}"))
-                })?);
-            }
-            (key, []) if STEP_KEYWORDS.contains(&key) => return Err(missing_value(key)),
-            (other, _) => {
-                return Err(StepParseError::unknown_token(
-                    "clock fault",
-                    other,
-                    &STEP_KEYWORDS,
-                ));
-            }
-        }
-    }
-
-    if nodes.is_empty() || (jump_us != 0 || rate.is_some()) == reset {
-        let cause = "a clock fault needs a node and either jump, rate or freeze, or reset alone";
-        return Err(StepParseError::new(cause).hint(hint));
-    }
-
-    Ok(ParsedStep {
-        request: Request::Clock(ClockRequest {
-            nodes: validate_nodes(nodes, node_count)?,
-            jump_us,
-            rate: rate.unwrap_or(1.0),
-            reset,
-            for_ms: options.for_us.map(us_to_ms_ceil),
-        }),
-        needs: RequiredLabFeatures {
-            clocks: true,
-            ..RequiredLabFeatures::default()
-        },
-        lasts_us: options.for_us.unwrap_or(0),
-    })
 }

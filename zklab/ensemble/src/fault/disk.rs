@@ -1,4 +1,4 @@
-//! Disk faults: power loss, slow or failing fsync, and full disks. Their request and step also
+//! Disk faults: power loss, slow or failing fsync, and full disks. Their options and request also
 //! select the faults of `damage`.
 //!
 //! They require a lab that intercepts disk I/O (`up --disk-faults` or `--disk-writes`).
@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::{ArgGroup, Args};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use zklab_base::clock::now_us;
@@ -17,30 +18,116 @@ use zklab_base::event::fault_outcome::FaultOutcome;
 use zklab_base::id::NodeId;
 
 use super::action::{ActionReport, NodeAction, build_action_report, node_action, select_nodes};
-use super::amount::Unit;
 use super::damage::Damage;
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, missing_value,
-    split_nodes_and_settings, us_to_ms_ceil, validate_nodes,
+use super::definition::{
+    EffectCondition, FaultDefinition, FaultProperties, RequiredLabFeatures, describe,
 };
-use super::{HealTimer, Request, description};
+use super::description::ActionText;
+use super::options::parse_millis;
+use super::shape::LabShape;
+use super::timer::HealTimer;
 use crate::cluster::Ensemble;
 use crate::cluster::faults::FaultEffect;
 use crate::cluster::target::Target;
 use crate::disk::damage::{DamageKind, DataFile, FileDamage};
-use crate::disk::{DiskFaultConfig, FlipTarget, InterceptMode, NodeDisk, PowerLossReport};
+use crate::disk::{DiskFaultConfig, InterceptMode, NodeDisk, PowerLossReport};
 
-/// Entry of the disk fault in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["disk"],
-    how: &STEP_KEYWORDS,
-    random: Some("disk"),
-    sort: Some("disk"),
-    // Only slow fsyncs: a failed one stops the server, and nothing would restart it during the run.
-    chaos: r#"  { kind = "disk", do = ["slow-fsync 20ms", "slow-fsync 80ms"], weight = 1 },
-"#,
-    step: |words, options, count| parse_step(&words[1..], options, count),
-};
+/// Heading of the options of `zklab disk` that change files.
+const DAMAGE_HEADING: &str = "Damage to a node that is down";
+
+/// Arguments of `zklab disk`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("instant").conflicts_with_all(["slow_fsync", "fail_fsync", "full", "for_ms"]))]
+pub struct DiskArgs {
+    /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
+    /// any-follower, not-leader, all
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Add this delay to every fsync
+    #[arg(long, value_parser = parse_millis, value_name = "DURATION")]
+    slow_fsync: Option<u64>,
+    /// Make fsync fail with this error
+    #[arg(long, value_parser = ["eio"], value_name = "ERROR")]
+    fail_fsync: Option<String>,
+    /// Simulate a full disk
+    #[arg(long)]
+    full: bool,
+    /// Make all written data durable, as Linux does after 35 s
+    #[arg(long, group = "instant")]
+    write_back: bool,
+    /// With --fail-fsync: fail only every Nth fsync
+    #[arg(long, default_value_t = 1, value_name = "N", requires = "fail_fsync")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    every: u64,
+    /// Heal the fault after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+    /// Flip one bit in a file of this kind. The options below take the same kinds
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING)]
+    bitflip: Option<String>,
+    /// Fill one block of 4 KiB with zeros
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    zero_block: Option<String>,
+    /// Cut off the end of the file
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    truncate: Option<String>,
+    /// Delete the file
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    remove: Option<String>,
+    /// Replace the file by an earlier version of it
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    older_copy: Option<String>,
+    /// Make reads of one block fail with EIO, until the server overwrites it
+    #[arg(long, value_name = "FILE", value_parser = DataFile::ALL.map(DataFile::name))]
+    #[arg(group = "instant", help_heading = DAMAGE_HEADING, hide_possible_values = true)]
+    unreadable: Option<String>,
+    /// Delete everything in the data directory except myid
+    #[arg(long, group = "instant", help_heading = DAMAGE_HEADING)]
+    wipe: bool,
+}
+
+impl DiskArgs {
+    pub(super) fn into_request(self) -> Result<DiskRequest, LabError> {
+        let request = DiskRequest {
+            damage: self.file_damage(),
+            nodes: self.nodes,
+            slow_fsync_ms: self.slow_fsync.unwrap_or(0),
+            fail_every: self.fail_fsync.map_or(0, |_| self.every),
+            full: self.full,
+            wipe: self.wipe,
+            write_back: self.write_back,
+            for_ms: self.for_ms,
+        };
+        if !request.is_lasting() && request.requested_damage().is_none() && !request.write_back {
+            return Err(LabError::usage("no disk fault was specified").hint(
+                "use --slow-fsync 50ms, --fail-fsync eio --every 25 or --full, which `zklab heal disk` \
+                 removes; or, on a node that is down, --truncate log or --wipe",
+            ));
+        }
+        Ok(request)
+    }
+
+    /// Returns the damage to one file that the options select, if any.
+    fn file_damage(&self) -> Option<FileDamage> {
+        DamageKind::ALL.into_iter().find_map(|kind| {
+            let name = match kind {
+                DamageKind::Bitflip => &self.bitflip,
+                DamageKind::ZeroBlock => &self.zero_block,
+                DamageKind::Truncate => &self.truncate,
+                DamageKind::Remove => &self.remove,
+                DamageKind::OlderCopy => &self.older_copy,
+                DamageKind::Unreadable => &self.unreadable,
+            };
+            let file = DataFile::from_name(name.as_deref()?)?;
+            Some(FileDamage { kind, file })
+        })
+    }
+}
 
 /// Request to inject a disk fault on nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,9 +143,6 @@ pub struct DiskRequest {
     /// Simulate a full disk.
     #[serde(default)]
     pub full: bool,
-    /// Flip one bit in a file of this type. This is the released form of `damage`.
-    #[serde(default)]
-    pub bitflip: Option<FlipTarget>,
     /// Damage one file. The node must be down. This fault is instantaneous.
     #[serde(default)]
     pub damage: Option<FileDamage>,
@@ -81,8 +165,7 @@ impl DiskRequest {
 
     /// Returns the damage that the request does to a node that is down, if any.
     pub(crate) fn requested_damage(&self) -> Option<Damage> {
-        let file_damage = self.damage.or(self.bitflip.map(FlipTarget::damage));
-        file_damage
+        self.damage
             .map(Damage::File)
             .or(self.wipe.then_some(Damage::Wipe))
     }
@@ -99,6 +182,51 @@ impl DiskRequest {
             InterceptMode::Syncs
         } else {
             InterceptMode::No
+        }
+    }
+}
+
+impl FaultDefinition for DiskRequest {
+    fn action(&self) -> Option<ActionText> {
+        let text = ActionText::new("disk", &self.nodes);
+        let text = match self.requested_damage() {
+            Some(Damage::File(damage)) => text.word(damage.kind.name()).word(damage.file.name()),
+            Some(Damage::Wipe) => text.word("wipe"),
+            None => text,
+        };
+        let text = text
+            .millis("slow-fsync", Some(self.slow_fsync_ms).filter(|ms| *ms > 0))
+            .option("fail-fsync", (self.fail_every > 0).then_some("eio"))
+            .option("every", Some(self.fail_every).filter(|count| *count > 1))
+            .flag("full", self.full)
+            .flag("write-back", self.write_back);
+        Some(text.millis("for", self.for_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_nodes(&self.nodes)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        let effect = if self.slow_fsync_ms > 0 {
+            EffectCondition::ServerRuns
+        } else if self.is_lasting() {
+            EffectCondition::DiskCallFails
+        } else {
+            EffectCondition::Always
+        };
+        let needs = RequiredLabFeatures {
+            disks: self.intercept_mode(),
+            ..RequiredLabFeatures::default()
+        };
+        FaultProperties {
+            needs,
+            lasts_ms: self.for_ms,
+            ..FaultProperties::new(effect)
         }
     }
 }
@@ -192,8 +320,7 @@ fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, LabError> {
 /// Injects a disk fault on the selected nodes.
 ///
 /// # Errors
-/// Fails if the lab does not intercept the necessary calls, a node is unknown, or the request
-/// specifies no fault.
+/// Fails if the lab does not intercept the necessary calls, or a node is unknown.
 pub async fn inject_disk_fault(
     lab: &Arc<Ensemble>,
     request: &DiskRequest,
@@ -202,7 +329,7 @@ pub async fn inject_disk_fault(
 
     if let Some(damage) = request.requested_damage() {
         let (nodes, _) = select_nodes(lab, &request.nodes).await?;
-        return damage.inject(lab, &nodes, |id| describe(request, id));
+        return damage.inject(lab, &nodes, |id| describe(request, &[id]));
     }
     if request.write_back {
         return write_back(lab, &request.nodes).await;
@@ -213,13 +340,6 @@ pub async fn inject_disk_fault(
         fail_every: request.fail_every,
         full: request.full,
     };
-    if config == DiskFaultConfig::default() {
-        return Err(LabError::usage("no disk fault was specified").hint(
-            "use --slow-fsync 50ms, --fail-fsync eio --every 25 or --full, which `zklab heal disk` \
-             removes; or, on a node that is down, --truncate log or --wipe",
-        ));
-    }
-
     let text = brief(config);
     let (nodes, _) = select_nodes(lab, &request.nodes).await?;
     for id in &nodes {
@@ -241,7 +361,7 @@ pub async fn inject_disk_fault(
             is_full: request.full,
         };
         let fault = lab
-            .new_fault(FaultKind::Disk, describe(request, id))
+            .new_fault(FaultKind::Disk, describe(request, &[id]))
             .on_disk(id, faulty_io);
         let effect = FaultEffect {
             disk: Some(config),
@@ -301,10 +421,6 @@ fn describe_power_cut(id: NodeId, loss: &impl Display) -> String {
     format!("power cut of {id}: {loss}")
 }
 
-fn describe(request: &DiskRequest, id: NodeId) -> String {
-    description::describe(&Request::Disk(request.clone()), &[id])
-}
-
 fn brief(config: DiskFaultConfig) -> String {
     let slow =
         (!config.slow.is_zero()).then(|| format!("slow-fsync {} ms", config.slow.as_millis()));
@@ -316,123 +432,6 @@ fn brief(config: DiskFaultConfig) -> String {
     let full = config.full.then(|| "full".to_owned());
     let parts: Vec<String> = slow.into_iter().chain(fails).chain(full).collect();
     parts.join(", ")
-}
-
-/// Heals all disk faults of a node.
-///
-/// # Errors
-/// Fails if its data directory cannot be read.
-pub fn heal_disk_faults(lab: &Ensemble, id: NodeId) -> Result<(), LabError> {
-    if let Some(disk) = lab.disk(id)? {
-        disk.set_faults(DiskFaultConfig::default());
-    }
-    for fault in lab.active_faults_on(id, |what| what == FaultKind::Disk) {
-        lab.mark_fault_healed(now_us(), &fault.id);
-    }
-    Ok(())
-}
-
-/// Keywords that follow the nodes in a `disk` step.
-const STEP_KEYWORDS: [&str; 12] = [
-    "slow-fsync",
-    "fail-fsync",
-    "every",
-    "full",
-    "bitflip",
-    "zero-block",
-    "truncate",
-    "remove",
-    "older-copy",
-    "unreadable",
-    "wipe",
-    "write-back",
-];
-/// Examples of `disk` steps.
-const STEP_HINT: &str = "disk n2 slow-fsync 50ms, disk leader fail-fsync eio every 25, disk n3 full, disk n3 bitflip log";
-
-/// Parses a step such as `disk n2 slow-fsync 50ms`, `disk leader fail-fsync eio every 25`, `disk n3
-/// full` or `disk n3 bitflip log`.
-fn parse_step(
-    rest: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<ParsedStep, StepParseError> {
-    let (nodes, mut settings) = split_nodes_and_settings(rest, &STEP_KEYWORDS, node_count);
-
-    let mut slow_us = 0;
-    let mut fails = false;
-    let mut every = 1;
-    let mut full = false;
-    let mut damages = Vec::new();
-    let wipe = settings == ["wipe"];
-    let write_back = settings == ["write-back"];
-    while let Some((key, after)) = settings.split_first() {
-        let amount = |unit: Unit, text: &str| unit.parse(text).map_err(StepParseError::new);
-        settings = after.get(1..).unwrap_or_default();
-        match (*key, after) {
-            ("full", _) => {
-                full = true;
-                settings = after;
-            }
-            ("write-back" | "wipe", _) if write_back || wipe => {}
-            ("write-back" | "wipe", _) => return Err(invalid_combination()),
-            ("slow-fsync", [text, ..]) => slow_us = amount(Unit::Time, text)?,
-            ("fail-fsync", ["eio", ..]) => fails = true,
-            ("fail-fsync", [other, ..]) => {
-                return Err(StepParseError::unknown_token("error", other, &["eio"]));
-            }
-            ("every", [text, ..]) => every = amount(Unit::Count, text)?.max(1),
-            (key, [text, ..]) if let Some(kind) = DamageKind::from_name(key) => {
-                let known = DataFile::ALL.map(DataFile::name);
-                let file = DataFile::from_name(text)
-                    .ok_or_else(|| StepParseError::unknown_token("file", text, &known))?;
-                damages.push(FileDamage { kind, file });
-            }
-            (key, []) if STEP_KEYWORDS.contains(&key) => return Err(missing_value(key)),
-            (other, _) => {
-                return Err(StepParseError::unknown_token(
-                    "disk fault",
-                    other,
-                    &STEP_KEYWORDS,
-                ));
-            }
-        }
-    }
-
-    let is_lasting = slow_us > 0 || fails || full;
-    let choices = damages.len() + usize::from(is_lasting) + usize::from(write_back || wipe);
-    if nodes.is_empty() || choices != 1 {
-        return Err(invalid_combination());
-    }
-    if every > 1 && !fails {
-        return Err(StepParseError::new("\"every\" needs fail-fsync").hint(STEP_HINT));
-    }
-
-    let request = DiskRequest {
-        nodes: validate_nodes(nodes, node_count)?,
-        slow_fsync_ms: us_to_ms_ceil(slow_us),
-        fail_every: if fails { every } else { 0 },
-        full,
-        bitflip: None,
-        damage: damages.pop(),
-        wipe,
-        write_back,
-        for_ms: options.for_us.map(us_to_ms_ceil),
-    };
-    Ok(ParsedStep {
-        needs: RequiredLabFeatures {
-            disks: request.intercept_mode(),
-            ..RequiredLabFeatures::default()
-        },
-        request: Request::Disk(request),
-        lasts_us: options.for_us.unwrap_or(0),
-    })
-}
-
-fn invalid_combination() -> StepParseError {
-    let cause = "a disk fault needs a node and either slow-fsync, fail-fsync or full, or one kind \
-        of damage, wipe or write-back alone";
-    StepParseError::new(cause).hint(STEP_HINT)
 }
 
 #[cfg(test)]
@@ -468,14 +467,16 @@ mod tests {
                 slow_fsync_ms: 50,
                 fail_every,
                 full,
-                bitflip: None,
                 damage: None,
                 wipe: false,
                 for_ms: None,
             };
-            assert_eq!(effect(describe(&request, node)), expected);
-            let bitflip = Some(FlipTarget::Log);
-            let flip = describe(&DiskRequest { bitflip, ..request }, node);
+            assert_eq!(effect(describe(&request, &[node])), expected);
+            let damage = Some(FileDamage {
+                kind: DamageKind::Bitflip,
+                file: DataFile::Log,
+            });
+            let flip = describe(&DiskRequest { damage, ..request }, &[node]);
             assert_eq!(effect(flip), DiskEffect::BitFlip);
         }
     }

@@ -1,44 +1,108 @@
 //! The `heal` command: removes faults of any kind and observes the recovery.
 
+use super::links::emulator;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 use tokio::time::{Instant, sleep};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{Exit, LabError, closest_match};
 use zklab_base::event::FaultKind;
-use zklab_base::event::fault_class::{FaultGroup, FaultImpact};
+use zklab_base::event::fault_kind::{FaultGroup, FaultImpact};
 use zklab_base::id::NodeId;
 
+use super::context::FaultContext;
+use super::definition::{FaultDefinition, FaultProperties, RequiredLabFeatures};
+use super::description::ActionText;
 use super::links::partition::LinkEnds;
 use super::links::selector::SelectorResolver;
-use super::network::{NetworkRequest, record_healed};
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, validate_nodes,
-};
-use super::{FaultContext, Request, clock, disk, message, network, signal};
+use super::network::record_healed;
+use super::shape::LabShape;
+use super::{clock, disk, intercept, signal};
 use crate::account::Account;
 use crate::cluster::Ensemble;
 use crate::cluster::catch_up::{LaggingNode, ZxidPoller};
 use crate::cluster::faults::Fault;
 use crate::cluster::target::Target;
 
-/// Entry of `heal` in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["heal"],
-    how: &[],
-    random: None,
-    sort: None,
-    chaos: "",
-    step: |words, _, count| parse_step(&words[1..], count),
-};
-
 /// Maximum time to wait for the first packet on a reopened link.
 const FIRST_PACKET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum time that `--wait` waits for the servers to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Arguments of `zklab heal`.
+#[derive(Debug, Args)]
+pub struct HealArgs {
+    /// A fault id such as f1, or a group: all, net, proc, disk, clock, client (default: all)
+    #[arg(value_name = "FAULT", conflicts_with = "core")]
+    what: Option<String>,
+    /// Heal only these nodes and the links between them
+    #[arg(long, value_delimiter = ',', num_args = 1.., value_name = "NODES")]
+    core: Vec<String>,
+    /// Wait until every voter is serving and has caught up
+    #[arg(long)]
+    wait: bool,
+}
+
+impl HealArgs {
+    pub(super) fn into_request(self) -> HealRequest {
+        HealRequest {
+            what: self.what.filter(|what| what != "all"),
+            core: self.core,
+            wait: self.wait,
+        }
+    }
+}
+
+/// Request to heal faults of any kind.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HealRequest {
+    /// A group such as `net`, or a fault id. `None` means all. A scenario's executor replaces
+    /// `step ID` with the fault of that step.
+    pub what: Option<String>,
+    /// Node selectors. If given, heal only the faults on these nodes and between them.
+    pub core: Vec<String>,
+    /// Respond only when every running voter is serving.
+    pub wait: bool,
+}
+
+impl FaultDefinition for HealRequest {
+    fn action(&self) -> Option<ActionText> {
+        Some(ActionText::new("heal", self.what.as_slice()).list("core", &self.core))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.core.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        if self.wait
+            && self
+                .what
+                .as_ref()
+                .is_some_and(|what| what.starts_with("step "))
+        {
+            return Err(LabError::usage("\"heal step\" does not accept \"wait\""));
+        }
+        lab.check_nodes(&self.core)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        let needs = RequiredLabFeatures {
+            links: self.what.as_deref() == Some(FaultGroup::Network.name()),
+            ..RequiredLabFeatures::default()
+        };
+        FaultProperties {
+            needs,
+            waits: self.wait,
+            ..FaultProperties::of_undo()
+        }
+    }
+}
 
 /// Report of the `heal` command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -77,16 +141,8 @@ pub struct HealReport {
 pub enum HealScope {
     /// All faults.
     All,
-    /// Network faults.
-    Net,
-    /// Process faults: killed, stopped and paused nodes and applications.
-    Proc,
-    /// Disk faults.
-    Disk,
-    /// Clock faults.
-    Clock,
-    /// Client faults.
-    Client,
+    /// The faults of one group.
+    Group(FaultGroup),
     /// The fault with this id.
     One(String),
     /// Faults on the nodes in these network slots and on the links between them (`--core`).
@@ -94,22 +150,10 @@ pub enum HealScope {
 }
 
 impl HealScope {
-    fn of_group(group: FaultGroup) -> Self {
-        match group {
-            FaultGroup::Network => Self::Net,
-            FaultGroup::Process => Self::Proc,
-            FaultGroup::Disk => Self::Disk,
-            FaultGroup::Clock => Self::Clock,
-            FaultGroup::Client => Self::Client,
-        }
-    }
-
     fn includes(&self, lab: &Ensemble, fault: &Fault) -> bool {
         match self {
             Self::All => true,
-            Self::Net | Self::Proc | Self::Disk | Self::Clock | Self::Client => {
-                *self == Self::of_group(fault.what.group())
-            }
+            Self::Group(group) => fault.what.group() == *group,
             Self::One(id) => fault.id == *id,
             Self::Core(nodes) => {
                 let is_inside = |id: &NodeId| nodes.contains(&id.index());
@@ -150,14 +194,14 @@ pub async fn heal(
 
     let chosen = match target {
         None | Some("all") => HealScope::All,
-        Some(name) if let Some(group) = FaultGroup::from_name(name) => HealScope::of_group(group),
+        Some(name) if let Some(group) = FaultGroup::from_name(name) => HealScope::Group(group),
         Some(id) if ensemble.active_faults().iter().any(|fault| fault.id == id) => {
             HealScope::One(id.to_owned())
         }
         Some(id) => return Err(no_such_fault(ensemble, id)),
     };
-    if chosen == HealScope::Net {
-        network::emulator(ensemble)?;
+    if chosen == HealScope::Group(FaultGroup::Network) {
+        emulator(ensemble)?;
     }
     heal_scope(lab, &chosen, wait).await
 }
@@ -165,11 +209,12 @@ pub async fn heal(
 /// Returns true if the word is a group of faults, such as `net`, or has the form of a fault id.
 #[must_use]
 pub fn is_heal_target(word: &str) -> bool {
-    use FaultKind::{Client, Clock, Disk, Hold, Kill, Link, Partition, Pause, Restart, Stop};
-    let kinds = [
-        Partition, Link, Kill, Pause, Stop, Restart, Hold, Disk, Clock, Client,
-    ];
-    let number = word.strip_prefix(kinds.map(FaultKind::id_prefix_letter));
+    let is_prefix = |letter| {
+        FaultKind::VARIANTS
+            .iter()
+            .any(|kind| kind.id_prefix_letter() == letter)
+    };
+    let number = word.strip_prefix(is_prefix);
     word == "all"
         || FaultGroup::from_name(word).is_some()
         || number.is_some_and(|number| number.parse::<u64>().is_ok())
@@ -288,7 +333,9 @@ async fn undo_non_link_effects(lab: &FaultContext, fault: &Fault) -> Result<u64,
         }
         // The links have already been restored.
         FaultKind::Partition | FaultKind::Link => {}
-        FaultKind::Drop | FaultKind::Hold => return message::remove_rule(lab, fault).await,
+        FaultKind::Drop | FaultKind::Hold => {
+            return intercept::remove_rule(&lab.ensemble, &lab.withheld, fault).await;
+        }
         FaultKind::Disk => disk::end_fault(&lab.ensemble, &fault.id)?,
         FaultKind::Clock => clock::end_fault(&lab.ensemble, &fault.id)?,
         FaultKind::Client => lab.ensemble.relay().heal(&fault.id).await,
@@ -338,7 +385,10 @@ async fn wait_until_caught_up(
 }
 
 fn check_no_crash(lab: &Ensemble, scope: &HealScope, begin_us: u64) -> Result<(), LabError> {
-    let expects_all_nodes = matches!(scope, HealScope::All | HealScope::Proc);
+    let expects_all_nodes = matches!(
+        scope,
+        HealScope::All | HealScope::Group(FaultGroup::Process)
+    );
     for (id, view) in lab.reported_states() {
         let Some(end) = view
             .end
@@ -371,37 +421,4 @@ async fn wait_for_first_packet(lab: &Ensemble, opened: &[LinkEnds]) -> Option<u6
         sleep(Duration::from_millis(1)).await;
     }
     None
-}
-
-fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseError> {
-    let (what, core) = match words {
-        [] | ["all"] => (None, Vec::new()),
-        ["core", nodes @ ..] if !nodes.is_empty() => {
-            let split: Vec<&str> = nodes.iter().flat_map(|word| word.split(',')).collect();
-            (None, validate_nodes(&split, node_count)?)
-        }
-        // The scenario's executor replaces the step with the fault that it injected.
-        ["step", _] => (Some(words.join(" ")), Vec::new()),
-        [id] => (Some((*id).to_owned()), Vec::new()),
-        _ => {
-            let groups = FaultGroup::listed_names();
-            return Err(StepParseError::new(format!(
-                "\"heal\" takes all, {groups}, a fault id, step ID, or core n1,n2,n3"
-            )));
-        }
-    };
-
-    let needs = match what.as_deref() {
-        Some("net") => RequiredLabFeatures::emulated_links_only(),
-        _ => RequiredLabFeatures::default(),
-    };
-    Ok(ParsedStep {
-        request: Request::Network(NetworkRequest::Heal {
-            what,
-            core,
-            wait: false,
-        }),
-        needs,
-        lasts_us: 0,
-    })
 }

@@ -81,7 +81,7 @@ pub(super) fn with_placeholders(action: &str, apps: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::fault::registry::{StepOptions, parse};
+    use crate::fault::step::{StepOptions, parse};
 
     #[test]
     fn labels_are_accepted_wherever_their_targets_are() {

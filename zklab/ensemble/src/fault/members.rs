@@ -1,27 +1,53 @@
-//! Scenario steps that add and remove nodes. The supervisor executes them, because only it can
+//! The requests that add and remove nodes. The supervisor executes them, because only it can
 //! create a node.
 
+use zklab_base::error::LabError;
+use super::description::server_argument;
+use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use super::Request;
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepParseError, validate_node,
-};
-use super::syntax::take_server;
+use super::definition::{EffectCondition, FaultDefinition, FaultProperties};
+use super::description::ActionText;
+use super::options::{parse_timeout_ms, word_to_path};
+use super::shape::LabShape;
 use crate::node::{ServerKind, VotingRole};
 
-/// Entry of `add` and `rm` in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["add", "rm"],
-    how: &[],
-    random: None,
-    sort: None,
-    chaos: "",
-    step: |words, _, count| parse_step(words, count),
-};
+/// Arguments of `zklab add`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The node joins through dynamic reconfiguration while the ensemble keeps \
+    serving. If the lab has reconfigEnabled=false or runs your own server binary, adding a voter \
+    restarts the other nodes one at a time, the leader last."
+)]
+pub struct AddArgs {
+    /// Add an observer instead of a voter
+    #[arg(long)]
+    observer: bool,
+    /// Server to run: a zkd binary, `apache`, `apache:VERSION` or `apache:DIR` (default: the same
+    /// as the first node)
+    #[arg(long, value_name = "PATH")]
+    server: Option<String>,
+    /// Remove the node again if it is not serving within this time
+    #[arg(long, default_value = "30s", value_parser = parse_timeout_ms, value_name = "DURATION")]
+    timeout: u64,
+}
 
-/// Maximum time for a node added by a step to start serving, in milliseconds.
-const ADDED_NODE_SERVE_TIMEOUT_MS: u64 = 30_000;
+impl AddArgs {
+    pub(super) fn into_request(self) -> Result<AddRequest, LabError> {
+        let server = self
+            .server
+            .map(|word| ServerKind::find(Some(&word_to_path(&word))));
+        Ok(AddRequest {
+            membership: if self.observer {
+                VotingRole::Observer
+            } else {
+                VotingRole::Voter
+            },
+            server: server.transpose()?,
+            timeout_ms: self.timeout,
+        })
+    }
+}
 
 /// Request to add a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,47 +61,59 @@ pub struct AddRequest {
     pub timeout_ms: u64,
 }
 
+impl FaultDefinition for AddRequest {
+    fn action(&self) -> Option<ActionText> {
+        let text =
+            ActionText::new("add", &[]).flag("observer", self.membership == VotingRole::Observer);
+        Some(text.option("server", self.server.as_ref().map(server_argument)))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        Vec::new()
+    }
+
+    fn check_targets(&self, _: &LabShape<'_>) -> Result<(), LabError> {
+        Ok(())
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties::new(EffectCondition::Always)
+    }
+}
+
+/// Arguments of `zklab rm`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
+#[command(
+    after_help = "Removes the node's process, network, forwarded port and data. The \
+    ensemble is reconfigured as for `zklab add`; a leader transfers leadership first. The \
+    command is rejected (exit code 2) if the ensemble would lose quorum."
+)]
+pub struct RemoveRequest {
+    /// The node to remove: n3, or a role that selects one node, such as leader
+    #[arg(value_name = "NODE")]
+    pub node: String,
+}
+
+impl FaultDefinition for RemoveRequest {
+    fn action(&self) -> Option<ActionText> {
+        Some(ActionText::new("rm", &[]).word(&self.node))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        vec![&mut self.node]
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_node(&self.node)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties::new(EffectCondition::Always)
+    }
+}
+
 /// Returns true if the step adds a node, which later steps may then refer to.
 #[must_use]
 pub fn is_add_step(action: &str) -> bool {
     action.split_whitespace().next() == Some("add")
-}
-
-fn parse_step(words: &[&str], node_count: u8) -> Result<ParsedStep, StepParseError> {
-    let mut words = words.to_vec();
-    let server = if words[0] == "add" {
-        take_server(&mut words, |word| ServerKind::find(Some(word)))?
-    } else {
-        None
-    };
-
-    let add = |membership| {
-        Request::Add(AddRequest {
-            membership,
-            server,
-            timeout_ms: ADDED_NODE_SERVE_TIMEOUT_MS,
-        })
-    };
-    let request = match &words[..] {
-        ["add"] => add(VotingRole::Voter),
-        ["add", "observer"] => add(VotingRole::Observer),
-        ["rm", node] => {
-            validate_node(node, node_count)?;
-            Request::Rm {
-                node: (*node).to_owned(),
-            }
-        }
-        _ => {
-            return Err(
-                StepParseError::new("a step can add or remove only one node")
-                    .hint("add, add observer, rm n2, rm leader"),
-            );
-        }
-    };
-
-    Ok(ParsedStep {
-        request,
-        needs: RequiredLabFeatures::default(),
-        lasts_us: 0,
-    })
 }

@@ -1,48 +1,103 @@
 //! The `drop` and `hold` faults: messages between servers are discarded, or delayed until the fault
 //! is healed.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use super::heal;
+use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
+use zkd_proto::ids::Zxid;
 use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::fault_outcome::FaultOutcome;
-use zklab_base::event::{DeliveryStatus, FaultKind, HexZxid, LabEventKind, WireMessageDetails};
+use zklab_base::event::{FaultKind, HexZxid, LabEventKind};
 use zklab_base::id::NodeId;
-use zklab_net::links::dissect::{MessageRule, MessageType, Observation, REPORT_DELAY_MAX};
+use zklab_net::links::dissect::{MessageRule, MessageType};
 use zklab_net::links::emulator::Emulator;
 
-use super::description::describe;
-use super::heal::{self, HealReport, HealScope};
+use super::context::FaultContext;
+use super::definition::{FaultDefinition, FaultProperties, describe};
+use super::description::ActionText;
+use super::heal::{HealReport, HealScope};
+use super::intercept::InterceptedMessage;
+use super::links::emulator;
 use super::links::selector::{SelectorResolver, link_names};
-use super::network::emulator;
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
-    validate_nodes,
-};
-use super::{FaultContext, Request};
+use super::options::{parse_millis, parse_timeout_ms};
+use super::shape::LabShape;
 use crate::cluster::Ensemble;
-use crate::cluster::faults::Fault;
 
-/// Entry of `drop` and `hold` in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["drop", "hold"],
-    how: &[],
-    random: None,
-    sort: Some("net"),
-    chaos: "",
-    step: |words, options, count| parse_step(words[0], &words[1..], options, count),
-};
+/// Arguments of `zklab drop` and `zklab hold`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A single message cannot be removed from a TCP stream, so this fault \
+    blocks one direction of the connection from the message's first byte onward. The receiver \
+    sees an open connection that delivers nothing more, not even a close. The other direction \
+    and other connections are not affected. After `zklab heal ID`, held data arrives in order; a \
+    connection with a dropped message is reset instead.\n\n\
+    Roles are resolved when the command runs. Messages are counted from then on, separately for \
+    each link.\n\n\
+    Examples:\
+    \n  zklab hold ACKEPOCH --from n2\
+    \n  zklab drop PROPOSAL --from leader --to n3 --nth 3\
+    \n  zklab drop VOTE --to n1 --count 4 --for 2s"
+)]
+pub struct MessageFaultArgs {
+    /// Message type: FOLLOWERINFO OBSERVERINFO LEADERINFO ACKEPOCH DIFF TRUNC SNAP NEWLEADER
+    /// UPTODATE PROPOSAL ACK COMMIT COMMITANDACTIVATE INFORM INFORMANDACTIVATE REQUEST SYNC PING
+    /// REVALIDATE, or VOTE
+    #[arg(value_name = "MSG", value_parser = parse_message_type)]
+    message: String,
+    /// Match only messages from these nodes or roles
+    #[arg(long, value_delimiter = ',', value_name = "NODES")]
+    from: Vec<String>,
+    /// Match only messages to these nodes or roles
+    #[arg(long, value_delimiter = ',', value_name = "NODES")]
+    to: Vec<String>,
+    /// Start at the Nth matching message on each link
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    nth: u32,
+    /// Total number of messages to intercept; each blocks its connection
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    count: u32,
+    /// Match only messages with this zxid, such as 0x100000003
+    #[arg(long, value_parser = Zxid::from_str, value_name = "ZXID")]
+    zxid: Option<Zxid>,
+    /// Heal the fault this long after the command
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+    /// Wait until all messages are intercepted; with --for, until the fault is healed and every
+    /// voter is serving
+    #[arg(long)]
+    wait: bool,
+    /// Timeout for --wait (exit code 3); the fault stays active
+    #[arg(long, default_value = "60s", value_parser = parse_timeout_ms, value_name = "DURATION")]
+    #[arg(requires = "wait")]
+    timeout: u64,
+}
 
-/// End of the description in the `fault.off` event of a rule that intercepted no message.
-const NEVER_MATCHED_SUFFIX: &str = ": never matched";
-
-/// Keywords of a step that narrow down the matching messages.
-const STEP_KEYWORDS: [&str; 5] = ["from", "to", "nth", "count", "zxid"];
+impl MessageFaultArgs {
+    pub(super) fn into_request(self, hold: bool) -> DropOrHoldRequest {
+        DropOrHoldRequest {
+            message: MessageSelection {
+                message: self.message,
+                from: self.from,
+                to: self.to,
+                zxid: self.zxid.map(|zxid| HexZxid(zxid.0)),
+                nth: self.nth,
+                count: self.count,
+            },
+            hold,
+            for_ms: self.for_ms,
+            wait: self.wait,
+            timeout_ms: self.timeout,
+        }
+    }
+}
 
 /// Selection of messages between servers, as the user specified it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,21 +145,35 @@ pub struct DropOrHoldRequest {
     pub timeout_ms: u64,
 }
 
-/// A message that was dropped or held.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InterceptedMessage {
-    /// Time of interception, in microseconds since the lab was started.
-    pub t_us: u64,
-    /// The sender.
-    pub from: NodeId,
-    /// The intended receiver.
-    pub to: NodeId,
-    /// The zxid in the message, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub zxid: Option<HexZxid>,
-    /// The epoch in the message, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub epoch: Option<i64>,
+impl FaultDefinition for DropOrHoldRequest {
+    fn action(&self) -> Option<ActionText> {
+        let selection = &self.message;
+        let text = ActionText::new(command_name(self.hold), &[])
+            .word(&selection.message)
+            .list("from", &selection.from)
+            .list("to", &selection.to)
+            .option("nth", (selection.nth != 1).then_some(selection.nth))
+            .option("count", (selection.count != 1).then_some(selection.count))
+            .option("zxid", selection.zxid);
+        Some(text.millis("for", self.for_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.message
+            .from
+            .iter_mut()
+            .chain(&mut self.message.to)
+            .collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_nodes(&self.message.from)?;
+        lab.check_nodes(&self.message.to)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties::of_link_fault(self.for_ms, self.wait)
+    }
 }
 
 /// Report of the `drop` or `hold` command.
@@ -135,40 +204,12 @@ pub struct DropOrHoldReport {
     pub exit: Exit,
 }
 
-impl std::fmt::Display for InterceptedMessage {
-    /// Formats as `matched at +1.204 s (epoch 3, n2 → n4)`.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "a lab is up for far less than 2^52 µs"
-        )]
-        let seconds = self.t_us as f64 / 1e6;
-        write!(f, "matched at +{seconds:.3} s (")?;
-        if let Some(epoch) = self.epoch {
-            write!(f, "epoch {epoch}, ")?;
-        }
-        if let Some(zxid) = self.zxid {
-            write!(f, "zxid {zxid}, ")?;
-        }
-        write!(f, "{} → {})", self.from, self.to)
-    }
-}
-
 /// Returns the id of a `drop` or `hold` fault if the event shows that it intercepted a message.
 pub fn matched_fault_id(event: &LabEventKind) -> Option<&String> {
     let (LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault)) = event else {
         return None;
     };
     (fault.outcome == Some(FaultOutcome::Matched(true))).then_some(&fault.id)
-}
-
-/// The active `drop` and `hold` rules of a lab.
-#[derive(Debug, Default)]
-pub struct InterceptRules {
-    rules: Mutex<Vec<ActiveRule>>,
-    last_rule: AtomicU32,
-    /// Counts intercepted messages, to wake waiting commands.
-    match_count: watch::Sender<u64>,
 }
 
 /// Filter for messages between servers, with selectors resolved to network slots.
@@ -182,94 +223,6 @@ pub struct MessageFilter {
     pub to: Vec<usize>,
     /// If set, only messages with this zxid match.
     pub zxid: Option<i64>,
-}
-
-/// An active `drop` or `hold` rule, with the messages that it has intercepted.
-#[derive(Debug)]
-struct ActiveRule {
-    rule_id: u32,
-    fault_id: String,
-    description: String,
-    holds_instead_of_dropping: bool,
-    intercepted: Vec<InterceptedMessage>,
-    observations: Vec<(Observation, WireMessageDetails)>,
-}
-
-impl InterceptRules {
-    fn rules(&self) -> MutexGuard<'_, Vec<ActiveRule>> {
-        self.rules
-            .lock()
-            .expect("the intercept rules mutex is not poisoned")
-    }
-
-    /// Returns whether a message was delivered, held or dropped, and the id of the matching rule.
-    #[must_use]
-    pub fn delivery_status_and_rule(
-        &self,
-        observed: &Observation,
-    ) -> (DeliveryStatus, Option<u32>) {
-        let rule = observed.caught_by.and_then(|rule| {
-            let rules = self.rules();
-            let found = rules.iter().find(|withheld| withheld.rule_id == rule);
-            found.map(|withheld| (rule, withheld.holds_instead_of_dropping))
-        });
-        match rule {
-            None => (DeliveryStatus::Delivered, None),
-            Some((rule, true)) => (DeliveryStatus::Held, Some(rule)),
-            Some((rule, false)) => (DeliveryStatus::Dropped, Some(rule)),
-        }
-    }
-
-    /// Returns the messages that the active rules withhold.
-    pub(crate) fn withheld_messages(&self) -> Vec<(Observation, WireMessageDetails)> {
-        let rules = self.rules();
-        Vec::from_iter(rules.iter().flat_map(|rule| rule.observations.clone()))
-    }
-
-    fn intercepted_by(&self, rule: u32) -> Vec<InterceptedMessage> {
-        let rules = self.rules();
-        let found = rules.iter().find(|withheld| withheld.rule_id == rule);
-        found.map_or_else(Vec::new, |withheld| withheld.intercepted.clone())
-    }
-}
-
-/// Records that a rule intercepted a message, and updates the fault's description.
-pub fn record_interception(
-    lab: &Ensemble,
-    rules: &InterceptRules,
-    rule: u32,
-    observed: &Observation,
-    note: &WireMessageDetails,
-) {
-    let (fault, text, catch) = {
-        let mut all = rules.rules();
-        let Some(withheld) = all.iter_mut().find(|withheld| withheld.rule_id == rule) else {
-            return;
-        };
-
-        let catch = InterceptedMessage {
-            t_us: lab.journal.since_start(observed.at_us),
-            from: note.from,
-            to: note.to,
-            zxid: note.zxid,
-            epoch: note.epoch,
-        };
-        withheld.intercepted.push(catch.clone());
-        withheld.observations.push((*observed, note.clone()));
-        (
-            withheld.fault_id.clone(),
-            withheld.description.clone(),
-            catch,
-        )
-    };
-
-    // Votes use a connection of their own.
-    if note.vote.is_none() {
-        lab.record_blocked_connection(&fault, [note.from, note.to], observed.at_us);
-    }
-    lab.mark_fault_matched(&fault);
-    lab.set_fault_description(observed.at_us, &fault, &format!("{text}: {catch}"));
-    rules.match_count.send_modify(|count| *count += 1);
 }
 
 /// Returns the network slots of the servers that the selectors match, or of all servers if there
@@ -362,7 +315,7 @@ pub async fn install_drop_or_hold_rule(
         FaultKind::Drop
     };
     let hit = selected_nodes(selection, &filter);
-    let text = describe(&Request::Withhold(request.clone()), &hit);
+    let text = describe(request, &hit);
     let pairs = filter
         .from
         .iter()
@@ -377,15 +330,7 @@ pub async fn install_drop_or_hold_rule(
         .on_nodes(nodes)
         .on_links(links.clone());
 
-    let rule = lab.withheld.last_rule.fetch_add(1, Ordering::Relaxed) + 1;
-    lab.withheld.rules().push(ActiveRule {
-        rule_id: rule,
-        fault_id: fault.id.clone(),
-        description: text.clone(),
-        holds_instead_of_dropping: request.hold,
-        intercepted: Vec::new(),
-        observations: Vec::new(),
-    });
+    let rule = lab.withheld.add(&fault, request.hold);
 
     let begin = now_us();
     let armed_us = emulator
@@ -502,114 +447,12 @@ fn selected_nodes(selection: &MessageSelection, filter: &MessageFilter) -> Vec<N
         .collect()
 }
 
-/// Removes the fault's rule and releases held messages. Returns when this took effect.
-pub(super) async fn remove_rule(lab: &FaultContext, fault: &Fault) -> Result<u64, LabError> {
-    let rule = {
-        let rules = lab.withheld.rules();
-        let found = rules.iter().find(|active| active.fault_id == fault.id);
-        found.map(|active| active.rule_id)
-    };
-    let Some(rule) = rule else {
-        return Ok(now_us());
-    };
-
-    let at_us = emulator(&lab.ensemble)?.remove_rule(rule).await?;
-    let has_matched = || !lab.withheld.intercepted_by(rule).is_empty();
-    if !has_matched() {
-        // The decoder may not have reported the latest packets yet.
-        sleep(REPORT_DELAY_MAX).await;
-    }
-    let note = if has_matched() {
-        lab.ensemble.mark_fault_matched(&fault.id);
-        ""
-    } else {
-        NEVER_MATCHED_SUFFIX
-    };
-
-    lab.withheld.rules().retain(|active| active.rule_id != rule);
-    lab.ensemble
-        .mark_fault_healed_with_note(at_us, &fault.id, note);
-    Ok(at_us)
-}
-
 /// Returns the canonical name of a message type.
 ///
 /// # Errors
 /// Fails if the type is unknown.
-pub fn parse_message_type(word: &str) -> Result<String, StepParseError> {
-    word.parse::<MessageType>()
-        .map(|name| name.to_string())
-        .map_err(StepParseError::new)
-}
-
-/// Parses a step such as `drop PROPOSAL from leader to follower[0] nth 3`.
-///
-/// # Errors
-/// Fails if the message type, a node or an option is invalid.
-fn parse_step(
-    verb: &str,
-    rest: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<ParsedStep, StepParseError> {
-    let Some((message, settings)) = rest.split_first() else {
-        return Err(
-            StepParseError::new(format!("{verb:?} needs a message type"))
-                .hint("drop PROPOSAL from leader to follower[0] nth 3"),
-        );
-    };
-
-    let mut selection = MessageSelection {
-        message: parse_message_type(message)?,
-        from: Vec::new(),
-        to: Vec::new(),
-        zxid: None,
-        nth: 1,
-        count: 1,
-    };
-    for pair in settings.chunks(2) {
-        let [key, value] = pair else {
-            return Err(StepParseError::new(format!("{:?} has no value", pair[0])));
-        };
-        let number = || {
-            value
-                .parse::<u32>()
-                .ok()
-                .filter(|number| *number > 0)
-                .ok_or_else(|| {
-                    StepParseError::new(format!("{key} {value:?} is not a positive integer"))
-                })
-        };
-        match *key {
-            "from" => selection.from = validate_nodes(&[value], node_count)?,
-            "to" => selection.to = validate_nodes(&[value], node_count)?,
-            "nth" => selection.nth = number()?,
-            "count" => selection.count = number()?,
-            "zxid" => {
-                let zkd_proto::ids::Zxid(zxid) = value.parse().map_err(StepParseError::new)?;
-                selection.zxid = Some(HexZxid(zxid));
-            }
-            other => {
-                return Err(StepParseError::unknown_token(
-                    "message option",
-                    other,
-                    &STEP_KEYWORDS,
-                ));
-            }
-        }
-    }
-
-    Ok(ParsedStep {
-        request: Request::Withhold(DropOrHoldRequest {
-            message: selection,
-            hold: verb == "hold",
-            for_ms: options.for_us.map(us_to_ms_ceil),
-            wait: false,
-            timeout_ms: 0,
-        }),
-        needs: RequiredLabFeatures::emulated_links_only(),
-        lasts_us: options.for_us.unwrap_or(0),
-    })
+pub fn parse_message_type(word: &str) -> Result<String, String> {
+    word.parse::<MessageType>().map(|name| name.to_string())
 }
 
 #[cfg(test)]

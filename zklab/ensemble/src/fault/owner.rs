@@ -4,11 +4,11 @@
 //! `owner`, and `owner PATH` follows: `cut owner:n1 owner /lock`. A command or a scenario's executor
 //! replaces both by the application's name, so no fault knows about owners.
 
+use clap::Args;
 use serde::{Deserialize, Serialize};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::owner::ZnodeOwner;
 
-use super::step_parser::{StepOptions, StepParseError};
 use crate::cluster::select::SEPARATORS;
 
 /// The keyword before the path, and the name of the owner in a link.
@@ -72,12 +72,42 @@ fn has_owner_name(word: &&str) -> bool {
     word.split(SEPARATORS).any(|name| name == OWNER)
 }
 
-/// Returns the path after `owner` in a step, unless the step is a request fault, which selects the
-/// session itself.
-#[must_use]
-pub fn path_in_step<'a>(words: &[&'a str]) -> Option<&'a str> {
-    let at = position(words).filter(|_| !super::client::DESCRIPTOR.verbs.contains(&words[0]))?;
-    Some(words[at + 1])
+/// Returns the path after `owner` in the words of a step.
+pub(super) fn path_in<'a>(words: &[&'a str]) -> Option<&'a str> {
+    position(words).map(|at| words[at + 1])
+}
+
+/// Function that returns the name of the application that owns a path.
+pub type FindOwner<'a> = &'a dyn Fn(&str) -> Result<String, LabError>;
+
+/// The option `--owner` of the process and network faults.
+#[derive(Debug, Default, Args)]
+pub struct OwnerArg {
+    /// Select the application that owns this ephemeral znode, or the first child of this lock. As
+    /// one end of a link, its name is `owner`
+    #[arg(long, value_name = "PATH")]
+    owner: Option<String>,
+}
+
+impl OwnerArg {
+    /// Returns a fault's targets, with the application that the option selects.
+    pub(super) fn add_to(
+        &self,
+        targets: Vec<String>,
+        find_owner: FindOwner<'_>,
+    ) -> Result<Vec<String>, LabError> {
+        let Some(path) = &self.owner else {
+            return Ok(targets);
+        };
+        if !path.starts_with('/') {
+            return Err(LabError::usage(format!(
+                "\"owner\" needs a path that starts with /, not {path:?}"
+            )));
+        }
+
+        let words = targets.iter().map(String::as_str).chain([OWNER, path]);
+        Ok(substitute(&Vec::from_iter(words), &find_owner(path)?))
+    }
 }
 
 /// Replaces `owner PATH`, or the name `owner` in the other words, by an application.
@@ -98,42 +128,10 @@ pub fn substitute(words: &[&str], app: &str) -> Vec<String> {
     Vec::from_iter(words.map(|word| word.split_inclusive(SEPARATORS).map(replace).collect()))
 }
 
-/// Returns the step with an application named `owner` in place of its `owner PATH`, so that it can
-/// be validated before the owner is known. Returns `None` if the step selects no owner.
-pub(super) fn with_placeholder(
-    text: &str,
-    options: &StepOptions,
-) -> Result<Option<(String, StepOptions)>, StepParseError> {
-    let words = Vec::from_iter(text.split_whitespace());
-    if path_in_step(&words).is_none() {
-        let is_request_fault = |verb| super::client::DESCRIPTOR.verbs.contains(verb);
-        let lacks_path = words.iter().skip(1).any(has_owner_name) && !options.has_app(OWNER);
-        if lacks_path && !words.first().is_some_and(is_request_fault) {
-            return Err(StepParseError::new("\"owner\" needs the path of a znode")
-                .hint("isolate owner /lock, or for a link: cut owner:n1 owner /lock"));
-        }
-        return Ok(None);
-    }
-
-    if options.apps.is_empty() {
-        let cause = "\"owner\" selects an application, but the scenario has none";
-        return Err(StepParseError::new(cause).hint("list the applications in lab.apps"));
-    }
-
-    let words = substitute(&words, OWNER);
-    if position(&Vec::from_iter(words.iter().map(String::as_str))).is_some() {
-        return Err(StepParseError::new("a step can select only one owner"));
-    }
-
-    let mut options = options.clone();
-    options.apps.push(OWNER.to_owned());
-    Ok(Some((words.join(" "), options)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::registry::parse;
+    use crate::fault::step::{StepOptions, parse};
 
     fn with_apps() -> StepOptions {
         StepOptions {
@@ -159,7 +157,10 @@ mod tests {
             assert!(parse(text, &with_apps(), 3).is_ok(), "{text}");
             assert!(parse(text, &StepOptions::default(), 3).is_err(), "{text}");
         }
-        assert_eq!(path_in_step(&["expire", OWNER, "/l"]), None);
+        assert_eq!(
+            crate::fault::syntax::owner_path(&["expire", OWNER, "/l"]),
+            None
+        );
     }
 
     #[test]
@@ -189,7 +190,7 @@ mod tests {
             ("kill owner", "needs the path"),
             ("kill owner lock", "needs the path"),
             ("cut owner:n1", "needs the path"),
-            ("kill owner /a owner /b", "only one owner"),
+            ("kill owner /a owner /b", "cannot be used multiple times"),
             ("kill owner /a n1", "cannot mix"),
             ("disk owner /a full", "owner"),
         ] {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use zkd_proto::prng::Prng;
@@ -11,60 +12,33 @@ use zklab_base::event::{EventSource, FaultKind, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_net::links::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
-use super::amount::Unit;
-use super::description::{action_of, describe};
+use super::context::FaultContext;
+use super::definition::{FaultDefinition, FaultProperties, describe};
+use super::description::ActionText;
+use super::link_injection::{FaultReport, fault_report, inject};
 use super::links::active::{FaultLayer, LinkEffect};
 use super::links::applications::describe_remaining_links;
-use super::links::partition::{self, LATER_NODE, LinkEnds};
-// These items were released in this module.
-#[doc(hidden)]
-pub use super::links::partition::{
-    PARTITION_KIND_NAMES, between, bridge_partition_links, draw_flap_delay_ms, one_way,
-    random_half, ring_partition_links,
+use super::links::partition::{
+    self, LATER_NODE, LinkEnds, PARTITION_KIND_NAMES, between, bridge_partition_links,
+    draw_flap_delay_ms, one_way, random_half, ring_partition_links,
 };
 use super::links::selector::{SelectorResolver, link_names};
-use super::links::{ClientScope, PartitionStyle};
-use super::network::{
-    FaultDuration, FaultReport, NetworkRequest, emulator, endpoint_nodes, fault_report, inject,
-    validate_links,
-};
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, us_to_ms_ceil,
-    validate_nodes,
-};
-use super::{FaultContext, Request};
+use super::links::{ClientScope, PartitionStyle, emulator};
+use super::network::endpoint_nodes;
+use super::options::parse_millis;
+use super::owner::{FindOwner, OwnerArg};
+use super::shape::{LabShape, unknown_name};
+use super::timer::FaultDuration;
 use crate::cluster::target::Target;
 use crate::cluster::{Ensemble, select};
 
-/// Entry of `partition` in the fault table. A step may omit `partition` before the kind.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &[
-        "partition",
-        "majority",
-        "minority",
-        "halves",
-        "isolate",
-        "leader",
-        "bridge",
-        "ring",
-        "one-way",
-        "cut",
-        "flap",
-        FIREWALL,
-    ],
-    how: &[],
-    random: Some("partition"),
-    sort: Some("net"),
-    chaos: r#"  { kind = "partition", do = ["halves", "isolate leader", "isolate", "bridge", "ring", "one-way", "majority", "minority"], style = ["drop", "jam"], weight = 4 },
-"#,
-    step: |words, options, count| {
-        parse_step(
-            words.strip_prefix(&["partition"]).unwrap_or(words),
-            options,
-            count,
-        )
-    },
-};
+/// The kinds of partition that are also commands. The others are nouns, and a command such as
+/// `zklab leader` must not cut a link.
+pub const PARTITION_VERBS: [&str; 5] = ["isolate", "cut", "one-way", "flap", "firewall"];
+
+/// The kinds of partition that only a step may use without the word `partition`.
+pub(super) const PARTITION_NOUNS: [&str; 6] =
+    ["majority", "minority", "halves", "leader", "bridge", "ring"];
 
 /// Name of the partition kind that is repeatedly switched on and off.
 const FLAP: &str = "flap";
@@ -74,11 +48,65 @@ pub const FIREWALL: &str = "firewall";
 /// Default mean time from one cut of a flapping partition to the next, in milliseconds.
 pub const FLAP_PERIOD_MS: u64 = 1000;
 
-/// The partition kinds that are suggested for an unknown one.
-const SUGGESTED_PARTITION_KINDS: [&str; 10] = [
-    "majority", "minority", "halves", "isolate", "bridge", "ring", "one-way", "cut", "flap",
-    FIREWALL,
-];
+/// Arguments of `zklab partition`.
+#[derive(Debug, Args)]
+#[command(after_help = "Kinds:\
+    \n  majority        cut off a minority; the leader stays with the majority\n  \
+    minority        cut off a minority that includes the leader\
+    \n  halves          split the nodes into two random halves\
+    \n  isolate NODE…   cut these nodes or applications off from the (other) servers\
+    \n  A,B C,D,E       split the nodes into these groups; any others form one more\
+    \n  leader          cut the leader off from the others\
+    \n  bridge          split into two halves, with one node connected to both\n  \
+    ring            leave each node connected to a different majority\
+    \n  one-way 'A>B'   block traffic from A to B\
+    \n  cut A:B         block traffic between A and B; `cut web:apps` cuts web off from its peers\
+    \n  firewall NODE   block new quorum and election connections to this node\
+    \n  flap NODE|A:B   cut and restore a node or link repeatedly, at random times\
+    \n\nisolate, cut, one-way, firewall and flap also work without the word `partition`.")]
+pub struct PartitionArgs {
+    /// The kind of partition, followed by its nodes or roles
+    #[arg(required = true, value_name = "KIND")]
+    kind: Vec<String>,
+    #[command(flatten)]
+    owner: OwnerArg,
+    /// What happens to packets: drop (discard them), jam (delay them until healed), slow (delay
+    /// them by 500 ms) or reset (reset TCP connections, then drop)
+    #[arg(long, default_value = "drop", value_parser = parse_style, value_name = "STYLE")]
+    style: PartitionStyle,
+    /// By default, all traffic between the separated nodes is blocked. Clients still reach every
+    /// node, unless they run as a part of a node (`zklab exec`).
+    /// include: also cut the isolated nodes or applications off from all clients and applications.
+    /// exclude: block only the quorum and election ports, so that clients started with `zklab exec`
+    /// reach every node too
+    #[arg(long, value_parser = parse_clients, value_name = "include|exclude")]
+    clients: Option<ClientScope>,
+    /// For flap: mean time between two cuts (default: 1s)
+    #[arg(long, value_parser = parse_millis, value_name = "DURATION")]
+    period: Option<u64>,
+    /// Heal the fault after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+    /// Wait until the fault is healed and every voter is serving
+    #[arg(long, requires = "for_ms")]
+    wait: bool,
+}
+
+impl PartitionArgs {
+    pub(super) fn into_request(
+        self,
+        find_owner: FindOwner<'_>,
+    ) -> Result<PartitionRequest, LabError> {
+        Ok(PartitionRequest {
+            words: self.owner.add_to(self.kind, find_owner)?,
+            style: self.style,
+            clients: self.clients.unwrap_or_default(),
+            period_ms: self.period,
+            for_ms: self.for_ms,
+            wait: self.wait,
+        })
+    }
+}
 
 /// Request to inject a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -97,6 +125,47 @@ pub struct PartitionRequest {
     pub for_ms: Option<u64>,
     /// Respond only when the partition is healed and every running voter is serving.
     pub wait: bool,
+}
+
+impl FaultDefinition for PartitionRequest {
+    fn action(&self) -> Option<ActionText> {
+        let text = match &self.words[..] {
+            [kind, rest @ ..] if PARTITION_VERBS.contains(&kind.as_str()) => {
+                ActionText::new(kind, rest)
+            }
+            words => ActionText::new("partition", words),
+        };
+        let clients = match self.clients {
+            ClientScope::Between => None,
+            ClientScope::Include => Some("include"),
+            ClientScope::Exclude => Some("exclude"),
+        };
+        let style = match self.style {
+            PartitionStyle::Drop => None,
+            PartitionStyle::Jam => Some("jam"),
+            PartitionStyle::Slow => Some("slow"),
+            PartitionStyle::Reset => Some("reset"),
+        };
+        let text = text
+            .millis("period", self.period_ms)
+            .option("clients", clients)
+            .option("style", style);
+        Some(text.millis("for", self.for_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        let has_kind = !is_list_of_groups(&self.words);
+        self.words.iter_mut().skip(usize::from(has_kind)).collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        check_arguments(&self.words, lab)?;
+        check_options(self)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties::of_link_fault(self.for_ms, self.wait)
+    }
 }
 
 /// Injects a partition. If it would block no link, injects nothing and reports [`Exit::Missed`].
@@ -262,11 +331,10 @@ impl PartitionPlan {
     fn describe(&self, lab: &Ensemble, request: &PartitionRequest, nodes: &[NodeId]) -> String {
         let isolated = Vec::from_iter(self.isolated_slots.iter().map(|slot| lab.slot_name(*slot)));
         let lists_nodes = select::split(&request.words).all(|name| name.parse::<NodeId>().is_ok());
-        let request = Request::Network(NetworkRequest::Partition(request.clone()));
         match isolated[..] {
-            _ if lists_nodes => action_of(&request).unwrap_or_default(),
-            [] => describe(&request, nodes),
-            _ => describe(&request, &isolated),
+            _ if lists_nodes => request.action().map(String::from).unwrap_or_default(),
+            [] => describe(request, nodes),
+            _ => describe(request, &isolated),
         }
     }
 
@@ -495,11 +563,16 @@ fn unknown_kind(words: &[String]) -> LabError {
     )
 }
 
-/// Parses a partition style.
-///
-/// # Errors
-/// Fails if the style is unknown.
-pub fn parse_style(word: &str) -> Result<PartitionStyle, String> {
+/// Parses `include` or `exclude`.
+fn parse_clients(text: &str) -> Result<ClientScope, String> {
+    match text {
+        "include" => Ok(ClientScope::Include),
+        "exclude" => Ok(ClientScope::Exclude),
+        _ => Err(format!("expected include or exclude, got {text:?}")),
+    }
+}
+
+fn parse_style(word: &str) -> Result<PartitionStyle, String> {
     match word {
         "drop" => Ok(PartitionStyle::Drop),
         "jam" => Ok(PartitionStyle::Jam),
@@ -509,115 +582,35 @@ pub fn parse_style(word: &str) -> Result<PartitionStyle, String> {
     }
 }
 
-fn style_option(options: &StepOptions) -> Result<PartitionStyle, StepParseError> {
-    options
-        .style
-        .as_deref()
-        .map_or(Ok(PartitionStyle::Drop), parse_style)
-        .map_err(StepParseError::new)
-}
-
-fn parse_step(
-    words: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<ParsedStep, StepParseError> {
-    let (words, clients) = match words {
-        [words @ .., "clients", "include"] => (words, ClientScope::Include),
-        [words @ .., "clients", "exclude"] => (words, ClientScope::Exclude),
-        [.., "clients", word] => {
-            let known = ["include", "exclude"];
-            return Err(StepParseError::unknown_token(
-                "value for clients",
-                word,
-                &known,
-            ));
-        }
-        words => (words, ClientScope::Between),
-    };
-    let (words, period_ms) = match words {
-        [words @ .., "period", time] if words.first() == Some(&"flap") => {
-            let us = Unit::Time.parse(time).map_err(StepParseError::new)?;
-            (words, Some(us_to_ms_ceil(us)))
-        }
-        words => (words, None),
+/// Checks the kind of a partition in a step, and the nodes or links that follow it.
+fn check_arguments(words: &[String], lab: &LabShape<'_>) -> Result<(), LabError> {
+    let (kind, rest) = words
+        .split_first()
+        .expect("the kind is a required argument");
+    let needs = |what: &str, example: &str| {
+        Err(LabError::usage(format!("{kind:?} needs {what}")).hint(example))
     };
 
-    let Some((kind, rest)) = words.split_first() else {
-        return Err(StepParseError::new("\"partition\" needs a kind").hint(
-            "majority, minority, halves, isolate NODE, leader, bridge, ring, one-way A>B, flap \
-             NODE",
-        ));
-    };
-    validate_arguments(kind, rest, options, node_count)?;
-
-    let request = PartitionRequest {
-        words: words.iter().map(|word| (*word).to_owned()).collect(),
-        style: style_option(options)?,
-        clients,
-        period_ms,
-        for_ms: options.for_us.map(us_to_ms_ceil),
-        wait: false,
-    };
-    check_options(&request).map_err(StepParseError::from_lab_error)?;
-    Ok(ParsedStep {
-        request: Request::Network(NetworkRequest::Partition(request)),
-        needs: RequiredLabFeatures::emulated_links_only(),
-        lasts_us: options.for_us.unwrap_or(0),
-    })
-}
-
-/// Validates the nodes or links that follow the kind of a partition in a step.
-fn validate_arguments(
-    kind: &str,
-    rest: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<(), StepParseError> {
-    match (kind, rest) {
-        (FIREWALL, [_]) => drop(validate_nodes(rest, node_count)?),
-        (FIREWALL, _) => {
-            return Err(StepParseError::new("\"firewall\" needs one node").hint("firewall n3"));
-        }
-        ("isolate", [_, ..]) if !rest.concat().contains([':', '>']) => {
-            drop(validate_links(rest, options, node_count)?)
-        }
-        ("one-way", [link]) if link.contains('>') => {
-            drop(validate_links(rest, options, node_count)?)
-        }
-        ("cut", [link]) if link.contains([':', '>']) => {
-            drop(validate_links(rest, options, node_count)?)
-        }
-        ("flap", [link]) => drop(validate_links(&[*link], options, node_count)?),
-        ("flap", _) => {
-            return Err(
-                StepParseError::new("\"flap\" needs a node or a link").hint("flap n1 period 1s")
-            );
-        }
-        ("isolate", _) => return Err(StepParseError::new("\"isolate\" needs a node")),
-        ("cut", _) => {
-            return Err(StepParseError::new("\"cut\" needs a link").hint("cut n1:n2"));
-        }
-        ("one-way", _) => {
-            return Err(
-                StepParseError::new("\"one-way\" needs a direction").hint("one-way leader>n2")
-            );
-        }
-        ("majority" | "minority" | "halves" | "leader" | "bridge" | "ring", []) => {}
-        ("majority" | "minority" | "halves" | "leader" | "bridge" | "ring", [word, ..]) => {
-            return Err(StepParseError::new(format!(
-                "{kind:?} does not accept {word:?}"
-            )));
-        }
-        _ if is_list_of_groups(&[kind]) => drop(validate_links(
-            &[&[kind], rest].concat(),
-            options,
-            node_count,
-        )?),
-        _ => {
-            let known = &SUGGESTED_PARTITION_KINDS;
-            return Err(StepParseError::unknown_token("partition", kind, known));
-        }
+    match (kind.as_str(), rest) {
+        (FIREWALL, [_]) => lab.check_nodes(rest),
+        (FIREWALL, _) => needs("one node", "firewall n3"),
+        ("isolate", [_, ..]) if !rest.concat().contains([':', '>']) => lab.check_links(rest),
+        ("isolate", _) => needs("a node", "isolate n2"),
+        ("one-way", [link]) if link.contains('>') => lab.check_links(rest),
+        ("one-way", _) => needs("a direction", "one-way leader>n2"),
+        ("cut", [link]) if link.contains([':', '>']) => lab.check_links(rest),
+        ("cut", _) => needs("a link", "cut n1:n2"),
+        (FLAP, [_]) => lab.check_links(rest),
+        (FLAP, _) => needs("a node or a link", "flap n1 period 1s"),
+        (noun, []) if PARTITION_NOUNS.contains(&noun) => Ok(()),
+        (noun, [word, ..]) if PARTITION_NOUNS.contains(&noun) => Err(LabError::usage(format!(
+            "{kind:?} does not accept {word:?}"
+        ))),
+        _ if is_list_of_groups(&[kind]) => lab.check_links(words),
+        _ => Err(unknown_name(
+            "partition",
+            kind,
+            &[&PARTITION_NOUNS[..], &PARTITION_VERBS].concat(),
+        )),
     }
-    Ok(())
 }

@@ -1,9 +1,12 @@
 //! Process faults: killing, stopping and pausing servers, and simulated host failures.
 
-use std::fmt;
+use zklab_base::error::closest_match;
+use crate::node::ServerKind;
+use super::description::server_argument;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -16,73 +19,450 @@ use super::action::{
     ActionReport, NodeAction, build_action_report, node_action, running_voters, select_nodes,
     was_leader,
 };
+use super::context::FaultContext;
+use super::definition::{EffectCondition, FaultDefinition, FaultProperties, RequiredLabFeatures};
+use super::description::ActionText;
 use super::disk::PowerCutOptions;
-use super::network::FaultDuration;
-use super::signal::{self, Termination};
-use super::step_parser::{
-    FaultDescriptor, ParsedStep, RequiredLabFeatures, StepOptions, StepParseError, take_flag,
-    us_to_ms_ceil, validate_nodes_or_apps,
-};
-use super::syntax::{fatal_signal, take_last_value, take_server, take_setting_changes};
-use super::{FaultContext, HealTimer, Request};
+use super::options::{parse_millis, word_to_path};
+use super::owner::{FindOwner, OwnerArg};
+use super::shape::LabShape;
+use super::signal::{self, FailureMode, Termination, parse_failure_mode};
+use super::timer::{FaultDuration, HealTimer};
+use crate::cluster::Ensemble;
 use crate::cluster::status::{NodeState, Status};
 use crate::cluster::target::{self, Target};
-use crate::cluster::{Ensemble, select};
 use crate::disk::InterceptMode;
 use crate::node::{NamedServer, SettingChanges};
-
-/// Entry of the process faults in the fault table.
-pub(super) const DESCRIPTOR: FaultDescriptor = FaultDescriptor {
-    verbs: &["kill", "stop", "start", "restart", "pause", "resume"],
-    how: &[
-        "as",
-        "rolling",
-        "hard",
-        "lose-unsynced",
-        "torn",
-        "signal",
-        "server",
-    ],
-    random: Some("process"),
-    sort: Some("proc"),
-    chaos: r#"  { kind = "process", do = ["kill", "pause"], weight = 3, max_down = "minority" },
-"#,
-    step: |words, options, count| parse_step(words[0], &words[1..], options, count),
-};
-
-/// Maximum time for a server to shut down gracefully.
-pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time for a server to start serving.
 pub const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Whether a kill simulates the failure of a process or of its host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum FailureMode {
-    /// Only the process is killed. The kernel closes its connections, so peers notice at once.
-    #[default]
-    Process,
-    /// The node's links are cut first, so peers receive no FIN or RST.
-    Host,
+/// Selection of the nodes that a command acts on.
+#[derive(Debug, Args)]
+pub struct NodesArgs {
+    /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
+    /// any-follower, not-leader, all
+    #[arg(required_unless_present = "owner", value_name = "NODE")]
+    nodes: Vec<String>,
+    #[command(flatten)]
+    owner: OwnerArg,
 }
 
-impl fmt::Display for FailureMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Process => "process",
-            Self::Host => "host",
+impl NodesArgs {
+    pub(super) fn selectors(self, find_owner: FindOwner<'_>) -> Result<Vec<String>, LabError> {
+        self.owner.add_to(self.nodes, find_owner)
+    }
+}
+
+/// Arguments of `zklab kill`.
+#[derive(Debug, Args)]
+pub struct KillArgs {
+    #[command(flatten)]
+    nodes: NodesArgs,
+    /// Signal to send
+    #[arg(long, default_value = "KILL", value_name = "NAME")]
+    signal: String,
+    /// Simulate the failure of a `process` or a `host`; with `host`, links are cut first, so peers
+    /// get no TCP reset
+    #[arg(long = "as", default_value = "process", value_parser = parse_failure_mode, value_name = "WHAT")]
+    as_: FailureMode,
+    /// Restart the nodes after this time
+    #[arg(long, visible_alias = "for", value_parser = parse_millis, value_name = "DURATION")]
+    restart_after: Option<u64>,
+    /// Simulate power loss: discard data that was not fsynced
+    #[arg(long)]
+    lose_unsynced: bool,
+    /// With --lose-unsynced: simulate a torn write by keeping a random prefix of the transaction
+    /// log's unsynced data
+    #[arg(long, requires = "lose_unsynced")]
+    torn: bool,
+    /// Wait until the nodes have restarted and are serving
+    #[arg(long, requires = "restart_after")]
+    wait: bool,
+}
+
+impl KillArgs {
+    pub(super) fn into_request(self, find_owner: FindOwner<'_>) -> Result<KillRequest, LabError> {
+        Ok(KillRequest {
+            signal: fatal_signal(&self.signal)? as i32,
+            nodes: self.nodes.selectors(find_owner)?,
+            restart_after_ms: self.restart_after,
+            lose_unsynced: self.lose_unsynced,
+            torn: self.torn,
+            death: self.as_,
+            wait: self.wait,
         })
+    }
+}
+
+/// Parses the name of a signal that terminates a process, with or without the `SIG` prefix.
+fn fatal_signal(name: &str) -> Result<Signal, LabError> {
+    const FATAL: [&str; 7] = ["KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS"];
+    let upper = name.to_uppercase();
+    let bare = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let signal = FATAL
+        .contains(&bare)
+        .then(|| format!("SIG{bare}").parse().ok())
+        .flatten();
+    signal.ok_or_else(|| {
+        let guess = closest_match(bare, FATAL)
+            .map(|word| format!("; did you mean {word}?"))
+            .unwrap_or_default();
+        LabError::usage(format!(
+            "{name:?} is not a signal that terminates a server{guess}"
+        ))
+        .hint(format!(
+            "one of {}; to suspend a node, use `zklab pause`",
+            FATAL.join(" ")
+        ))
+    })
+}
+
+/// Request to terminate nodes with a signal.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KillRequest {
+    /// Node selectors, such as `n1` or `leader`.
+    pub nodes: Vec<String>,
+    /// The signal's number.
+    pub signal: i32,
+    /// Restart the nodes after this many milliseconds.
+    pub restart_after_ms: Option<u64>,
+    /// Simulate a power loss: discard data that was not fsynced.
+    #[serde(default)]
+    pub lose_unsynced: bool,
+    /// Simulate a torn write: transaction logs keep a random prefix of the discarded data.
+    #[serde(default)]
+    pub torn: bool,
+    /// Whether only the process fails, or its whole host.
+    #[serde(default)]
+    pub death: FailureMode,
+    /// Respond only when the nodes have restarted and are serving.
+    #[serde(default)]
+    pub wait: bool,
+}
+
+impl FaultDefinition for KillRequest {
+    fn action(&self) -> Option<ActionText> {
+        let signal = Signal::try_from(self.signal)
+            .ok()
+            .filter(|signal| *signal != Signal::SIGKILL);
+        let text = ActionText::new("kill", &self.nodes)
+            .flag("lose-unsynced", self.lose_unsynced)
+            .flag("torn", self.torn)
+            .option(
+                "signal",
+                signal.map(|signal| signal.as_str().trim_start_matches("SIG")),
+            )
+            .option(
+                "as",
+                (self.death == FailureMode::Host).then_some(self.death),
+            );
+        Some(text.millis("restart-after", self.restart_after_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        let as_host = (self.death == FailureMode::Host).then_some("as host");
+        lab.check_processes(
+            &self.nodes,
+            as_host.or(self.lose_unsynced.then_some("lose-unsynced")),
+        )
+    }
+
+    fn properties(&self) -> FaultProperties {
+        let needs = RequiredLabFeatures {
+            links: self.death == FailureMode::Host,
+            disks: if self.lose_unsynced {
+                InterceptMode::Syncs
+            } else {
+                InterceptMode::No
+            },
+            clocks: false,
+        };
+        FaultProperties {
+            needs,
+            lasts_ms: self.restart_after_ms,
+            waits: self.wait,
+            local_option: (self.signal != Signal::SIGKILL as i32).then_some("signal"),
+            ..FaultProperties::new(EffectCondition::TargetChanges)
+        }
+    }
+}
+
+/// Arguments of `zklab stop`.
+#[derive(Debug, Args)]
+pub struct StopArgs {
+    #[command(flatten)]
+    nodes: NodesArgs,
+    /// Restart the nodes after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+    /// Wait until the nodes have restarted and are serving
+    #[arg(long, requires = "for_ms")]
+    wait: bool,
+}
+
+impl StopArgs {
+    pub(super) fn into_request(self, find_owner: FindOwner<'_>) -> Result<StopRequest, LabError> {
+        Ok(StopRequest {
+            nodes: self.nodes.selectors(find_owner)?,
+            for_ms: self.for_ms,
+            wait: self.wait,
+        })
+    }
+}
+
+/// Request to stop nodes gracefully.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StopRequest {
+    /// Node selectors, such as `n1` or `leader`.
+    pub nodes: Vec<String>,
+    /// Restart the nodes after this many milliseconds.
+    pub for_ms: Option<u64>,
+    /// Respond only when the nodes have restarted and are serving.
+    #[serde(default)]
+    pub wait: bool,
+}
+
+impl FaultDefinition for StopRequest {
+    fn action(&self) -> Option<ActionText> {
+        Some(ActionText::new("stop", &self.nodes).millis("for", self.for_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_processes(&self.nodes, None)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties {
+            lasts_ms: self.for_ms,
+            waits: self.wait,
+            ..FaultProperties::new(EffectCondition::TargetChanges)
+        }
+    }
+}
+
+/// Request to start nodes that are down.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StartRequest {
+    /// Node selectors, such as `n1` or `leader`.
+    pub nodes: Vec<String>,
+}
+
+impl FaultDefinition for StartRequest {
+    fn action(&self) -> Option<ActionText> {
+        Some(ActionText::new("start", &self.nodes))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_processes(&self.nodes, None)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties::of_undo()
+    }
+}
+
+/// Arguments of `zklab pause`.
+#[derive(Debug, Args)]
+pub struct PauseArgs {
+    #[command(flatten)]
+    nodes: NodesArgs,
+    /// Resume the nodes after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
+    for_ms: Option<u64>,
+    /// Wait until the nodes have resumed and are serving
+    #[arg(long, requires = "for_ms")]
+    wait: bool,
+}
+
+impl PauseArgs {
+    pub(super) fn into_request(self, find_owner: FindOwner<'_>) -> Result<PauseRequest, LabError> {
+        Ok(PauseRequest {
+            nodes: self.nodes.selectors(find_owner)?,
+            for_ms: self.for_ms,
+            wait: self.wait,
+        })
+    }
+}
+
+/// Request to pause nodes with SIGSTOP.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PauseRequest {
+    /// Node selectors, such as `n1` or `leader`.
+    pub nodes: Vec<String>,
+    /// Resume the nodes after this many milliseconds.
+    pub for_ms: Option<u64>,
+    /// Respond only when the nodes have resumed and are serving.
+    #[serde(default)]
+    pub wait: bool,
+}
+
+impl FaultDefinition for PauseRequest {
+    fn action(&self) -> Option<ActionText> {
+        Some(ActionText::new("pause", &self.nodes).millis("for", self.for_ms))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_processes(&self.nodes, None)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties {
+            lasts_ms: self.for_ms,
+            waits: self.wait,
+            ..FaultProperties::new(EffectCondition::TargetChanges)
+        }
+    }
+}
+
+/// Request to resume paused nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ResumeRequest {
+    /// Node selectors, such as `n1` or `leader`.
+    pub nodes: Vec<String>,
+}
+
+impl FaultDefinition for ResumeRequest {
+    fn action(&self) -> Option<ActionText> {
+        Some(ActionText::new("resume", &self.nodes))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_processes(&self.nodes, None)
+    }
+
+    fn properties(&self) -> FaultProperties {
+        FaultProperties::of_undo()
+    }
+}
+
+/// Arguments of `zklab restart`.
+#[derive(Debug, Args)]
+pub struct RestartArgs {
+    #[command(flatten)]
+    nodes: NodesArgs,
+    /// Restart one node at a time, the leader last, and measure how long writes pause
+    #[arg(long)]
+    rolling: bool,
+    /// Use SIGKILL instead of SIGTERM
+    #[arg(long)]
+    hard: bool,
+    /// Switch to this server, as for `up --server`. `upgrade` is the lab's --upgrade-to, and
+    /// `original` the server that each node started with
+    #[arg(long, value_name = "SERVER")]
+    server: Option<String>,
+    /// Change a setting in each node's zoo.cfg, in that node's turn (repeatable)
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Return a setting to the servers' default (repeatable)
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
+}
+
+impl RestartArgs {
+    pub(super) fn into_request(
+        self,
+        find_owner: FindOwner<'_>,
+    ) -> Result<RestartRequest, LabError> {
+        let server = self
+            .server
+            .map(|word| NamedServer::or_program(&word_to_path(&word)));
+        let (named_server, server) = server.transpose()?.unwrap_or_default();
+        let set = Vec::from_iter(self.set.iter().map(|entry| word_to_path(entry)));
+        let changes = SettingChanges::parse(&set, &self.unset).map_err(LabError::usage)?;
+
+        Ok(RestartRequest {
+            nodes: self.nodes.selectors(find_owner)?,
+            rolling: self.rolling,
+            hard: self.hard,
+            server,
+            named_server,
+            changes: changes.with_absolute_paths()?,
+        })
+    }
+}
+
+/// Request to stop nodes and start them again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RestartRequest {
+    /// Node selectors, such as `n1` or `leader`.
+    pub nodes: Vec<String>,
+    /// Restart one node at a time, the leader last, and wait for each.
+    pub rolling: bool,
+    /// Stop the nodes with SIGKILL.
+    pub hard: bool,
+    /// Switch the nodes to this server program.
+    pub server: Option<ServerKind>,
+    /// Switch the nodes to this server instead.
+    pub named_server: Option<NamedServer>,
+    /// Change these settings of the nodes.
+    #[serde(default)]
+    pub changes: SettingChanges,
+}
+
+impl FaultDefinition for RestartRequest {
+    fn action(&self) -> Option<ActionText> {
+        let text = ActionText::new("restart", &self.nodes)
+            .flag("rolling", self.rolling)
+            .flag("hard", self.hard)
+            .setting_changes(&self.changes)
+            .option("server", self.server.as_ref().map(server_argument));
+        Some(text.option("server", self.named_server.map(NamedServer::word)))
+    }
+
+    fn selectors_mut(&mut self) -> Vec<&mut String> {
+        self.nodes.iter_mut().collect()
+    }
+
+    fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
+        lab.check_processes(&self.nodes, self.rolling.then_some("rolling"))
+    }
+
+    fn properties(&self) -> FaultProperties {
+        let options = [
+            (
+                "server",
+                self.server.is_some() || self.named_server.is_some(),
+            ),
+            ("set", !self.changes.set.is_empty()),
+            ("unset", !self.changes.unset.is_empty()),
+        ];
+        FaultProperties {
+            local_option: options
+                .into_iter()
+                .find_map(|(name, is_given)| is_given.then_some(name)),
+            ..FaultProperties::new(EffectCondition::Always)
+        }
     }
 }
 
 /// Options for killing nodes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct KillOptions<'a> {
+struct KillOptions<'a> {
     /// Whether the process or the whole host fails.
-    pub death: FailureMode,
+    death: FailureMode,
     /// If set, a power loss is simulated too.
-    pub power: Option<&'a PowerCutOptions>,
+    power: Option<&'a PowerCutOptions>,
 }
 
 /// Stops nodes gracefully, and restarts them later if the fault has a duration.
@@ -91,11 +471,22 @@ pub struct KillOptions<'a> {
 /// Fails if a node does not exit in time.
 pub async fn stop(
     lab: &Arc<FaultContext>,
-    selectors: &[String],
-    duration: FaultDuration,
+    request: &StopRequest,
 ) -> Result<ActionReport, LabError> {
+    let duration = FaultDuration {
+        for_ms: request.for_ms,
+        wait: request.wait,
+    };
     let options = KillOptions::default();
-    terminate_nodes(lab, "stop", selectors, Signal::SIGTERM, options, duration).await
+    terminate_nodes(
+        lab,
+        "stop",
+        &request.nodes,
+        Signal::SIGTERM,
+        options,
+        duration,
+    )
+    .await
 }
 
 /// Terminates nodes with a signal, and restarts them later if the fault has a duration.
@@ -104,18 +495,29 @@ pub async fn stop(
 /// Fails if the signal is unknown, a node does not exit, or the lab does not support the options.
 pub async fn kill(
     lab: &Arc<FaultContext>,
-    selectors: &[String],
-    signal: i32,
-    options: KillOptions<'_>,
-    duration: FaultDuration,
+    request: &KillRequest,
 ) -> Result<ActionReport, LabError> {
+    let power = PowerCutOptions {
+        torn: request.torn,
+        seed: lab.seed,
+    };
+    let options = KillOptions {
+        death: request.death,
+        power: request.lose_unsynced.then_some(&power),
+    };
+    let duration = FaultDuration {
+        for_ms: request.restart_after_ms,
+        wait: request.wait,
+    };
+
+    let signal = request.signal;
     let signal = Signal::try_from(signal)
         .map_err(|_| LabError::usage(format!("unknown signal {signal}")))?;
     check_failure_mode(&lab.ensemble, signal, options.death)?;
     if let Some(power) = options.power {
         power.check(&lab.ensemble, signal)?;
     }
-    terminate_nodes(lab, "kill", selectors, signal, options, duration).await
+    terminate_nodes(lab, "kill", &request.nodes, signal, options, duration).await
 }
 
 /// Checks that the lab and the signal support the failure mode.
@@ -359,153 +761,15 @@ pub async fn resume(lab: &Arc<Ensemble>, selectors: &[String]) -> Result<ActionR
     Ok(report)
 }
 
-fn parse_step(
-    verb: &str,
-    rest: &[&str],
-    options: &StepOptions,
-    node_count: u8,
-) -> Result<ParsedStep, StepParseError> {
-    let mut rest = rest.to_vec();
-    let is_restart = verb == "restart";
-    let (server, signal) = match verb {
-        "restart" if !options.has_app("server") => {
-            (take_server(&mut rest, NamedServer::or_program)?, None)
-        }
-        "kill" if !options.has_app("signal") => (None, take_last_value(&mut rest, "signal")),
-        _ => (None, None),
-    };
-    let (named_server, server) = server.unwrap_or_default();
-    let changes = match is_restart && !options.has_app("set") && !options.has_app("unset") {
-        true => take_setting_changes(&mut rest)?,
-        false => SettingChanges::default(),
-    };
-    let rolling = is_restart && take_flag(&mut rest, "rolling");
-    let hard = is_restart && take_flag(&mut rest, "hard");
-    let power_cut = if verb == "kill" {
-        take_power_cut_flags(&mut rest)?
-    } else {
-        PowerCutFlags::default()
-    };
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    if rest.is_empty() {
-        return Err(StepParseError::new(format!("{verb:?} needs a node"))
-            .hint("n1, n2 … or a role: leader, followers, minority, all"));
+    #[test]
+    fn accepts_only_fatal_signals() {
+        assert_eq!(fatal_signal("term"), Ok(Signal::SIGTERM));
+        assert_eq!(fatal_signal("SIGKILL"), Ok(Signal::SIGKILL));
+        let failure = fatal_signal("STOP").unwrap_err();
+        assert!(failure.hint.unwrap().contains("pause"));
     }
-    let nodes = validate_nodes_or_apps(&rest, options, node_count)?;
-    let is_host = options.as_.as_deref() == Some("host");
-    reject_apps_mixed_with_servers(
-        &nodes,
-        options,
-        power_cut.lose_unsynced || is_host || rolling,
-    )?;
-
-    let request = match verb {
-        "kill" => kill_request(nodes, signal, options, power_cut)?,
-        "stop" => Request::Stop {
-            nodes,
-            for_ms: options.for_us.map(us_to_ms_ceil),
-            wait: false,
-        },
-        "start" => Request::Start { nodes },
-        "resume" => Request::Resume { nodes },
-        "pause" => Request::Pause {
-            nodes,
-            for_ms: options.for_us.map(us_to_ms_ceil),
-            wait: false,
-        },
-        _ => Request::Restart {
-            nodes,
-            rolling,
-            hard,
-            server,
-            named_server,
-            changes,
-        },
-    };
-
-    let duration_us = options.for_us.or(options.restart_after_us).unwrap_or(0);
-    let needs = RequiredLabFeatures {
-        links: is_host,
-        disks: if power_cut.lose_unsynced {
-            InterceptMode::Syncs
-        } else {
-            InterceptMode::No
-        },
-        clocks: false,
-    };
-    Ok(ParsedStep {
-        request,
-        needs,
-        lasts_us: duration_us,
-    })
-}
-
-/// Rejects a step that names applications together with servers, or with an option for servers.
-fn reject_apps_mixed_with_servers(
-    selectors: &[String],
-    options: &StepOptions,
-    has_server_option: bool,
-) -> Result<(), StepParseError> {
-    let Some(app) = select::split(selectors).find(|name| options.has_app(name)) else {
-        return Ok(());
-    };
-    if has_server_option {
-        return Err(StepParseError::new(format!(
-            "\"rolling\", \"as host\" and \"lose-unsynced\" apply only to servers, not to {app}"
-        )));
-    }
-    if select::split(selectors).any(|name| !options.has_app(name)) {
-        return Err(
-            StepParseError::new("cannot mix applications and servers in one step")
-                .hint("use one step for the applications and another for the servers"),
-        );
-    }
-    Ok(())
-}
-
-/// Keywords of a `kill` step that simulate a power loss.
-#[derive(Clone, Copy, Default)]
-struct PowerCutFlags {
-    lose_unsynced: bool,
-    torn: bool,
-}
-
-/// Removes trailing `lose-unsynced` and `torn` keywords, and returns whether each was present.
-fn take_power_cut_flags(words: &mut Vec<&str>) -> Result<PowerCutFlags, StepParseError> {
-    let mut flags = PowerCutFlags::default();
-    while let Some(word @ ("lose-unsynced" | "torn")) = words.last().copied() {
-        flags.lose_unsynced |= word == "lose-unsynced";
-        flags.torn |= word == "torn";
-        words.pop();
-    }
-    if flags.torn && !flags.lose_unsynced {
-        return Err(StepParseError::new("\"torn\" requires \"lose-unsynced\""));
-    }
-    Ok(flags)
-}
-
-fn kill_request(
-    nodes: Vec<String>,
-    signal: Option<&str>,
-    options: &StepOptions,
-    power_cut: PowerCutFlags,
-) -> Result<Request, StepParseError> {
-    let signal = signal.map_or(Ok(Signal::SIGKILL), fatal_signal);
-    let death = match options.as_.as_deref() {
-        None | Some("process") => FailureMode::Process,
-        Some("host") => FailureMode::Host,
-        Some(value) => {
-            let known = ["process", "host"];
-            return Err(StepParseError::unknown_token("value for as", value, &known));
-        }
-    };
-    Ok(Request::Kill {
-        nodes,
-        signal: signal.map_err(StepParseError::from_lab_error)? as i32,
-        restart_after_ms: options.restart_after_us.map(us_to_ms_ceil),
-        lose_unsynced: power_cut.lose_unsynced,
-        torn: power_cut.torn,
-        death,
-        wait: false,
-    })
 }

@@ -1,151 +1,136 @@
-//! The properties of a fault request: its targets, its duration, and when it has an effect.
-//!
-//! The matches here are exhaustive, so that a new kind of request must state each property.
+//! The request that a command or a scenario's step sends to inject or heal a fault.
 
-use zklab_net::relay::spec::ClientAction;
+use serde::{Deserialize, Serialize};
 
-use super::Request;
 use super::client::ClientRequest;
-use super::network::NetworkRequest;
-use super::partition::is_list_of_groups;
+use super::clock::ClockRequest;
+use super::definition::{FaultDefinition, FaultProperties, describe};
+use super::disk::DiskRequest;
+use super::heal::HealRequest;
+use super::link_settings::{LinkResetRequest, LinkSetRequest, LinkShowRequest};
+use super::members::{AddRequest, RemoveRequest};
+use super::message::DropOrHoldRequest;
+use super::partition::PartitionRequest;
+use super::process::{
+    KillRequest, PauseRequest, RestartRequest, ResumeRequest, StartRequest, StopRequest,
+};
 
-/// Condition under which a request that has succeeded also has an effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EffectCondition {
-    /// The request always has an effect, or leaves the lab in the requested state.
-    Always,
-    /// A target was not yet in the requested state.
-    TargetChanges,
-    /// A target runs while the fault is active.
-    ServerRuns,
-    /// A system call of a target fails because of the fault.
-    DiskCallFails,
-    /// The fault meets traffic. The request has its own kind of report, which has the details.
-    TrafficMatches,
+/// Request to inject or heal a fault, or to change the set of nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "cmd", rename_all = "kebab-case")]
+pub enum FaultRequest {
+    /// Terminate nodes with a signal.
+    Kill(KillRequest),
+    /// Stop nodes gracefully.
+    Stop(StopRequest),
+    /// Start nodes that are down.
+    Start(StartRequest),
+    /// Stop nodes and start them again.
+    Restart(RestartRequest),
+    /// Pause nodes.
+    Pause(PauseRequest),
+    /// Resume paused nodes.
+    Resume(ResumeRequest),
+    /// Inject a partition.
+    Partition(PartitionRequest),
+    /// Change the settings of links.
+    LinkSet(LinkSetRequest),
+    /// Remove the settings of links.
+    LinkReset(LinkResetRequest),
+    /// Query the settings of links.
+    LinkShow(LinkShowRequest),
+    /// Drop or hold messages between servers.
+    Withhold(DropOrHoldRequest),
+    /// Inject a disk fault.
+    Disk(DiskRequest),
+    /// Skew or restore wall clocks.
+    Clock(ClockRequest),
+    /// Inject a client fault, or query the clients.
+    Client(ClientRequest),
+    /// Heal faults of any kind.
+    Heal(HealRequest),
+    /// Add a node.
+    Add(AddRequest),
+    /// Remove a node permanently.
+    Rm(RemoveRequest),
 }
 
-impl Request {
-    /// Returns the parts of a request that select nodes, links or applications.
+impl FaultRequest {
+    pub(super) fn definition(&self) -> &dyn FaultDefinition {
+        match self {
+            Self::Kill(request) => request,
+            Self::Stop(request) => request,
+            Self::Start(request) => request,
+            Self::Restart(request) => request,
+            Self::Pause(request) => request,
+            Self::Resume(request) => request,
+            Self::Partition(request) => request,
+            Self::LinkSet(request) => request,
+            Self::LinkReset(request) => request,
+            Self::LinkShow(request) => request,
+            Self::Withhold(request) => request,
+            Self::Disk(request) => request,
+            Self::Clock(request) => request,
+            Self::Client(request) => request,
+            Self::Heal(request) => request,
+            Self::Add(request) => request,
+            Self::Rm(request) => request,
+        }
+    }
+
+    /// Returns the parts of the request that select nodes, links or applications.
     pub fn selectors_mut(&mut self) -> Vec<&mut String> {
-        let selectors: &mut [String] = match self {
-            Self::Start { nodes }
-            | Self::Stop { nodes, .. }
-            | Self::Restart { nodes, .. }
-            | Self::Kill { nodes, .. }
-            | Self::Pause { nodes, .. }
-            | Self::Resume { nodes } => nodes,
-            Self::Disk(disk) => &mut disk.nodes,
-            Self::Clock(clock) => &mut clock.nodes,
-            Self::Rm { node } => std::slice::from_mut(node),
-            Self::Network(
-                NetworkRequest::LinkSet { links, .. }
-                | NetworkRequest::LinkReset { links }
-                | NetworkRequest::LinkShow { links },
-            ) => links,
-            Self::Network(NetworkRequest::Heal { core, .. }) => core,
-            Self::Network(NetworkRequest::Partition(partition)) => {
-                let has_kind = !is_list_of_groups(&partition.words);
-                partition
-                    .words
-                    .get_mut(usize::from(has_kind)..)
-                    .unwrap_or_default()
-            }
-            Self::Withhold(rule) => {
-                return rule
-                    .message
-                    .from
-                    .iter_mut()
-                    .chain(&mut rule.message.to)
-                    .collect();
-            }
-            Self::Client(ClientRequest::Inject { fault, .. }) => {
-                let mut selectors = Vec::from_iter(&mut fault.app);
-                if let ClientAction::Route { to } = &mut fault.action {
-                    selectors.push(to);
-                }
-                return selectors;
-            }
-            Self::Client(_) | Self::Add(_) => &mut [],
+        let definition: &mut dyn FaultDefinition = match self {
+            Self::Kill(request) => request,
+            Self::Stop(request) => request,
+            Self::Start(request) => request,
+            Self::Restart(request) => request,
+            Self::Pause(request) => request,
+            Self::Resume(request) => request,
+            Self::Partition(request) => request,
+            Self::LinkSet(request) => request,
+            Self::LinkReset(request) => request,
+            Self::LinkShow(request) => request,
+            Self::Withhold(request) => request,
+            Self::Disk(request) => request,
+            Self::Clock(request) => request,
+            Self::Client(request) => request,
+            Self::Heal(request) => request,
+            Self::Add(request) => request,
+            Self::Rm(request) => request,
         };
-        selectors.iter_mut().collect()
+        definition.selectors_mut()
     }
 
-    /// Returns true if the request injects a fault that the option `for` can limit.
-    pub(super) fn accepts_duration(&self) -> bool {
-        match self {
-            Self::Pause { .. }
-            | Self::Stop { .. }
-            | Self::Client(_)
-            | Self::Withhold(_)
-            | Self::Network(NetworkRequest::Partition(_) | NetworkRequest::LinkSet { .. }) => true,
-            Self::Disk(disk) => disk.is_lasting(),
-            Self::Clock(clock) => !clock.reset,
-            Self::Kill { .. }
-            | Self::Start { .. }
-            | Self::Resume { .. }
-            | Self::Restart { .. }
-            | Self::Add(_)
-            | Self::Rm { .. }
-            | Self::Network(
-                NetworkRequest::LinkReset { .. }
-                | NetworkRequest::LinkShow { .. }
-                | NetworkRequest::Heal { .. },
-            ) => false,
-        }
-    }
-
-    /// Returns true if the request ends a fault of its targets, whatever their roles are.
+    /// Returns the action that repeats the request, or `None` if the request only queries the lab.
     #[must_use]
-    pub fn is_undo(&self) -> bool {
-        match self {
-            Self::Start { .. }
-            | Self::Resume { .. }
-            | Self::Network(NetworkRequest::LinkReset { .. } | NetworkRequest::Heal { .. }) => true,
-            Self::Clock(clock) => clock.reset,
-            Self::Kill { .. }
-            | Self::Stop { .. }
-            | Self::Restart { .. }
-            | Self::Pause { .. }
-            | Self::Disk(_)
-            | Self::Withhold(_)
-            | Self::Client(_)
-            | Self::Add(_)
-            | Self::Rm { .. }
-            | Self::Network(
-                NetworkRequest::Partition(_)
-                | NetworkRequest::LinkSet { .. }
-                | NetworkRequest::LinkShow { .. },
-            ) => false,
-        }
+    pub fn action(&self) -> Option<String> {
+        self.definition().action().map(String::from)
     }
 
-    /// Returns the condition under which the request has an effect.
+    /// Returns the description of the fault that the request has injected on these targets.
     #[must_use]
-    pub fn effect_condition(&self) -> EffectCondition {
-        match self {
-            Self::Kill { .. } | Self::Stop { .. } | Self::Pause { .. } => {
-                EffectCondition::TargetChanges
-            }
-            Self::Disk(disk) if disk.slow_fsync_ms > 0 => EffectCondition::ServerRuns,
-            Self::Disk(disk) if disk.is_lasting() => EffectCondition::DiskCallFails,
-            Self::Clock(clock) if !clock.reset => EffectCondition::ServerRuns,
-            Self::Withhold(_)
-            | Self::Client(_)
-            | Self::Network(NetworkRequest::Partition(_) | NetworkRequest::LinkSet { .. }) => {
-                EffectCondition::TrafficMatches
-            }
-            Self::Disk(_)
-            | Self::Clock(_)
-            | Self::Start { .. }
-            | Self::Resume { .. }
-            | Self::Restart { .. }
-            | Self::Add(_)
-            | Self::Rm { .. }
-            | Self::Network(
-                NetworkRequest::LinkReset { .. }
-                | NetworkRequest::LinkShow { .. }
-                | NetworkRequest::Heal { .. },
-            ) => EffectCondition::Always,
+    pub fn describe(&self, hit: &[impl ToString]) -> String {
+        describe(self.definition(), hit)
+    }
+
+    /// Returns what a scenario must know to run the request.
+    #[must_use]
+    pub fn properties(&self) -> FaultProperties {
+        self.definition().properties()
+    }
+
+    /// Checks that the request has no option that only a lab's supervisor implements.
+    ///
+    /// # Errors
+    /// Fails with the reason why a Kubernetes cluster cannot run the request.
+    pub fn check_portable(&self) -> Result<(), String> {
+        let properties = self.properties();
+        // A cluster rejects a client fault as a whole, and its step may wait without the option.
+        let has_wait = properties.waits && !matches!(self, Self::Client(_));
+        match properties.local_option.or(has_wait.then_some("wait")) {
+            Some(option) => Err(format!("the option {option:?} needs a local lab")),
+            None => Ok(()),
         }
     }
 }

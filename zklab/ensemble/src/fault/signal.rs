@@ -3,18 +3,22 @@
 //! Invariant: faults on one target stack. A process is resumed or restarted only when the last
 //! fault that holds it ends, so healing one fault never ends another.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
 use zkd_proto::log;
 use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
 use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
 
+use super::context::FaultContext;
 use super::description::with_targets;
-use super::process::{FailureMode, STOP_TIMEOUT};
-use super::{FaultContext, network};
+use super::network;
+use super::timer::HealTimer;
 use crate::cluster::Ensemble;
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::faults::{Fault, FaultEffect};
@@ -26,6 +30,61 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum wait for a process to stop. A process in an uninterruptible system call stops only
 /// when that call returns.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum time for a server to shut down gracefully.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether a kill simulates the failure of a process or of its host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FailureMode {
+    /// Only the process is killed. The kernel closes its connections, so peers notice at once.
+    #[default]
+    Process,
+    /// The node's links are cut first, so peers receive no FIN or RST.
+    Host,
+}
+
+impl fmt::Display for FailureMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Process => "process",
+            Self::Host => "host",
+        })
+    }
+}
+
+/// Parses `process` or `host`.
+pub(super) fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
+    match text {
+        "process" => Ok(FailureMode::Process),
+        "host" => Ok(FailureMode::Host),
+        _ => Err(format!("expected process or host, got {text:?}")),
+    }
+}
+
+impl HealTimer {
+    /// Starts the timer for pause faults.
+    pub(crate) fn for_pauses(lab: &Arc<Ensemble>, after_ms: u64, ids: Vec<String>) -> Self {
+        Self::start_with_non_async_heal(lab, after_ms, ids, |lab, id| {
+            end_pause(lab, id);
+            Ok(())
+        })
+    }
+
+    /// Starts the timer for kill and stop faults.
+    pub(crate) fn for_kills_and_stops(
+        faults: &Arc<FaultContext>,
+        after_ms: u64,
+        ids: Vec<String>,
+    ) -> Self {
+        let faults = Arc::clone(faults);
+        Self::start(after_ms, ids, move |id| {
+            let faults = Arc::clone(&faults);
+            async move { heal_kill_or_stop(&faults, &id).await }
+        })
+    }
+}
 
 /// Describes a fault by the current action. A fault that the lab itself needs has only its verb.
 fn describe(lab: &Ensemble, verb: &str, target: Target) -> String {

@@ -1,92 +1,76 @@
 //! The grammar that commands and scenario steps share: a verb, arguments, and options with or
 //! without dashes.
 //!
-//! [`to_step`] converts any spelling to the one that the step parsers read, and [`to_command`] to
-//! the one that the command line's parser reads.
+//! [`to_command`] converts any spelling to the one that clap parses, and [`to_step`] to the one that
+//! a plan stores. Both read the options from clap's definitions.
 
-use nix::sys::signal::Signal;
-use zklab_base::error::{LabError, closest_match};
+use std::sync::LazyLock;
 
-use super::amount::Unit;
-use super::client::ClientRequest;
-use super::links::change::LINK_SETTINGS;
-use super::network::NetworkRequest;
+use clap::{Arg, Args, Command, Subcommand};
+use zklab_base::error::LabError;
+
+use super::client::ClientFaultCommand;
+use super::command::FaultCommand;
+use super::leader_kills::LeaderKillArgs;
+use super::owner;
 use super::owner::OWNER;
-use super::step_parser::{ParsedStep, StepParseError, missing_value, us_to_ms_ceil};
-use super::{Request, partition};
+use super::partition::{PARTITION_NOUNS, PARTITION_VERBS};
+use super::shape::unknown_name;
 use crate::cluster::select::{expand_all_numbers, expand_numbers, reject_count_before_role};
-use crate::node::SettingChanges;
 
-/// The kinds of partition that are also commands. The others are nouns, and a command such as
-/// `zklab leader` must not cut a link.
-pub const PARTITION_VERBS: [&str; 5] = ["isolate", "cut", "one-way", "flap", "firewall"];
+/// The definitions of all actions: the fault commands, and the steps `kill-leader` and `wait`.
+static ACTIONS: LazyLock<Command> = LazyLock::new(|| {
+    FaultCommand::augment_subcommands(Command::new("step"))
+        .subcommand(LeaderKillArgs::augment_args(Command::new("kill-leader")))
+        .subcommand(Command::new("wait"))
+});
 
-/// Verbs and their options, in the order that the step parsers expect. `=` marks a value, and
-/// `LINK_SETTINGS` expands to the names in that table.
-const OPTIONS: [(&str, &str); 18] = [
-    (
-        "kill",
-        "owner= lose-unsynced torn signal= as= restart-after= for= wait",
-    ),
-    (
-        "kill-leader",
-        "owner= as= restart restart-after= times= every=",
-    ),
-    ("stop pause", "owner= for= wait"),
-    ("start resume", "owner="),
-    ("restart", "owner= rolling hard set= unset= server="),
-    ("partition", "owner= period= clients= style= for= wait"),
-    ("throttle", "owner= for= wait"),
-    ("link", "owner= profile= trace= LINK_SETTINGS for= wait"),
-    ("heal", "core= wait"),
-    (
-        "drop hold",
-        "from= to= nth= count= zxid= for= wait timeout=",
-    ),
-    (
-        "disk",
-        "slow-fsync= fail-fsync= every= full bitflip= zero-block= truncate= remove= older-copy= \
-         unreadable= wipe write-back for=",
-    ),
-    ("clock", "jump= rate= freeze reset for="),
-    ("add", "observer server= timeout="),
-    ("rm", ""),
-    ("pause-client", "expire"),
-    (
-        "drop-request drop-response delay disconnect expire pause-client",
-        "watch no-watch versioned unversioned successful all mode= larger-than= after= outage=",
-    ),
-    (
-        "drop-request drop-response delay disconnect expire pause-client route rewind",
-        "app= session= owner= nth= times= for= wait timeout=",
-    ),
-    ("wait", ""),
-];
+/// Returns the words that start the step of a fault.
+pub fn fault_verbs() -> impl Iterator<Item = &'static str> {
+    let commands = ACTIONS.get_subcommands().map(Command::get_name);
+    let faults = commands.filter(|name| FaultCommand::has_subcommand(name));
+    faults.chain(PARTITION_VERBS).chain(PARTITION_NOUNS)
+}
 
-/// The default of the option `timeout` of a fault that waits for a match, in milliseconds.
-const MATCH_TIMEOUT_MS: u64 = 60_000;
+/// Returns the definition of the command that a verb starts.
+pub(super) fn command_of(verb: &str) -> Option<&'static Command> {
+    let is_partition = PARTITION_VERBS.contains(&verb) || PARTITION_NOUNS.contains(&verb);
+    ACTIONS.find_subcommand(if is_partition { "partition" } else { verb })
+}
+
+/// Returns the definitions of a verb's options and arguments. Those of `link` are in `link set`.
+fn arguments_of(verb: &str) -> Option<impl Iterator<Item = &'static Arg>> {
+    let command = command_of(verb)?;
+    Some(
+        command
+            .find_subcommand("set")
+            .unwrap_or(command)
+            .get_arguments(),
+    )
+}
+
+/// Returns the main name of a verb's option, which `name` may be an alias of.
+pub(super) fn main_name(verb: &str, name: &str) -> Option<&'static str> {
+    let mut names = arguments_of(verb)?.filter_map(Arg::get_long_and_visible_aliases);
+    names
+        .find(|names| names.contains(&name))
+        .map(|names| names[0])
+}
 
 /// Returns the options of a verb, each with whether it takes a value, or `None` if the word starts
 /// no action.
 #[must_use]
 pub fn options_of(verb: &str) -> Option<Vec<(&'static str, bool)>> {
-    let is_partition = partition::DESCRIPTOR.verbs.contains(&verb);
-    let verb = if is_partition { "partition" } else { verb };
-    let rows = OPTIONS
-        .iter()
-        .filter(|(verbs, _)| verbs.split(' ').any(|known| known == verb));
-    let rows = Vec::from_iter(rows);
-    let names = rows.iter().flat_map(|(_, names)| names.split_whitespace());
-
     let mut options = Vec::new();
-    for name in names {
-        if name == "LINK_SETTINGS" {
-            options.extend(LINK_SETTINGS.iter().map(|setting| (setting.name, true)));
-        } else {
-            options.push((name.trim_end_matches('='), name.ends_with('=')));
-        }
+    for arg in arguments_of(verb)? {
+        let names = arg.get_long_and_visible_aliases().unwrap_or_default();
+        options.extend(
+            names
+                .into_iter()
+                .map(|name| (name, arg.get_action().takes_values())),
+        );
     }
-    (!rows.is_empty()).then_some(options)
+    Some(options)
 }
 
 /// Part of an action after its verb.
@@ -137,11 +121,19 @@ fn tokenize<'a>(
                 words = &rest[1..];
                 option(next)
             }
+            // The parser reports the missing value.
+            (Some((_, true)), None, None) => option(None),
             _ => Token::Argument(word),
         };
         tokens.push(token);
     }
     tokens
+}
+
+/// Returns true if the arguments of a verb are nodes.
+fn takes_nodes(verb: &str) -> bool {
+    let is_node = |arg: &Arg| arg.is_positional() && arg.get_id().as_str().starts_with("node");
+    arguments_of(verb).is_some_and(|mut arguments| arguments.any(is_node))
 }
 
 /// Returns the words of an action with `n2` in place of `2`, wherever a number can only be a node.
@@ -184,8 +176,8 @@ fn with_node_names(words: &[&str]) -> Result<Vec<String>, LabError> {
         // Without a comma, the numbers could be the sizes of the sides.
         ("partition", _) if words.concat().contains(',') => &arguments[..],
         ("throttle", _) => &arguments[..arguments.len() - 1],
-        ("kill" | "stop" | "pause" | "start" | "resume" | "restart", _) => &arguments[..],
-        ("link" | "disk" | "clock" | "rm" | "route", _) => &arguments[..],
+        ("link", _) => &arguments[..],
+        (verb, _) if takes_nodes(verb) => &arguments[..],
         (verb, _) if PARTITION_VERBS.contains(&verb) => &arguments[..],
         _ => &[],
     };
@@ -243,11 +235,10 @@ pub fn to_command(words: &[&str], is_app: &dyn Fn(&str) -> bool) -> Result<Vec<S
 /// Returns an action without dashes and quotes, and with its options after its arguments.
 ///
 /// # Errors
-/// Fails if an option with dashes is unknown or lacks its value, or a number is ambiguous.
-pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
+/// Fails if an option with dashes is unknown, or a number is ambiguous.
+pub fn to_step(text: &str, apps: &[String]) -> Result<String, LabError> {
     let words = Vec::from_iter(text.split_whitespace().map(unquote));
-    let named = with_node_names(words.strip_prefix(&["zklab"]).unwrap_or(&words));
-    let named = named.map_err(StepParseError::from_lab_error)?;
+    let named = with_node_names(words.strip_prefix(&["zklab"]).unwrap_or(&words))?;
     let words = Vec::from_iter(named.iter().map(String::as_str));
     let Some(known) = words.first().and_then(|verb| options_of(verb)) else {
         return Ok(words.join(" "));
@@ -273,13 +264,10 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
                 value,
                 has_dashes,
             } => {
-                let position = known.iter().position(|(other, _)| *other == name);
+                // The owner is one of the targets, so it precedes the other options.
+                let position = Some(usize::from(name != OWNER));
                 open_position = position.filter(|_| !has_dashes);
-                let name = if (verb, name) == ("kill", "for") {
-                    "restart-after"
-                } else {
-                    name
-                };
+                let name = main_name(verb, name).unwrap_or(name);
                 groups.push((position, [name].into_iter().chain(value).collect()));
             }
         }
@@ -300,19 +288,35 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, StepParseError> {
     Ok(Vec::from_iter([verb].into_iter().chain(rest)).join(" "))
 }
 
-/// Stands for a space in the path of a step, because a step is split at spaces.
-const SPACE_IN_PATH: &str = "\u{2423}";
-
-/// Converts a path to one word of a step.
+/// Returns the path after `owner` in a step, unless the step is a request fault, which selects the
+/// session itself.
 #[must_use]
-pub fn path_to_word(path: &str) -> String {
-    path.replace(' ', SPACE_IN_PATH)
+pub fn owner_path<'a>(words: &[&'a str]) -> Option<&'a str> {
+    owner::path_in(words).filter(|_| !ClientFaultCommand::has_subcommand(words[0]))
 }
 
-/// Returns the path that a word of a step names.
+/// Returns the arguments of a step, and its options with their values.
 #[must_use]
-pub fn word_to_path(word: &str) -> String {
-    word.replace(SPACE_IN_PATH, " ")
+pub fn split_step<'a>(
+    text: &'a str,
+    apps: &[String],
+) -> (Vec<&'a str>, Vec<(&'a str, Option<&'a str>)>) {
+    let words = Vec::from_iter(text.split_whitespace());
+    let known = words
+        .first()
+        .and_then(|verb| options_of(verb))
+        .unwrap_or_default();
+    let is_app = |name: &str| apps.iter().any(|app| app == name);
+
+    let mut arguments = Vec::new();
+    let mut options = Vec::new();
+    for token in tokenize(words.get(1..).unwrap_or_default(), &known, &is_app) {
+        match token {
+            Token::Argument(word) => arguments.push(word),
+            Token::Option { name, value, .. } => options.push((name, value)),
+        }
+    }
+    (arguments, options)
 }
 
 fn unquote(word: &str) -> &str {
@@ -320,219 +324,13 @@ fn unquote(word: &str) -> &str {
     inside('\'').or_else(|| inside('"')).unwrap_or(word)
 }
 
-fn invalid_option(verb: &str, word: &str, known: &[(&str, bool)]) -> StepParseError {
+fn invalid_option(verb: &str, word: &str, known: &[(&str, bool)]) -> LabError {
     let name = &word[2..];
     let names = Vec::from_iter(known.iter().map(|(name, _)| *name));
     match names[..] {
-        [] => StepParseError::new(format!("the step {verb:?} has no options, but got {word}")),
-        _ if names.contains(&name) => missing_value(word),
-        _ => StepParseError::unknown_token("option of a step", name, &names),
+        [] => LabError::usage(format!("the step {verb:?} has no options, but got {word}")),
+        _ => unknown_name("option of a step", name, &names),
     }
-}
-
-/// Removes `server VALUE` from the end of a step, and locates that server.
-pub(super) fn take_server<T>(
-    words: &mut Vec<&str>,
-    find: impl Fn(&str) -> Result<T, LabError>,
-) -> Result<Option<T>, StepParseError> {
-    let wanted = take_last_value(words, "server");
-    let server = wanted.map(|wanted| find(&word_to_path(wanted)));
-    server.transpose().map_err(StepParseError::from_lab_error)
-}
-
-/// Removes each `set KEY=VALUE` and `unset KEY` from the end of a step.
-pub(super) fn take_setting_changes(
-    words: &mut Vec<&str>,
-) -> Result<SettingChanges, StepParseError> {
-    let [unset, set] = ["unset", "set"].map(|keyword| {
-        let mut values = Vec::new();
-        while let Some(value) = take_last_value(words, keyword) {
-            values.insert(0, word_to_path(value));
-        }
-        values
-    });
-    SettingChanges::parse(&set, &unset).map_err(StepParseError::new)
-}
-
-/// Removes a keyword and its value from the end of a step, and returns the value.
-pub(super) fn take_last_value<'a>(words: &mut Vec<&'a str>, keyword: &str) -> Option<&'a str> {
-    let [.., key, value] = words[..] else {
-        return None;
-    };
-    (key == keyword).then(|| {
-        words.truncate(words.len() - 2);
-        value
-    })
-}
-
-/// The options `wait` and `timeout`, which decide when a step has finished.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Completion {
-    waits: bool,
-    timeout_ms: Option<u64>,
-}
-
-impl Completion {
-    /// Removes the options from the end of a step that [`to_step`] has returned.
-    pub(super) fn take(words: &mut Vec<&str>, apps: &[String]) -> Result<Self, StepParseError> {
-        let mut completion = Self {
-            waits: false,
-            timeout_ms: None,
-        };
-        if let [] | ["heal", "step", _] = words[..] {
-            return Ok(completion);
-        }
-
-        let known = options_of(words[0]).unwrap_or_default();
-        let tokens = tokenize(&words[1..], &known, &|name| {
-            apps.iter().any(|app| app == name)
-        });
-        for token in tokens.into_iter().rev() {
-            match token {
-                Token::Option { name: "wait", .. } => completion.waits = true,
-                Token::Option {
-                    name: "timeout",
-                    value: Some(time),
-                    ..
-                } => {
-                    let us = Unit::Time.parse(time).map_err(StepParseError::new)?;
-                    completion.timeout_ms = Some(us_to_ms_ceil(us));
-                    words.pop();
-                }
-                _ => break,
-            }
-            words.pop();
-        }
-        Ok(completion)
-    }
-
-    pub(super) fn apply(self, step: &mut ParsedStep) -> Result<(), StepParseError> {
-        let timeout_ms = self.timeout_ms.unwrap_or(MATCH_TIMEOUT_MS);
-        match &mut step.request {
-            Request::Add(add) => add.timeout_ms = self.timeout_ms.unwrap_or(add.timeout_ms),
-            _ if !self.waits && self.timeout_ms.is_some() => {
-                return Err(StepParseError::new("\"timeout\" needs \"wait\""));
-            }
-            _ if !self.waits => return Ok(()),
-            Request::Withhold(rule) => {
-                rule.wait = true;
-                rule.timeout_ms = timeout_ms;
-            }
-            Request::Client(ClientRequest::Inject { wait_ms, .. }) => {
-                *wait_ms = Some(timeout_ms);
-            }
-            Request::Network(NetworkRequest::Heal {
-                what: Some(what), ..
-            }) if what.starts_with("step ") => {
-                return Err(StepParseError::new(
-                    "\"heal step\" does not accept \"wait\"",
-                ));
-            }
-            Request::Kill {
-                wait,
-                restart_after_ms: Some(_),
-                ..
-            }
-            | Request::Stop {
-                wait,
-                for_ms: Some(_),
-                ..
-            }
-            | Request::Pause {
-                wait,
-                for_ms: Some(_),
-                ..
-            }
-            | Request::Network(
-                NetworkRequest::Heal { wait, .. }
-                | NetworkRequest::LinkSet {
-                    wait,
-                    for_ms: Some(_),
-                    ..
-                }
-                | NetworkRequest::Partition(partition::PartitionRequest {
-                    wait,
-                    for_ms: Some(_),
-                    ..
-                }),
-            ) => *wait = true,
-            _ => {
-                return Err(StepParseError::new(
-                    "\"wait\" needs a fault with a duration",
-                ));
-            }
-        }
-
-        step.lasts_us = 0;
-        Ok(())
-    }
-}
-
-/// Returns true if the request has the option `wait`.
-#[must_use]
-pub fn has_wait(request: &Request) -> bool {
-    match request {
-        Request::Kill { wait, .. }
-        | Request::Stop { wait, .. }
-        | Request::Pause { wait, .. }
-        | Request::Network(
-            NetworkRequest::Heal { wait, .. } | NetworkRequest::LinkSet { wait, .. },
-        ) => *wait,
-        Request::Network(NetworkRequest::Partition(partition)) => partition.wait,
-        Request::Withhold(rule) => rule.wait,
-        Request::Client(ClientRequest::Inject { wait_ms, .. }) => wait_ms.is_some(),
-        _ => false,
-    }
-}
-
-/// Checks that a request has no option that only a lab's supervisor implements.
-///
-/// # Errors
-/// Fails with the reason why a Kubernetes cluster cannot run the request.
-pub fn check_portable(request: &Request) -> Result<(), String> {
-    let option = match request {
-        Request::Kill { signal, .. } if *signal != Signal::SIGKILL as i32 => "signal",
-        Request::Restart {
-            server: Some(_), ..
-        }
-        | Request::Restart {
-            named_server: Some(_),
-            ..
-        } => "server",
-        Request::Restart { changes, .. } if !changes.set.is_empty() => "set",
-        Request::Restart { changes, .. } if !changes.unset.is_empty() => "unset",
-        Request::Network(NetworkRequest::LinkSet { trace: Some(_), .. }) => "trace",
-        Request::Client(_) => return Ok(()),
-        _ if has_wait(request) => "wait",
-        _ => return Ok(()),
-    };
-    Err(format!("the option {option:?} needs a local lab"))
-}
-
-/// Parses the name of a signal that terminates a process, with or without the `SIG` prefix.
-///
-/// # Errors
-/// Fails for any other name.
-pub fn fatal_signal(name: &str) -> Result<Signal, LabError> {
-    const FATAL: [&str; 7] = ["KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS"];
-    let upper = name.to_uppercase();
-    let bare = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let signal = FATAL
-        .contains(&bare)
-        .then(|| format!("SIG{bare}").parse().ok())
-        .flatten();
-    signal.ok_or_else(|| {
-        let guess = closest_match(bare, FATAL)
-            .map(|word| format!("; did you mean {word}?"))
-            .unwrap_or_default();
-        LabError::usage(format!(
-            "{name:?} is not a signal that terminates a server{guess}"
-        ))
-        .hint(format!(
-            "one of {}; to suspend a node, use `zklab pause`",
-            FATAL.join(" ")
-        ))
-    })
 }
 
 #[cfg(test)]
@@ -565,13 +363,5 @@ mod tests {
             let named = with_node_names(&Vec::from_iter(typed.split(' '))).unwrap();
             assert_eq!(named.join(" "), pattern.replace('#', "n"));
         }
-    }
-
-    #[test]
-    fn accepts_only_fatal_signals() {
-        assert_eq!(fatal_signal("term"), Ok(Signal::SIGTERM));
-        assert_eq!(fatal_signal("SIGKILL"), Ok(Signal::SIGKILL));
-        let failure = fatal_signal("STOP").unwrap_err();
-        assert!(failure.hint.unwrap().contains("pause"));
     }
 }

@@ -8,13 +8,18 @@ use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::FaultKind;
 
-use super::protocol::{ActionReport, AppAction, Fault};
 use super::{Lab, lifecycle};
 use crate::cluster::target::Target;
 use crate::cluster::{Ensemble, select};
-use crate::fault::process::FailureMode;
-use crate::fault::signal::{self, Termination};
-use crate::fault::{FaultContext, HealTimer, action};
+use crate::fault::action;
+use crate::fault::action::{ActionReport, AppAction};
+use crate::fault::context::FaultContext;
+use crate::fault::process::{
+    KillRequest, PauseRequest, RestartRequest, ResumeRequest, StartRequest, StopRequest,
+};
+use crate::fault::request::FaultRequest;
+use crate::fault::signal::{self, FailureMode, Termination};
+use crate::fault::timer::HealTimer;
 
 /// Operation on an application.
 #[derive(Clone, Copy, Debug)]
@@ -34,14 +39,14 @@ enum AppOperation {
 /// Handles a request that names applications. Returns `None` if it names none.
 pub(super) async fn handle(
     lab: &Arc<Lab>,
-    request: &Fault,
+    request: &FaultRequest,
 ) -> Option<Result<ActionReport, LabError>> {
-    let (Fault::Start { nodes }
-    | Fault::Resume { nodes }
-    | Fault::Stop { nodes, .. }
-    | Fault::Restart { nodes, .. }
-    | Fault::Kill { nodes, .. }
-    | Fault::Pause { nodes, .. }) = request
+    let (FaultRequest::Start(StartRequest { nodes })
+    | FaultRequest::Resume(ResumeRequest { nodes })
+    | FaultRequest::Stop(StopRequest { nodes, .. })
+    | FaultRequest::Restart(RestartRequest { nodes, .. })
+    | FaultRequest::Kill(KillRequest { nodes, .. })
+    | FaultRequest::Pause(PauseRequest { nodes, .. })) = request
     else {
         return None;
     };
@@ -75,7 +80,7 @@ fn select_apps(lab: &Ensemble, selectors: &[String]) -> Result<Vec<Target>, LabE
 
 async fn apply_to_apps(
     faults: &Arc<FaultContext>,
-    request: &Fault,
+    request: &FaultRequest,
     selectors: &[String],
 ) -> Result<ActionReport, LabError> {
     let lab = &*faults.ensemble;
@@ -138,60 +143,62 @@ struct RequestedOperation {
     wait: bool,
 }
 
-fn operation_for(request: &Fault) -> Result<RequestedOperation, LabError> {
+fn operation_for(request: &FaultRequest) -> Result<RequestedOperation, LabError> {
     let servers_only = |what: &str| {
         let text = format!("{what} applies only to servers, not to applications");
         Err(LabError::usage(text))
     };
     match request {
-        Fault::Start { .. } => Ok(RequestedOperation {
+        FaultRequest::Start(_) => Ok(RequestedOperation {
             cmd: "start",
             operation: AppOperation::Start,
             wait: false,
         }),
-        Fault::Resume { .. } => Ok(RequestedOperation {
+        FaultRequest::Resume(_) => Ok(RequestedOperation {
             cmd: "resume",
             operation: AppOperation::Resume,
             wait: false,
         }),
-        Fault::Stop { for_ms, wait, .. } => Ok(RequestedOperation {
+        FaultRequest::Stop(StopRequest { for_ms, wait, .. }) => Ok(RequestedOperation {
             cmd: "stop",
             operation: AppOperation::Terminate(Signal::SIGTERM, *for_ms),
             wait: *wait,
         }),
-        Fault::Pause { for_ms, wait, .. } => Ok(RequestedOperation {
+        FaultRequest::Pause(PauseRequest { for_ms, wait, .. }) => Ok(RequestedOperation {
             cmd: "pause",
             operation: AppOperation::Pause(*for_ms),
             wait: *wait,
         }),
-        Fault::Restart {
+        FaultRequest::Restart(RestartRequest {
             server: Some(_), ..
-        }
-        | Fault::Restart {
+        })
+        | FaultRequest::Restart(RestartRequest {
             named_server: Some(_),
             ..
-        } => servers_only("--server"),
-        Fault::Restart { changes, .. } if !changes.is_empty() => servers_only("--set or --unset"),
-        Fault::Restart { rolling: true, .. } => servers_only("--rolling"),
-        Fault::Restart { hard, .. } => Ok(RequestedOperation {
+        }) => servers_only("--server"),
+        FaultRequest::Restart(RestartRequest { changes, .. }) if !changes.is_empty() => {
+            servers_only("--set or --unset")
+        }
+        FaultRequest::Restart(RestartRequest { rolling: true, .. }) => servers_only("--rolling"),
+        FaultRequest::Restart(RestartRequest { hard, .. }) => Ok(RequestedOperation {
             cmd: "restart",
             operation: AppOperation::Restart { hard: *hard },
             wait: false,
         }),
-        Fault::Kill {
+        FaultRequest::Kill(KillRequest {
             lose_unsynced: true,
             ..
-        } => servers_only("--lose-unsynced"),
-        Fault::Kill {
+        }) => servers_only("--lose-unsynced"),
+        FaultRequest::Kill(KillRequest {
             death: FailureMode::Host,
             ..
-        } => servers_only("--as host"),
-        Fault::Kill {
+        }) => servers_only("--as host"),
+        FaultRequest::Kill(KillRequest {
             signal,
             restart_after_ms,
             wait,
             ..
-        } => {
+        }) => {
             let signal = Signal::try_from(*signal).unwrap_or(Signal::SIGKILL);
             Ok(RequestedOperation {
                 cmd: "kill",

@@ -10,13 +10,14 @@ use zklab_base::id::NodeId;
 use zklab_net::relay::spec::is_glob_match;
 
 use super::Lab;
-use super::protocol::{Fault, UpRequest};
+use super::protocol::UpRequest;
 use crate::cluster::Ensemble;
 use crate::cluster::action_scope::ActionScope;
 pub use crate::cluster::action_scope::RoleSnapshot;
-use crate::fault::description::action_of;
 use crate::fault::label::replace_names;
 use crate::fault::owner::OwnerReport;
+use crate::fault::process::KillRequest;
+use crate::fault::request::FaultRequest;
 use crate::node::EffectiveConfig;
 use crate::node::secrets::conceal_action;
 
@@ -27,7 +28,7 @@ const ACTIONS_MAX: usize = 10_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LoggedAction {
     /// The request, with its roles unresolved.
-    pub request: Fault,
+    pub request: FaultRequest,
     /// When the action started.
     pub begin_us: u64,
     /// When the action succeeded. `None` if it is still running, has failed or was cancelled.
@@ -51,11 +52,11 @@ impl LoggedAction {
     pub fn may_restart_servers(&self) -> bool {
         matches!(
             self.request,
-            Fault::Disk(_)
-                | Fault::Kill {
+            FaultRequest::Disk(_)
+                | FaultRequest::Kill(KillRequest {
                     lose_unsynced: true,
                     ..
-                }
+                })
         )
     }
 }
@@ -170,7 +171,7 @@ impl CommandLog {
     }
 
     /// Returns the pattern of the last lookup, if the request names the application that it found.
-    fn owner_pattern(&self, request: &Fault) -> Option<String> {
+    fn owner_pattern(&self, request: &FaultRequest) -> Option<String> {
         let entries = self.entries();
         let lookup = entries.last_lookup.as_ref()?;
 
@@ -188,10 +189,10 @@ impl CommandLog {
     pub(super) async fn record<T>(
         &self,
         lab: &Ensemble,
-        request: Fault,
+        request: FaultRequest,
         work: impl Future<Output = Result<T, LabError>>,
     ) -> Result<T, LabError> {
-        let shown = action_of(&request).map(|action| conceal_action(&action));
+        let shown = request.action().map(|action| conceal_action(&action));
         let Some(scope) = shown.map(ActionScope::new) else {
             return work.await;
         };

@@ -3,24 +3,29 @@
 //! Invariant: a fault is applied completely, with its timer, even if its command disconnects. Only
 //! a rolling restart is cancelled, between two nodes.
 
+use crate::fault::partition;
+use crate::fault::heal;
 use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::Value;
 use zklab_base::error::{ErrorContext, LabError};
 
-use super::protocol::{ActionReport, Fault, NetworkRequest, ProgressMessage};
+use super::protocol::ProgressMessage;
 use super::{CommandConnection, Lab, ProgressSink, apps, first_use, lifecycle, members};
 use crate::cluster::action_scope::ActionScope;
-use crate::fault::disk::PowerCutOptions;
-use crate::fault::network::{FaultDuration, LinkSpec};
-use crate::fault::process::KillOptions;
-use crate::fault::{clock, heal, message, network, partition, process};
+use crate::fault::action::ActionReport;
+use crate::fault::process::{KillRequest, RestartRequest};
+use crate::fault::request::FaultRequest;
+use crate::fault::{clock, link_settings, message, process};
 
 /// Executes a fault request and sends the response, whose field `injected` lists the new faults.
-pub(super) async fn handle(lab: &Arc<Lab>, request: Fault, connection: CommandConnection) {
+pub(super) async fn handle(lab: &Arc<Lab>, request: FaultRequest, connection: CommandConnection) {
     let progress = connection.progress();
-    let is_cancellable = matches!(request, Fault::Restart { rolling: true, .. });
+    let is_cancellable = matches!(
+        request,
+        FaultRequest::Restart(RestartRequest { rolling: true, .. })
+    );
     let work = lab.commands.record(&lab.ensemble, request.clone(), async {
         let mut response = Box::pin(execute(lab, request, &progress)).await?;
         if let Some(scope) = ActionScope::current() {
@@ -41,7 +46,7 @@ fn to_json(report: impl Serialize) -> Result<Value, LabError> {
 
 async fn execute(
     lab: &Arc<Lab>,
-    request: Fault,
+    request: FaultRequest,
     progress: &ProgressSink,
 ) -> Result<Value, LabError> {
     let faults = &lab.faults;
@@ -50,107 +55,48 @@ async fn execute(
         return to_json(done?);
     }
 
-    let report = match request {
-        Fault::Network(request) => return on_network(lab, request).await,
-        Fault::Client(request) => return first_use::handle_client_request(lab, request).await,
-        Fault::Withhold(request) => {
+    match request {
+        FaultRequest::Kill(request) => to_json(kill(lab, &request).await?),
+        FaultRequest::Stop(request) => to_json(process::stop(faults, &request).await?),
+        FaultRequest::Start(request) => to_json(lifecycle::start(lab, &request.nodes).await?),
+        FaultRequest::Restart(request) => {
+            to_json(lifecycle::restart(lab, &request.nodes, &request, progress).await?)
+        }
+        FaultRequest::Pause(request) => {
+            to_json(process::pause(ensemble, &request.nodes, request.for_ms, request.wait).await?)
+        }
+        FaultRequest::Resume(request) => to_json(process::resume(ensemble, &request.nodes).await?),
+        FaultRequest::Partition(request) => to_json(partition::partition(faults, &request).await?),
+        FaultRequest::LinkSet(request) => {
+            to_json(link_settings::inject_link_fault(faults, &request).await?)
+        }
+        FaultRequest::LinkReset(request) => {
+            to_json(link_settings::reset(faults, &request.links).await?)
+        }
+        FaultRequest::LinkShow(request) => {
+            to_json(link_settings::link_status_report(faults, &request.links).await?)
+        }
+        FaultRequest::Withhold(request) => {
             let armed = |id: &str| progress.send(ProgressMessage::Doing(format!("{id} armed")));
-            return to_json(message::install_drop_or_hold_rule(faults, &request, armed).await?);
+            to_json(message::install_drop_or_hold_rule(faults, &request, armed).await?)
         }
-        Fault::Add(request) => return to_json(members::add(lab, &request, progress).await?),
-        Fault::Rm { node } => return to_json(members::rm(lab, &node, progress).await?),
-        Fault::Start { nodes } => lifecycle::start(lab, &nodes).await,
-        Fault::Stop {
-            nodes,
-            for_ms,
-            wait,
-        } => process::stop(faults, &nodes, FaultDuration { for_ms, wait }).await,
-        Fault::Restart {
-            nodes,
-            rolling,
-            hard,
-            server,
-            named_server,
-            changes,
-        } => {
-            let options = lifecycle::RestartOptions {
-                rolling,
-                hard,
-                server,
-                named_server,
-                changes,
-            };
-            lifecycle::restart(lab, &nodes, &options, progress).await
+        FaultRequest::Disk(request) => to_json(first_use::inject_disk_fault(lab, &request).await?),
+        FaultRequest::Clock(request) => {
+            to_json(clock::skew_or_restore_clocks(ensemble, &request).await?)
         }
-        Fault::Kill {
-            nodes,
-            signal,
-            restart_after_ms: for_ms,
-            lose_unsynced,
-            torn,
-            death,
-            wait,
-        } => {
-            let seed = faults.seed;
-            let power = lose_unsynced.then_some(PowerCutOptions { torn, seed });
-            let power = power.as_ref();
-            let options = KillOptions { death, power };
-            kill(lab, &nodes, signal, options, FaultDuration { for_ms, wait }).await
+        FaultRequest::Client(request) => first_use::handle_client_request(lab, request).await,
+        FaultRequest::Heal(request) => {
+            to_json(heal::heal(faults, request.what.as_deref(), &request.core, request.wait).await?)
         }
-        Fault::Pause {
-            nodes,
-            for_ms,
-            wait,
-        } => process::pause(ensemble, &nodes, for_ms, wait).await,
-        Fault::Resume { nodes } => process::resume(ensemble, &nodes).await,
-        Fault::Disk(request) => first_use::inject_disk_fault(lab, &request).await,
-        Fault::Clock(request) => clock::skew_or_restore_clocks(ensemble, &request).await,
-    };
-    to_json(report?)
+        FaultRequest::Add(request) => to_json(members::add(lab, &request, progress).await?),
+        FaultRequest::Rm(request) => to_json(members::rm(lab, &request.node, progress).await?),
+    }
 }
 
-async fn kill(
-    lab: &Lab,
-    nodes: &[String],
-    signal: i32,
-    options: KillOptions<'_>,
-    duration: FaultDuration,
-) -> Result<ActionReport, LabError> {
-    let work = process::kill(&lab.faults, nodes, signal, options, duration);
-    if options.power.is_some() && signal == nix::libc::SIGKILL {
-        return first_use::with_interception(lab, nodes, work).await;
+async fn kill(lab: &Lab, request: &KillRequest) -> Result<ActionReport, LabError> {
+    let work = process::kill(&lab.faults, request);
+    if request.lose_unsynced && request.signal == nix::libc::SIGKILL {
+        return first_use::with_interception(lab, &request.nodes, work).await;
     }
     work.await
-}
-
-async fn on_network(lab: &Lab, request: NetworkRequest) -> Result<Value, LabError> {
-    let faults = &lab.faults;
-    match request {
-        NetworkRequest::LinkSet {
-            links,
-            change,
-            profile,
-            trace,
-            for_ms,
-            wait,
-        } => {
-            let duration = FaultDuration { for_ms, wait };
-            let spec = LinkSpec {
-                change,
-                profile,
-                trace,
-            };
-            to_json(network::inject_link_fault(faults, &links, spec, duration).await?)
-        }
-        NetworkRequest::LinkReset { links } => to_json(network::reset(faults, &links).await?),
-        NetworkRequest::LinkShow { links } => {
-            to_json(network::link_status_report(faults, &links).await?)
-        }
-        NetworkRequest::Partition(request) => {
-            to_json(partition::partition(faults, &request).await?)
-        }
-        NetworkRequest::Heal { what, core, wait } => {
-            to_json(heal::heal(faults, what.as_deref(), &core, wait).await?)
-        }
-    }
 }

@@ -14,11 +14,11 @@ use zklab_net::relay::TRACE_FILE;
 
 use super::Lab;
 use super::lifecycle::{await_startup, restart_targets};
-use super::protocol::{ActionReport, INTERCEPTION_NOTE};
+use super::protocol::INTERCEPTION_NOTE;
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::target;
 use crate::disk::{InterceptMode, check_host_support};
-use crate::fault::action::select_nodes;
+use crate::fault::action::{ActionReport, select_nodes};
 use crate::fault::client::{self, ClientRequest};
 use crate::fault::disk::{self, DiskRequest};
 use crate::fault::process::SERVE_TIMEOUT;

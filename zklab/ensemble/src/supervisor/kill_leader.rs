@@ -15,14 +15,17 @@ use zklab_base::id::{NodeId, VotingRole};
 use zklab_net::links::emulator::Emulator;
 
 use super::election_results::CATCH_UP_TIMEOUT;
-use super::protocol::{Fault, KillLeaderRequest, KillReport, ProgressMessage};
+use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::status::{DigestStatus, NodeState, Status};
 use crate::cluster::target::Target;
 use crate::cluster::{Ensemble, status};
+use crate::fault::process;
+use crate::fault::process::{KillRequest, StartRequest};
+use crate::fault::request::FaultRequest;
 use crate::fault::signal::{self, Termination};
-use crate::fault::{HealTimer, process};
+use crate::fault::timer::HealTimer;
 use crate::load::writers::{ContinuousWriters, ReadBack};
 use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
 
@@ -389,7 +392,7 @@ async fn kill_node(
         task.await.doing(|| "the kill was aborted".to_owned())?
     };
 
-    let action = Fault::Kill {
+    let action = FaultRequest::Kill(KillRequest {
         nodes: vec!["leader".to_owned()],
         signal: Signal::SIGKILL as i32,
         restart_after_ms: None,
@@ -397,7 +400,7 @@ async fn kill_node(
         torn: false,
         death: request.death,
         wait: false,
-    };
+    });
     lab.commands.record(&lab.ensemble, action, work).await
 }
 
@@ -481,14 +484,16 @@ async fn heal_kill_and_await_serving(
     timer.wait().await?;
 
     let nodes = vec![node.to_string()];
-    let logged = lab
-        .commands
-        .record(ensemble, Fault::Start { nodes }, async {
+    let logged = lab.commands.record(
+        ensemble,
+        FaultRequest::Start(StartRequest { nodes }),
+        async {
             if let Some(scope) = ActionScope::current() {
                 scope.changes().healed_ids.push(fault_id);
             }
             Ok(())
-        });
+        },
+    );
     logged.await?;
 
     let deadline = Instant::now() + RESTART_TIMEOUT;

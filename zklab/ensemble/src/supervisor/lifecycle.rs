@@ -13,38 +13,24 @@ use zklab_net::links::NamespacePaths;
 use zklab_net::links::programs::ProgramTable;
 
 use super::members::stop_writers_get_pause_ms;
-use super::protocol::{ActionReport, EndpointAccess, NodeAction, ProgressMessage};
+use super::protocol::{EndpointAccess, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::status::Status;
 use crate::cluster::target::{self, Target};
 use crate::cluster::{Ensemble, ServerStart};
-use crate::fault::FaultContext;
 use crate::fault::action::{
-    build_action_report, node_action, running_voters, select_nodes, was_leader,
+    ActionReport, NodeAction, build_action_report, node_action, running_voters, select_nodes,
+    was_leader,
 };
+use crate::fault::context::FaultContext;
 use crate::fault::links::selector::SelectorResolver;
-use crate::fault::process::SERVE_TIMEOUT;
+use crate::fault::process::{RestartRequest, SERVE_TIMEOUT};
 use crate::fault::signal::{self, Termination};
 use crate::load::writers::ContinuousWriters;
-use crate::node::{NamedServer, ServerKind, SettingChanges, Settings, descendants};
+use crate::node::{NamedServer, ServerKind, Settings, descendants};
 
-/// Options for restarting nodes.
-#[derive(Clone, Debug)]
-pub struct RestartOptions {
-    /// Restart one node at a time, the leader last.
-    pub rolling: bool,
-    /// Stop the nodes with SIGKILL.
-    pub hard: bool,
-    /// Switch the nodes to this server program.
-    pub server: Option<ServerKind>,
-    /// Switch the nodes to this server instead.
-    pub named_server: Option<NamedServer>,
-    /// Change these settings of the nodes.
-    pub changes: SettingChanges,
-}
-
-impl RestartOptions {
+impl RestartRequest {
     /// Returns the program to which a node switches, if it does.
     fn new_server(&self, lab: &Lab, id: NodeId) -> Result<Option<ServerKind>, LabError> {
         match (self.named_server, &lab.commands.up.upgrade_to) {
@@ -277,7 +263,7 @@ fn start_result_and_is_serving(lab: &Ensemble, id: NodeId, begin: u64) -> (NodeA
 pub async fn restart(
     owner: &Lab,
     selectors: &[String],
-    options: &RestartOptions,
+    options: &RestartRequest,
     progress: &ProgressSink,
 ) -> Result<ActionReport, LabError> {
     let lab = &owner.ensemble;
@@ -311,7 +297,7 @@ async fn rolling_restart(
     owner: &Lab,
     nodes: &[NodeId],
     status: &Status,
-    options: &RestartOptions,
+    options: &RestartRequest,
     progress: &ProgressSink,
 ) -> Result<ActionReport, LabError> {
     let lab = &owner.ensemble;

@@ -65,9 +65,10 @@ use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
 use crate::cluster::{Ensemble, WaitSource, catch_up, status};
+use crate::fault::LinkProfile;
+use crate::fault::context::FaultContext;
 use crate::fault::network::new_link_fault_set;
 use crate::fault::takeover::add_owner_gaps;
-use crate::fault::{FaultContext, LinkProfile};
 use crate::node::descendants;
 use crate::node::tls::ClientFiles;
 use crate::observe::stall::StallMeter;

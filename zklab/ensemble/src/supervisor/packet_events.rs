@@ -12,11 +12,12 @@ use zklab_base::id::NodeId;
 use zklab_net::links::dissect::{Observation, ObservationKind, REPORT_DELAY_MAX};
 use zklab_net::links::emulator::Emulator;
 
-use super::protocol::{Frame, MessageSelection, WriteTraceReport, WriteTraceRequest};
+use super::protocol::{Frame, WriteTraceReport, WriteTraceRequest};
 use super::{CommandConnection, Lab};
 use crate::cluster::Ensemble;
+use crate::fault::intercept::{InterceptRules, record_interception};
 use crate::fault::message::{
-    InterceptRules, MessageFilter, record_interception, require_decoding_emulator, resolve_filter,
+    MessageFilter, MessageSelection, require_decoding_emulator, resolve_filter,
 };
 use crate::node::NodeSpec;
 use crate::observe::broadcast::{BroadcastTracker, LinkState};

@@ -59,6 +59,17 @@ impl RunDir {
         self.write("scenario.toml", &(saved.to_toml() + END_MARK))
     }
 
+    /// Reads `scenario.toml`, with changes to its lab.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or invalid.
+    pub fn scenario_with(&self, overrides: LabOverrides<'_>) -> Result<Scenario, LabError> {
+        let file = self.file("scenario.toml").display().to_string();
+        let text = fs::read_to_string(&file)
+            .map_err(|error| LabError::usage(format!("cannot read {file}: {error}")))?;
+        Scenario::parse_with(&file, super::upgrade::scenario(&text).as_bytes(), overrides)
+    }
+
     /// Returns true if a run directory has copies of files that its scenario names.
     #[must_use]
     pub fn has_saved_files(dir: &Path) -> bool {

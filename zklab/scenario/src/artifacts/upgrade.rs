@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use regex::{Captures, Regex};
 use serde_json::{Value, json};
 use zklab_base::event::fault_outcome::{DiskEffect, FaultOutcome};
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::syntax::split_step;
 use zklab_ensemble::node::Settings;
 
 use super::availability::Availability;
@@ -151,6 +153,45 @@ pub(super) fn settings(scenario: &str) -> Option<Vec<String>> {
     Some(settings.describe_changes(2000)).filter(|changes| !changes.is_empty())
 }
 
+/// Removes the options of a saved scenario's steps that a later option overrides. Up to release
+/// 0.9, a step could repeat or contradict an option, and the last one applied.
+pub(super) fn scenario(text: &str) -> String {
+    let action = Regex::new(r#", do = "((?:[^"\\]|\\.)*)""#).expect("the pattern is valid");
+    let upgraded = action.replace_all(text, |found: &Captures<'_>| {
+        format!(", do = \"{}\"", without_overridden_options(&found[1]))
+    });
+    upgraded.into_owned()
+}
+
+fn without_overridden_options(action: &str) -> String {
+    let setting_of = |name| match name {
+        "freeze" => "rate",
+        "no-watch" => "watch",
+        "unversioned" => "versioned",
+        name => name,
+    };
+    let (arguments, options) = split_step(action, &[]);
+
+    let mut kept = Vec::new();
+    for (index, &(name, value)) in options.iter().enumerate() {
+        let is_repeatable = matches!(name, "set" | "unset");
+        let is_set_again = options[index + 1..]
+            .iter()
+            .any(|(later, _)| setting_of(later) == setting_of(name));
+        // These values of `every` were accepted without `fail-fsync`, and meant its default.
+        let is_default = matches!((name, value), ("every", Some("0" | "1")));
+        if (is_repeatable || !is_set_again) && !is_default {
+            kept.push([Some(name), value]);
+        }
+    }
+    if kept.len() == options.len() {
+        return action.to_owned();
+    }
+
+    let words = action.split(' ').take(1).chain(arguments);
+    Vec::from_iter(words.chain(kept.into_iter().flatten().flatten())).join(" ")
+}
+
 /// A server's zxid at one time.
 pub(super) type ZxidSample = (u64, NodeId, HexZxid);
 
@@ -227,4 +268,33 @@ fn zxid_events(events: &[LabEvent], samples: &[ZxidSample]) -> Vec<LabEvent> {
         }
     }
     derived
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_step_keeps_the_option_that_applied() {
+        for (saved, upgraded) in [
+            ("clock n1 rate 2 freeze", "clock n1 freeze"),
+            (
+                "link n1:n2 delay 10ms delay 500ms loss 1%",
+                "link n1:n2 delay 500ms loss 1%",
+            ),
+            (
+                "drop-response getData /a watch no-watch",
+                "drop-response getData /a no-watch",
+            ),
+            ("disk n1 every 1 full", "disk n1 full"),
+            (
+                "restart n1 set a=1 set b=\u{2423}",
+                "restart n1 set a=1 set b=\u{2423}",
+            ),
+            ("throttle owner /l 64kbit", "throttle owner /l 64kbit"),
+        ] {
+            let step = |action| format!("{{ id = \"s1\", do = \"{action}\", for = \"1s\" }}");
+            assert_eq!(scenario(&step(saved)), step(upgraded));
+        }
+    }
 }

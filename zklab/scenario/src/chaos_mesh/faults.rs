@@ -8,10 +8,11 @@ use zklab_ensemble::fault::clock::ClockRequest;
 use zklab_ensemble::fault::disk::DiskRequest;
 use zklab_ensemble::fault::links::change::{format_rate, percent};
 use zklab_ensemble::fault::links::partition::{self, LinkEnds};
-use zklab_ensemble::fault::network::NetworkRequest;
 use zklab_ensemble::fault::partition::{FLAP_PERIOD_MS, PartitionRequest};
-use zklab_ensemble::fault::process::FailureMode;
-use zklab_ensemble::fault::{ClientScope, LinkChange, LinkProfile, PartitionStyle, Request};
+use zklab_ensemble::fault::process::{KillRequest, RestartRequest, StartRequest, StopRequest};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::signal::FailureMode;
+use zklab_ensemble::fault::{ClientScope, LinkChange, LinkProfile, PartitionStyle};
 
 use super::WorkflowBuilder;
 
@@ -26,37 +27,54 @@ const FLAPS_MAX: u64 = 50;
 
 impl WorkflowBuilder<'_> {
     /// Adds the experiments for a fault, or returns why it cannot be expressed.
-    pub(super) fn add_fault(&mut self, request: &Request) -> Result<(), String> {
+    pub(super) fn add_fault(&mut self, request: &FaultRequest) -> Result<(), String> {
         match request {
-            Request::Kill {
+            FaultRequest::Kill(KillRequest {
                 nodes,
                 lose_unsynced,
                 death,
                 ..
-            } => {
+            }) => {
                 self.note_difference("the pod is stopped gracefully instead of killed");
                 if *lose_unsynced || *death == FailureMode::Host {
                     self.note_difference("power loss is not simulated");
                 }
                 self.stop(nodes)
             }
-            Request::Stop { nodes, .. } => self.stop(nodes),
-            Request::Start { nodes } => self.end_healed_experiments("proc", nodes),
-            Request::Restart {
+            FaultRequest::Stop(StopRequest { nodes, .. }) => self.stop(nodes),
+            FaultRequest::Start(StartRequest { nodes }) => {
+                self.end_healed_experiments(FaultGroup::Process.name(), nodes)
+            }
+            FaultRequest::Restart(RestartRequest {
                 nodes,
                 rolling,
                 hard,
                 ..
-            } => self.restart(nodes, *rolling, *hard),
-            Request::Network(request) => self.network(request),
-            Request::Disk(request) => self.disk(request),
-            Request::Clock(request) => self.clock(request),
-            Request::Pause { .. } | Request::Resume { .. } => {
+            }) => self.restart(nodes, *rolling, *hard),
+            FaultRequest::Partition(request) => self.partition(request),
+            FaultRequest::LinkSet(request) => {
+                let links = self.links(&request.links)?;
+                self.add_netem("link", &links, &request.change, request.profile.as_deref());
+                Ok(())
+            }
+            FaultRequest::LinkReset(request) if request.links == ["all"] => {
+                self.end_matching(|chaos| chaos.category == "link");
+                Ok(())
+            }
+            FaultRequest::Heal(request) if request.core.is_empty() => {
+                self.heal(request.what.as_deref())
+            }
+            FaultRequest::LinkReset(_) | FaultRequest::LinkShow(_) | FaultRequest::Heal(_) => Err(
+                "an experiment cannot be healed partially; set `for` on the fault instead".into(),
+            ),
+            FaultRequest::Disk(request) => self.disk(request),
+            FaultRequest::Clock(request) => self.clock(request),
+            FaultRequest::Pause(_) | FaultRequest::Resume(_) => {
                 Err("Chaos Mesh cannot freeze a pod".into())
             }
-            Request::Withhold(_) => Err("Chaos Mesh cannot match ZooKeeper messages".into()),
-            Request::Client(_) => Err("Chaos Mesh cannot match client requests".into()),
-            Request::Add(_) | Request::Rm { .. } => {
+            FaultRequest::Withhold(_) => Err("Chaos Mesh cannot match ZooKeeper messages".into()),
+            FaultRequest::Client(_) => Err("Chaos Mesh cannot match client requests".into()),
+            FaultRequest::Add(_) | FaultRequest::Rm(_) => {
                 Err("Chaos Mesh cannot reconfigure an ensemble".into())
             }
         }
@@ -94,40 +112,18 @@ impl WorkflowBuilder<'_> {
         Ok(())
     }
 
-    fn network(&mut self, request: &NetworkRequest) -> Result<(), String> {
-        match request {
-            NetworkRequest::Partition(request) => return self.partition(request),
-            NetworkRequest::LinkSet {
-                links,
-                change,
-                profile,
-                ..
-            } => {
-                let links = self.links(links)?;
-                self.add_netem("link", &links, change, profile.as_deref());
+    fn heal(&mut self, what: Option<&str>) -> Result<(), String> {
+        match what.map(FaultGroup::from_name) {
+            None => {
+                self.end_matching(|chaos| ![PROFILE_CATEGORY, "restart"].contains(&chaos.category))
             }
-            NetworkRequest::LinkReset { links } if links == &["all"] => {
-                self.end_matching(|chaos| chaos.category == "link")
+            Some(Some(FaultGroup::Network)) => {
+                self.end_matching(|chaos| ["link", "cut"].contains(&chaos.category))
             }
-            NetworkRequest::Heal { what, core, .. } if core.is_empty() => match what.as_deref() {
-                None => self
-                    .end_matching(|chaos| ![PROFILE_CATEGORY, "restart"].contains(&chaos.category)),
-                Some("net") => self.end_matching(|chaos| ["link", "cut"].contains(&chaos.category)),
-                Some(sort @ ("proc" | "disk" | "clock")) => {
-                    self.end_matching(|chaos| chaos.category == sort)
-                }
-                Some(_) => {
-                    return Err(
-                        "fault ids exist only in a lab; set `for` on the fault instead".into(),
-                    );
-                }
-            },
-            _ => {
-                return Err(
-                    "an experiment cannot be healed partially; set `for` on the fault instead"
-                        .into(),
-                );
+            Some(Some(FaultGroup::Client) | None) => {
+                return Err("fault ids exist only in a lab; set `for` on the fault instead".into());
             }
+            Some(Some(group)) => self.end_matching(|chaos| chaos.category == group.name()),
         }
         Ok(())
     }
@@ -259,13 +255,13 @@ impl WorkflowBuilder<'_> {
         if (request.rate - 1.0).abs() > f64::EPSILON {
             return Err("Chaos Mesh can offset a clock but cannot change its rate".into());
         }
-        self.end_healed_experiments("clock", &request.nodes)?;
+        self.end_healed_experiments(FaultGroup::Clock.name(), &request.nodes)?;
         if request.reset {
             return Ok(());
         }
         let spec =
             json!({"timeOffset": format!("{}us", request.jump_us), "clockIds": ["CLOCK_REALTIME"]});
-        self.add_in_container(("Time", "clock"), &request.nodes, spec)
+        self.add_in_container(("Time", FaultGroup::Clock.name()), &request.nodes, spec)
     }
 
     fn add_in_container(

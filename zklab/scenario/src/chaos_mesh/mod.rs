@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::cluster::status::Status;
-use zklab_ensemble::fault::{LinkProfile, Request};
+use zklab_ensemble::fault::LinkProfile;
+use zklab_ensemble::fault::request::FaultRequest;
 
 pub use self::pods::KubernetesTarget;
 use crate::plan::{Plan, PlannedStep, StepTrigger};
@@ -108,7 +109,7 @@ pub(crate) fn translate(
     cluster: &KubernetesTarget,
     status: &Status,
     seed: u64,
-    request: Option<&Request>,
+    request: Option<&FaultRequest>,
 ) -> Result<Translation, LabError> {
     let mut builder = WorkflowBuilder::new(plan, cluster, Some(status), seed);
     let added = match (request, &plan.profile) {
@@ -174,7 +175,7 @@ impl<'a> WorkflowBuilder<'a> {
             .parse_action(self.plan.last_node())
             .map_err(|failure| failure.cause)?;
         let parsed = parsed.ok_or("local commands cannot run in the cluster")?;
-        zklab_ensemble::fault::syntax::check_portable(&parsed.request)?;
+        parsed.request.check_portable()?;
         self.step_start_us = now;
         self.step_end_us = (parsed.lasts_us > 0).then(|| now.saturating_add(parsed.lasts_us));
         self.add_fault(&parsed.request)

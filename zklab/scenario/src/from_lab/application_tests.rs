@@ -40,7 +40,7 @@ fn saved(script: &str) -> (String, Vec<String>) {
                 until_us: None,
             }),
             [verb, app, ..] => {
-                let request = registry::parse(&format!("{verb} {app}"), &options, 3);
+                let request = step::parse(&format!("{verb} {app}"), &options, 3);
                 actions.push(action(
                     t_us,
                     request.unwrap().request,
@@ -76,7 +76,7 @@ fn owner_event(t_us: u64, app: &str, path: &str) -> LabEvent {
     serde_json::from_value(event).unwrap()
 }
 
-fn action(t_us: u64, request: Fault, pattern: Option<&str>) -> LoggedAction {
+fn action(t_us: u64, request: FaultRequest, pattern: Option<&str>) -> LoggedAction {
     let kill = FaultDetails {
         id: format!("k{t_us}"),
         fault: String::new(),
@@ -87,7 +87,7 @@ fn action(t_us: u64, request: Fault, pattern: Option<&str>) -> LoggedAction {
         outcome: None,
     };
     LoggedAction {
-        injected: Vec::from_iter((!request.is_undo()).then_some(kill)),
+        injected: Vec::from_iter((!request.properties().is_undo).then_some(kill)),
         request,
         begin_us: t_us,
         end_us: Some(t_us),

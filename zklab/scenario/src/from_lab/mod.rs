@@ -14,13 +14,14 @@ use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::description::server_argument;
+use zklab_ensemble::fault::heal::HealRequest;
 use zklab_ensemble::fault::message::matched_fault_id;
-use zklab_ensemble::fault::registry::{self, ParsedStep, StepOptions};
-use zklab_ensemble::fault::syntax::has_wait;
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step::{self, ParsedStep, StepOptions};
 use zklab_ensemble::node::Settings;
 use zklab_ensemble::supervisor::command_log::{AppPresence, CommandsReport, LoggedAction};
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
-use zklab_ensemble::supervisor::protocol::{Fault, NetworkRequest, UpRequest};
+use zklab_ensemble::supervisor::protocol::UpRequest;
 
 use self::outcomes::LabOutcomes;
 use self::targets::TargetWriter;
@@ -275,13 +276,15 @@ impl<'a> StepWriter<'a> {
 
         let untimed = self.without_unused_duration(action, &text, &parsed);
         let is_unmatched = self.is_unmatched(action);
-        let waits =
-            has_wait(&action.request) && end_us.is_some() && !is_unmatched && untimed.is_none();
+        let waits = action.request.properties().waits
+            && end_us.is_some()
+            && !is_unmatched
+            && untimed.is_none();
         let wait = if waits { " wait" } else { "" };
 
         // A process that no fault has ended may be running in a run.
         let may_be_running =
-            matches!(action.request, Fault::Start { .. }) && action.healed_ids.is_empty();
+            matches!(action.request, FaultRequest::Start(_)) && action.healed_ids.is_empty();
         let optional = if is_unmatched || may_be_running {
             ", optional = true"
         } else {
@@ -308,18 +311,20 @@ impl<'a> StepWriter<'a> {
     /// Parses an action as a step, or returns why a run cannot repeat it.
     fn parse(&self, action: &LoggedAction, text: &str) -> Result<ParsedStep, String> {
         match &action.request {
-            Fault::Client(ClientRequest::Inject { fault, .. }) if fault.session.is_some() => {
+            FaultRequest::Client(ClientRequest::Inject { fault, .. })
+                if fault.session.is_some() =>
+            {
                 Err("a run has other session ids".to_owned())
             }
-            Fault::Kill { .. }
-            | Fault::Stop { .. }
-            | Fault::Pause { .. }
-            | Fault::Network(NetworkRequest::Partition(_))
+            FaultRequest::Kill(_)
+            | FaultRequest::Stop(_)
+            | FaultRequest::Pause(_)
+            | FaultRequest::Partition(_)
                 if action.injected.is_empty() =>
             {
                 Err("it had no effect".to_owned())
             }
-            _ => registry::parse(text, &self.options, u8::MAX).map_err(|error| error.cause),
+            _ => step::parse(text, &self.options, u8::MAX).map_err(|error| error.cause),
         }
     }
 
@@ -341,7 +346,7 @@ impl<'a> StepWriter<'a> {
             .map(|fault| self.ends_us.get(fault.id.as_str()));
 
         // A request fault also ends when it has fired.
-        if matches!(action.request, Fault::Client(_))
+        if matches!(action.request, FaultRequest::Client(_))
             || !ends_us.all(|end_us| end_us.is_some_and(|end_us| *end_us < expiry_us))
         {
             return None;
@@ -359,7 +364,7 @@ impl<'a> StepWriter<'a> {
             .events
             .iter()
             .filter_map(|event| matched_fault_id(&event.kind));
-        matches!(action.request, Fault::Withhold(_))
+        matches!(action.request, FaultRequest::Withhold(_))
             && !matched.any(|id| action.injected.iter().any(|fault| fault.id == *id))
     }
 
@@ -367,10 +372,10 @@ impl<'a> StepWriter<'a> {
         let mut names = text.split([' ', ',', ':', '>', '\'']);
         let names_app = names.any(|name| self.options.has_app(name));
         let note = match &action.request {
-            Fault::Client(_) if self.options.apps.is_empty() => {
+            FaultRequest::Client(_) if self.options.apps.is_empty() => {
                 "needs matching requests from the workload or from an application in `lab.apps`"
             }
-            Fault::Network(NetworkRequest::Partition(partition))
+            FaultRequest::Partition(partition)
                 if partition.words == ["bridge"] || partition.words == ["ring"] =>
             {
                 "may cut other links in a run"
@@ -416,18 +421,16 @@ impl<'a> StepWriter<'a> {
         let is_healed = |fault: &&RepeatedFault<'_>| action.healed_ids.contains(&fault.details.id);
         let healed = Vec::from_iter(self.faults.iter().filter(is_healed));
         let (for_all, is_covered): (_, fn(FaultKind) -> bool) = match &action.request {
-            Fault::Network(NetworkRequest::Heal { what: Some(id), .. })
+            FaultRequest::Heal(HealRequest { what: Some(id), .. })
                 if id.ends_with(|c: char| c.is_ascii_digit()) =>
             {
                 ("heal", |_| true)
             }
             _ if healed.is_empty() => return None,
-            Fault::Clock(clock) if clock.reset => {
+            FaultRequest::Clock(clock) if clock.reset => {
                 ("clock all reset", |kind| kind == FaultKind::Clock)
             }
-            Fault::Network(NetworkRequest::LinkReset { .. }) => {
-                ("heal net", FaultKind::is_of_network)
-            }
+            FaultRequest::LinkReset(_) => ("heal net", FaultKind::is_of_network),
             _ => return None,
         };
 
@@ -436,10 +439,7 @@ impl<'a> StepWriter<'a> {
             .filter(|fault| !is_healed(fault));
         if others.any(|fault| is_covered(fault.details.what)) {
             // A reset may also have healed some links of the other faults.
-            if matches!(
-                action.request,
-                Fault::Network(NetworkRequest::LinkReset { .. })
-            ) {
+            if matches!(action.request, FaultRequest::LinkReset(_)) {
                 return None;
             }
             return Some(Vec::from_iter(
@@ -641,7 +641,7 @@ mod tests {
             }
             actions.extend((*text != "-").then(|| {
                 LoggedAction {
-                    request: registry::parse(text, &StepOptions::default(), 5)
+                    request: step::parse(text, &StepOptions::default(), 5)
                         .unwrap()
                         .request,
                     begin_us: t_us,

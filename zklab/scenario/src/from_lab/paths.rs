@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use zklab_base::event::LabEvent;
 use zklab_base::event::owner::{OwnerChange, ZnodeOwner};
 use zklab_ensemble::fault::client::ClientRequest;
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::observe::ownership::{changes_by_path, is_selected};
 use zklab_ensemble::supervisor::command_log::{CommandsReport, LoggedAction};
-use zklab_ensemble::supervisor::protocol::Fault;
 use zklab_net::relay::owners::sequence_number;
 use zklab_net::traffic::pattern;
 
@@ -20,7 +20,7 @@ pub(super) type OwnerTimeline = Vec<(u64, Option<String>)>;
 /// Returns the pattern of an action's `--owner`, without a trailing slash.
 pub(super) fn named_pattern(action: &LoggedAction) -> Option<&str> {
     let pattern = match &action.request {
-        Fault::Client(ClientRequest::Inject { fault, .. }) => fault.owner.as_deref(),
+        FaultRequest::Client(ClientRequest::Inject { fault, .. }) => fault.owner.as_deref(),
         _ => action.owner_pattern.as_deref(),
     }?;
     let trimmed = pattern.trim_end_matches('/');

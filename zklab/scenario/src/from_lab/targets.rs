@@ -3,12 +3,11 @@
 
 use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
-use zklab_ensemble::fault::description::action_of;
 use zklab_ensemble::fault::label::replace_names;
 use zklab_ensemble::fault::owner::OWNER;
 use zklab_ensemble::fault::partition::is_list_of_groups;
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::command_log::{CommandsReport, LoggedAction};
-use zklab_ensemble::supervisor::protocol::{Fault, NetworkRequest};
 
 use super::outcomes::LabOutcomes;
 use super::paths::named_pattern;
@@ -36,7 +35,7 @@ impl<'a> TargetWriter<'a> {
         let has_faults = !action.roles.fault_ids.is_empty();
         let mut request = action.request.clone();
         if let Some(side) = chosen_side(action)
-            && let Fault::Network(NetworkRequest::Partition(partition)) = &mut request
+            && let FaultRequest::Partition(partition) = &mut request
             && (has_faults || partition.words[0] == "halves" || self.needs_labels(index, side))
         {
             partition.words = vec!["isolate".to_owned()];
@@ -44,7 +43,8 @@ impl<'a> TargetWriter<'a> {
         }
 
         // `owner PATH` waits for a live owner, and a request fault has its own option of that name.
-        let accepts_owner = !action.request.is_undo() && !matches!(request, Fault::Client(_));
+        let accepts_owner =
+            !action.request.properties().is_undo && !matches!(request, FaultRequest::Client(_));
         let mut owners = self.outcomes.owners_at(action.begin_us);
         // An application may own several paths, and the action's own one comes first.
         owners.sort_by_key(|(path, _)| named_pattern(action) != Some(path));
@@ -64,7 +64,7 @@ impl<'a> TargetWriter<'a> {
             });
         }
 
-        let text = action_of(&request).unwrap_or_default();
+        let text = request.action().unwrap_or_default();
         match owned_path {
             Some(path) => with_owner_path(&text, path),
             None => text,
@@ -84,7 +84,7 @@ impl<'a> TargetWriter<'a> {
         }
 
         // After `partition`, a role without a label would be read as the kind of the partition.
-        let is_group = matches!(&action.request, Fault::Network(NetworkRequest::Partition(partition)) if is_list_of_groups(&partition.words));
+        let is_group = matches!(&action.request, FaultRequest::Partition(partition) if is_list_of_groups(&partition.words));
         let needs_labels = is_group || self.needs_labels(index, &nodes);
         if let [node] = nodes[..]
             && self.role_of(index, node) == "leader"
@@ -127,7 +127,7 @@ impl<'a> TargetWriter<'a> {
     /// Returns the role by which a run can find a node, or the empty string if there is none.
     fn role_of(&self, index: usize, node: NodeId) -> &'static str {
         let action = &self.report.actions[index];
-        if action.request.is_undo() || !action.roles.serving.contains(&node) {
+        if action.request.properties().is_undo || !action.roles.serving.contains(&node) {
             ""
         } else if action.roles.leader != Some(node) {
             "follower"
@@ -171,7 +171,7 @@ impl<'a> TargetWriter<'a> {
 
 /// Returns the nodes that a partition has cut off, if the lab has chosen them.
 fn chosen_side(action: &LoggedAction) -> Option<&[NodeId]> {
-    let Fault::Network(NetworkRequest::Partition(partition)) = &action.request else {
+    let FaultRequest::Partition(partition) = &action.request else {
         return None;
     };
     let kind = partition.words.first()?.as_str();

@@ -14,11 +14,13 @@ use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::definition::RequiredLabFeatures;
 use zklab_ensemble::fault::label::Label;
+use zklab_ensemble::fault::link_settings::LinkSetRequest;
 use zklab_ensemble::fault::members::is_add_step;
-use zklab_ensemble::fault::network::NetworkRequest;
-use zklab_ensemble::fault::registry::{ParsedStep, RequiredLabFeatures, StepOptions};
-use zklab_ensemble::fault::{Request, registry as words};
+use zklab_ensemble::fault::registry as words;
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step::{ParsedStep, StepOptions};
 use zklab_ensemble::load::ClientKind;
 use zklab_ensemble::load::canaries::CanaryConfig;
 use zklab_ensemble::node::secrets::conceal_action;
@@ -135,7 +137,7 @@ impl PlannedStep {
             return Ok(None);
         }
         let action = private::change_in_action(&self.do_, private::resolve)?;
-        let parsed = words::parse(&action, &self.options, nodes);
+        let parsed = step::parse(&action, &self.options, nodes);
         parsed.map(Some).map_err(|wrong| LabError {
             hint: wrong.hint,
             ..LabError::usage(format!("step {:?}: {}", self.id, wrong.cause))
@@ -156,16 +158,9 @@ impl PlannedStep {
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = conceal_action(&self.do_);
-        let mut add = |word: &str, value: Option<String>| {
-            if let Some(value) = value {
-                text.push_str(&format!(" {word} {value}"));
-            }
-        };
-        let time = |us: Option<u64>| us.map(|us| Unit::Time.render(us));
-        add("as", self.options.as_.clone());
-        add("style", self.options.style.clone());
-        add("for", time(self.options.for_us));
-        add("restart-after", time(self.options.restart_after_us));
+        for (name, value) in self.options.action_options() {
+            text += &format!(" {name} {value}");
+        }
         text
     }
 }
@@ -296,7 +291,7 @@ impl Plan {
     /// Checks that this kind of network can imitate the link faults of all steps.
     pub fn check_link_faults(&self, net: NetKind) -> Result<(), LabError> {
         for (step, parsed) in self.parsed_steps() {
-            if let Request::Network(NetworkRequest::LinkSet { change, .. }) = parsed.request {
+            if let FaultRequest::LinkSet(LinkSetRequest { change, .. }) = parsed.request {
                 let mut link = LinkFaults::default();
                 change.apply(&mut link);
                 net.check_faults(&link).map_err(|why| LabError {
@@ -340,7 +335,7 @@ impl Plan {
     pub fn may_leave_faults(&self) -> bool {
         let mut deeds = self.parsed_steps();
         deeds.any(|(_, ParsedStep { needs, request, .. })| {
-            needs != RequiredLabFeatures::default() || matches!(request, Request::Client(_))
+            needs != RequiredLabFeatures::default() || matches!(request, FaultRequest::Client(_))
         }) || self.steps.iter().any(|step| step.exec_command().is_some())
     }
 

@@ -3,7 +3,7 @@
 use zkd_proto::prng::Prng;
 use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::fault::step::{self, StepOptions};
 
 use super::{Plan, PlannedStep};
 use crate::spec::action::action_with_target;
@@ -48,7 +48,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
             let is_kill = text.starts_with("kill");
             // An action such as a bit flip has no duration.
             let timed = format!("{text} for 1s");
-            let is_lasting = registry::parse(&timed, &StepOptions::default(), u8::MAX).is_ok();
+            let is_lasting = step::parse(&timed, &StepOptions::default(), u8::MAX).is_ok();
             steps.push(PlannedStep {
                 id: format!("x{}", steps.len() + 1),
                 do_: text,

@@ -6,8 +6,11 @@ use std::ops::Range;
 use zklab_base::clock::ms;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_ensemble::fault::link_settings::{LinkShowRequest, LinksReport};
+use zklab_ensemble::fault::process::StartRequest;
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::node::process::ExitReason;
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, LinksReport, NetworkRequest, Request};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::traffic::count_noun;
 
 use super::effect::StepAttempt;
@@ -65,9 +68,9 @@ pub(super) async fn start_deferred(lab: &Lab, plan: &Plan) -> Result<(), LabErro
     if plan.own.leader.is_none() || plan.own.apps.is_empty() || lab.existing.is_some() {
         return Ok(());
     }
-    let start = Request::Fault(Fault::Start {
+    let start = Request::Fault(FaultRequest::Start(StartRequest {
         nodes: plan.own.app_names(),
-    });
+    }));
     lab.call::<serde_json::Value>(start).await.map(drop)
 }
 
@@ -132,7 +135,7 @@ pub(super) async fn resolve_link_effects(executor: &Executor) {
     if links.is_empty() {
         return;
     }
-    let request = Request::Fault(Fault::Network(NetworkRequest::LinkShow { links }));
+    let request = Request::Fault(FaultRequest::LinkShow(LinkShowRequest { links }));
     let report = executor.lab.call::<LinksReport>(request).await;
     let traffic = report.map(|report| report.links).unwrap_or_default();
     for effect in &mut executor.records().effects {

@@ -11,8 +11,11 @@ use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
+use zklab_ensemble::fault::heal::HealRequest;
+use zklab_ensemble::fault::process::{PauseRequest, RestartRequest, ResumeRequest, StartRequest};
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::node::SettingChanges;
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::probe::login::Login;
 use zklab_net::probe::readiness;
 
@@ -139,14 +142,14 @@ impl Executor {
         self.decide_releases().await;
 
         result.reload_us = Some(self.lab.timeline_now_us());
-        let restart = Fault::Restart {
+        let restart = FaultRequest::Restart(RestartRequest {
             nodes: vec!["all".to_owned()],
             rolling: false,
             hard: true,
             server: None,
             named_server: None,
             changes: SettingChanges::default(),
-        };
+        });
         self.run_final_action(RELOAD_ACTION, Request::Fault(restart))
             .await;
 
@@ -257,7 +260,7 @@ impl Executor {
         };
         self.run_final_action(
             &text,
-            Request::Fault(Fault::Network(NetworkRequest::Heal {
+            Request::Fault(FaultRequest::Heal(HealRequest {
                 what: None,
                 core,
                 wait: false,
@@ -279,13 +282,19 @@ impl Executor {
         let (paused, down) = (in_state(NodeState::Paused), in_state(NodeState::Down));
         if !paused.is_empty() {
             let text = format!("resume {}", paused.join(" "));
-            self.run_final_action(&text, Request::Fault(Fault::Resume { nodes: paused }))
-                .await;
+            self.run_final_action(
+                &text,
+                Request::Fault(FaultRequest::Resume(ResumeRequest { nodes: paused })),
+            )
+            .await;
         }
         if !down.is_empty() {
             let text = format!("start {}", down.join(" "));
-            self.run_final_action(&text, Request::Fault(Fault::Start { nodes: down }))
-                .await;
+            self.run_final_action(
+                &text,
+                Request::Fault(FaultRequest::Start(StartRequest { nodes: down })),
+            )
+            .await;
         }
     }
 
@@ -477,11 +486,11 @@ impl Executor {
         let nodes: Vec<String> = running.map(|app| app.name.clone()).collect();
         if !nodes.is_empty() && self.lab.existing.is_none() {
             let text = format!("pause {}", nodes.join(" "));
-            let pause = Fault::Pause {
+            let pause = FaultRequest::Pause(PauseRequest {
                 nodes,
                 for_ms: None,
                 wait: false,
-            };
+            });
             self.run_final_action(&text, Request::Fault(pause)).await;
         }
     }

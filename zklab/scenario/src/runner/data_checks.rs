@@ -6,9 +6,10 @@ use zkd_proto::ids::Zxid;
 use zklab_base::event::{EventSource, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_check::logs::SyncRecord;
-use zklab_ensemble::supervisor::protocol::{
-    FailureMode, Fault, Request, WriteTraceReport, WriteTraceRequest,
-};
+use zklab_ensemble::fault::process::KillRequest;
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::signal::FailureMode;
+use zklab_ensemble::supervisor::protocol::{Request, WriteTraceReport, WriteTraceRequest};
 
 use super::executor::Executor;
 use super::log_comparison::check_logs;
@@ -67,7 +68,7 @@ pub(super) async fn record(
         dirs.push((node, lab.node_dir(node).join("data"), syncs));
     }
 
-    let kill = Fault::Kill {
+    let kill = FaultRequest::Kill(KillRequest {
         nodes: vec!["all".to_owned()],
         signal: nix::sys::signal::Signal::SIGKILL as i32,
         restart_after_ms: None,
@@ -75,7 +76,7 @@ pub(super) async fn record(
         torn: false,
         death: FailureMode::Process,
         wait: false,
-    };
+    });
     let history = run_dir.file("history.ndjson");
     facts.data.logs = Some(match lab.call::<Value>(Request::Fault(kill)).await {
         Ok(_) => check_logs(&dirs, &exits::corrupted_nodes(events), &history),

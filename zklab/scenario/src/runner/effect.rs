@@ -9,15 +9,17 @@ use serde::Deserialize;
 use serde_json::Value;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
+use zklab_ensemble::fault::action::ActionReport;
 use zklab_ensemble::fault::client::ClientRequest;
-use zklab_ensemble::fault::message::matched_fault_id;
-use zklab_ensemble::fault::registry::{ParsedStep, is_option_keyword};
-use zklab_ensemble::fault::request::EffectCondition;
-use zklab_ensemble::fault::syntax::has_wait;
-use zklab_ensemble::supervisor::protocol::{
-    ActionReport, DropOrHoldReport, Fault, FaultReport, HealReport, LinkReport, MemberReport,
-    NetworkRequest,
-};
+use zklab_ensemble::fault::definition::EffectCondition;
+use zklab_ensemble::fault::heal::HealReport;
+use zklab_ensemble::fault::link_injection::FaultReport;
+use zklab_ensemble::fault::link_settings::LinkReport;
+use zklab_ensemble::fault::message::{DropOrHoldReport, matched_fault_id};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step::ParsedStep;
+use zklab_ensemble::fault::syntax::split_step;
+use zklab_ensemble::supervisor::protocol::MemberReport;
 use zklab_net::relay::RuleStatus;
 
 use crate::artifacts::record::ScheduleLine;
@@ -90,27 +92,29 @@ impl StepSummary {
     pub(crate) fn all_targets_already_faulty(parsed: &ParsedStep) -> Self {
         let text = "its targets had a fault before the run and were left alone".to_owned();
         match parsed.request {
-            Fault::Start { .. } | Fault::Resume { .. } => Self::new(text, ObservedEffect::Certain),
+            FaultRequest::Start(_) | FaultRequest::Resume(_) => {
+                Self::new(text, ObservedEffect::Certain)
+            }
             _ => Self::new(text.clone(), ObservedEffect::None(text)),
         }
     }
 
     pub(crate) fn from_response(parsed: &ParsedStep, response: &Value) -> Self {
         let summary = match &parsed.request {
-            Fault::Add(_) => {
+            FaultRequest::Add(_) => {
                 MemberReport::deserialize(response).map(|report| Self::of_member(&report, false))
             }
-            Fault::Rm { .. } => {
+            FaultRequest::Rm(_) => {
                 MemberReport::deserialize(response).map(|report| Self::of_member(&report, true))
             }
-            Fault::Network(NetworkRequest::Heal { .. }) => {
+            FaultRequest::Heal(_) => {
                 HealReport::deserialize(response).map(|report| Self::healed(&report.healed))
             }
-            Fault::Network(_) => {
+            FaultRequest::Partition(_) | FaultRequest::LinkSet(_) | FaultRequest::LinkReset(_) => {
                 FaultReport::deserialize(response).map(|report| Self::of_links(&report))
             }
-            Fault::Withhold(_) => DropOrHoldReport::deserialize(response).map(Self::of_rule),
-            Fault::Client(request) => {
+            FaultRequest::Withhold(_) => DropOrHoldReport::deserialize(response).map(Self::of_rule),
+            FaultRequest::Client(request) => {
                 RuleStatus::deserialize(response).map(|rule| Self::of_client_rule(request, rule))
             }
             _ => ActionReport::deserialize(response).map(|report| Self::of_action(parsed, &report)),
@@ -119,7 +123,7 @@ impl StepSummary {
             summary.unwrap_or_else(|_| Self::new("done".to_owned(), ObservedEffect::Certain));
 
         let has_effect = !matches!(summary.effect, ObservedEffect::None(_));
-        if has_wait(&parsed.request) && response["exit"] == "missed" && has_effect {
+        if parsed.request.properties().waits && response["exit"] == "missed" && has_effect {
             summary.effect =
                 ObservedEffect::Partial("what it waited for did not happen".to_owned());
         }
@@ -209,7 +213,7 @@ impl StepSummary {
             .collect();
 
         let is_running = report.nodes.iter().any(|act| act.pid.is_some());
-        let effect = match parsed.request.effect_condition() {
+        let effect = match parsed.request.properties().effect {
             EffectCondition::TargetChanges if report.unaffected.len() == texts.len() => {
                 ObservedEffect::None(texts.join(", "))
             }
@@ -237,17 +241,20 @@ impl StepSummary {
             return step.text();
         }
 
-        let mut words = step.do_.split_whitespace();
-        let verb = words.next().unwrap_or_default();
-        let verb = if self.is_isolation { "isolate" } else { verb };
-        let modifiers: Vec<&str> = words.skip_while(|word| !is_option_keyword(word)).collect();
-        let mut plain = step.clone();
-        plain.do_ = format!("{verb} {}", self.nodes.join(" "));
-        for word in modifiers {
-            plain.do_.push(' ');
-            plain.do_.push_str(word);
+        let verb = step.do_.split_whitespace().next().unwrap_or_default();
+        let mut words = vec![if self.is_isolation { "isolate" } else { verb }];
+        words.extend(self.nodes.iter().map(String::as_str));
+        let (_, options) = split_step(&step.do_, &step.options.apps);
+        for (name, value) in options {
+            words.push(name);
+            words.extend(value);
         }
-        plain.text()
+
+        let resolved = PlannedStep {
+            do_: words.join(" "),
+            ..step.clone()
+        };
+        resolved.text()
     }
 }
 
@@ -440,7 +447,7 @@ impl RunEvidence<'_> {
 
 #[cfg(test)]
 mod tests {
-    use zklab_ensemble::fault::registry::StepOptions;
+    use zklab_ensemble::fault::step::StepOptions;
 
     use super::*;
 
@@ -524,7 +531,7 @@ mod tests {
                 "id": "q1", "fault": "", "active": true, "matched": 2, "fired": 2, "sessions": [],
             });
             let parsed =
-                zklab_ensemble::fault::registry::parse(action, &StepOptions::default(), 3).unwrap();
+                zklab_ensemble::fault::step::parse(action, &StepOptions::default(), 3).unwrap();
             let step = step("s1", action, false);
             let effect = StepSummary::from_response(&parsed, &rule).effect;
             let mut attempt = StepAttempt::new(&step, 0, effect);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::Status;
-use zklab_ensemble::fault::registry::ParsedStep;
+use zklab_ensemble::fault::step::ParsedStep;
 use zklab_ensemble::fault::takeover::Takeover;
 use zklab_ensemble::load::LoadHandle;
 use zklab_ensemble::load::monitors::Monitors;

@@ -4,17 +4,22 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use zklab_base::error::{Exit, LabError};
-use zklab_base::event::fault_class::FaultGroup;
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
 use zklab_base::id::{NodeId, VotingRole};
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::{FaultStatus, NodeState, Status};
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::fault::heal::HealRequest;
+use zklab_ensemble::fault::process::{
+    KillRequest, PauseRequest, RestartRequest, ResumeRequest, StartRequest, StopRequest,
+};
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::node::ServerKind;
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, NetworkRequest, Request};
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::links::NetKind;
 
 use super::{Case, ServerSelection};
@@ -53,7 +58,7 @@ pub struct ExistingLab {
 #[derive(Debug)]
 pub(crate) enum ScopedRequest {
     /// Send this request.
-    Send(Box<Fault>),
+    Send(Box<FaultRequest>),
     /// Heal the faults with these ids.
     Heal(Vec<String>),
     /// Send nothing, because every target has an earlier fault.
@@ -205,7 +210,7 @@ impl ExistingLab {
     /// Fails if a selector matches no node, or the request cannot be restricted.
     pub(crate) fn restrict_to_own_faults(
         &self,
-        request: &Fault,
+        request: &FaultRequest,
         now: &Status,
     ) -> Result<ScopedRequest, LabError> {
         let (earlier, new): (Vec<&FaultStatus>, Vec<&FaultStatus>) = now
@@ -216,7 +221,7 @@ impl ExistingLab {
         let mut request = request.clone();
         let (targets, is_affected): (_, fn(FaultKind) -> bool) = match &mut request {
             _ if earlier.is_empty() => return Ok(ScopedRequest::Send(Box::new(request))),
-            Fault::Network(NetworkRequest::Heal { what, .. }) => {
+            FaultRequest::Heal(HealRequest { what, .. }) => {
                 let Some(is_selected) = heal_kind_filter(what.as_deref()) else {
                     return Ok(ScopedRequest::Send(Box::new(request)));
                 };
@@ -225,19 +230,19 @@ impl ExistingLab {
                     selected.map(|fault| fault.id.clone()).collect(),
                 ));
             }
-            Fault::Network(NetworkRequest::LinkReset { .. })
+            FaultRequest::LinkReset(_)
                 if earlier.iter().any(|fault| fault.what.is_of_network()) =>
             {
                 let cause = "link reset could remove a fault that the lab had before the run";
                 return Err(LabError::usage(cause));
             }
-            Fault::Start { nodes }
-            | Fault::Resume { nodes }
-            | Fault::Stop { nodes, .. }
-            | Fault::Restart { nodes, .. }
-            | Fault::Kill { nodes, .. }
-            | Fault::Pause { nodes, .. } => (nodes, FaultKind::is_of_process),
-            Fault::Clock(clock) if clock.reset => {
+            FaultRequest::Start(StartRequest { nodes })
+            | FaultRequest::Resume(ResumeRequest { nodes })
+            | FaultRequest::Stop(StopRequest { nodes, .. })
+            | FaultRequest::Restart(RestartRequest { nodes, .. })
+            | FaultRequest::Kill(KillRequest { nodes, .. })
+            | FaultRequest::Pause(PauseRequest { nodes, .. }) => (nodes, FaultKind::is_of_process),
+            FaultRequest::Clock(clock) if clock.reset => {
                 (&mut clock.nodes, |kind| kind == FaultKind::Clock)
             }
             _ => return Ok(ScopedRequest::Send(Box::new(request))),
@@ -286,11 +291,17 @@ impl ExistingLab {
         let (paused, down) = (in_state(NodeState::Paused), in_state(NodeState::Down));
         if !paused.is_empty() {
             let text = format!("resume {}", paused.join(" "));
-            requests.push((text, Request::Fault(Fault::Resume { nodes: paused })));
+            requests.push((
+                text,
+                Request::Fault(FaultRequest::Resume(ResumeRequest { nodes: paused })),
+            ));
         }
         if !down.is_empty() {
             let text = format!("start {}", down.join(" "));
-            requests.push((text, Request::Fault(Fault::Start { nodes: down })));
+            requests.push((
+                text,
+                Request::Fault(FaultRequest::Start(StartRequest { nodes: down })),
+            ));
         }
         requests
     }
@@ -310,7 +321,7 @@ impl ExistingLab {
 
 /// Returns the request that heals one fault.
 pub(crate) fn heal_request(id: &str) -> Request {
-    Request::Fault(Fault::Network(NetworkRequest::Heal {
+    Request::Fault(FaultRequest::Heal(HealRequest {
         what: Some(id.to_owned()),
         core: Vec::new(),
         wait: false,

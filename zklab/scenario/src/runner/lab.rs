@@ -13,7 +13,7 @@ use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::LabEvent;
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::Status;
-use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::fault::step::{self, StepOptions};
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{Request, UpReport, UpRequest};
@@ -247,7 +247,7 @@ impl Lab {
 
     /// Runs an action in the syntax of a step.
     pub(crate) async fn run_action(&self, action: &str) -> Result<(), LabError> {
-        let step = registry::parse(action, &StepOptions::default(), u8::MAX);
+        let step = step::parse(action, &StepOptions::default(), u8::MAX);
         let step = step.map_err(|error| LabError::usage(error.cause))?;
         let response = self.call::<serde_json::Value>(Request::Fault(step.request));
         response.await.map(drop)

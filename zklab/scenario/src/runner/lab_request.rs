@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
-use zklab_ensemble::fault::{LinkProfile, Request};
+use zklab_ensemble::fault::LinkProfile;
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::node::ServerKind;
 use zklab_ensemble::supervisor::import::ImportSource;
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
@@ -147,7 +148,7 @@ impl Plan {
         let mut steps = self.steps.iter();
         let waiting = steps.find(|step| matches!(step.when, Some(WhenCondition::Wire(_))));
         let withholding = self.parsed_steps().find_map(|(step, parsed)| {
-            matches!(parsed.request, Request::Withhold(_)).then_some(step)
+            matches!(parsed.request, FaultRequest::Withhold(_)).then_some(step)
         });
         waiting.or(withholding).map(|step| step.id.as_str())
     }

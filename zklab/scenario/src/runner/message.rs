@@ -1,6 +1,7 @@
 //! Builds the request with which a step waits for a message between servers.
 
-use zklab_ensemble::supervisor::protocol::{MessageSelection, Request};
+use zklab_ensemble::fault::message::MessageSelection;
+use zklab_ensemble::supervisor::protocol::Request;
 
 use crate::spec::condition::MessageTrigger;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_ensemble::fault::client::{ClientRequest, RulesReport};
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::relay::trace::TraceFollower;
 use zklab_net::relay::{ClientFault, TRACE_FILE, WORKLOAD_APP_NAME, read_trace};
 use zklab_net::traffic::is_from_application;
@@ -28,7 +29,7 @@ fn client_faults(plan: &Plan) -> impl Iterator<Item = ClientFault> {
     let steps = plan.steps.iter();
     steps.filter_map(
         |step| match step.parse_action(plan.last_node()).ok()??.request {
-            Fault::Client(ClientRequest::Inject { fault, .. }) => Some(fault),
+            FaultRequest::Client(ClientRequest::Inject { fault, .. }) => Some(fault),
             _ => None,
         },
     )
@@ -98,7 +99,7 @@ pub(super) fn do_monitors_share_faults(case: &Case, info: &LabInfo) -> bool {
 pub(super) async fn allow_pausing_programs(lab: &Lab, info: &LabInfo) -> Result<(), LabError> {
     if info.relay.is_some() {
         let pid = std::process::id();
-        let request = Request::Fault(Fault::Client(ClientRequest::Adopt { pid }));
+        let request = Request::Fault(FaultRequest::Client(ClientRequest::Adopt { pid }));
         lab.call::<Value>(request).await?;
     }
     Ok(())
@@ -117,7 +118,7 @@ pub(super) async fn collect_relay_results(
     }
 
     // This request also flushes the trace. A lab that has stopped is reported by the verdict.
-    let request = Request::Fault(Fault::Client(ClientRequest::Rules));
+    let request = Request::Fault(FaultRequest::Client(ClientRequest::Rules));
     let Ok(report) = lab.call::<RulesReport>(request).await else {
         return Ok(());
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use zklab_base::error::LabError;
-use zklab_ensemble::fault::registry::StepOptions;
+use zklab_ensemble::fault::step::StepOptions;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 

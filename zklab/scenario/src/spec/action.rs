@@ -1,6 +1,10 @@
 //! Builds and recognizes the action text of random faults, and of steps that the executor handles.
 
+use std::time::Duration;
+
+use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::step::parse_leader_kills;
 
 use super::RandomFaultSpec;
 
@@ -11,7 +15,7 @@ const EXEC_PREFIX: &str = "exec ";
 pub(crate) const WAIT: &str = "wait";
 
 /// Time after which a `kill-leader` step with `restart` or `times` restarts the node.
-const LEADER_RESTART_DELAY: &str = "1s";
+const LEADER_RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the duration of an action such as `wait 20s` in microseconds, or `None` for any other.
 pub(crate) fn wait_us(action: &str) -> Option<Result<u64, String>> {
@@ -51,41 +55,33 @@ pub(super) struct LeaderKills {
     pub(super) repetition: Option<(u64, u64)>,
 }
 
-/// Converts the options of `kill-leader`, which must be in step syntax.
-pub(super) fn expand_kill_leader(options: &str) -> Result<LeaderKills, String> {
-    let mut target = "leader".to_owned();
-    let mut rest = String::new();
-    let mut restart = None;
-    let mut times = 1;
-    let mut every = None;
-
-    let mut words = options.split_whitespace();
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| format!("{word:?} has no value"));
-        match word {
-            "owner" => target = format!("owner {}", value()?),
-            "as" => rest += &format!(" as {}", value()?),
-            "restart" => restart = Some(LEADER_RESTART_DELAY),
-            "restart-after" => restart = Some(value()?),
-            "times" => times = Unit::Count.parse(value()?)?,
-            "every" => every = Some(Unit::Time.parse(value()?)?),
-            _ => return Err(format!("the step \"kill-leader\" does not accept {word:?}")),
-        }
-    }
-
-    if !(1 + u64::from(every.is_some())..=super::REPEAT_MAX).contains(&times) {
-        return Err(format!(
+/// Converts a `kill-leader` step.
+pub(super) fn expand_kill_leader(text: &str) -> Result<LeaderKills, LabError> {
+    let kills = parse_leader_kills(text)?;
+    let times = u64::from(kills.times);
+    if !(1 + u64::from(kills.every.is_some())..=super::REPEAT_MAX).contains(&times) {
+        return Err(LabError::usage(format!(
             "\"times\" must be between 1 and {}, and at least 2 with \"every\"",
             super::REPEAT_MAX
-        ));
+        )));
     }
 
-    if let Some(delay) = restart.or((times > 1).then_some(LEADER_RESTART_DELAY)) {
-        rest += &format!(" restart-after {delay} wait");
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    let mut action = match &kills.owner {
+        Some(path) => format!("kill owner {path}"),
+        None => "kill leader".to_owned(),
+    };
+    if let Some(mode) = kills.as_ {
+        action += &format!(" as {mode}");
     }
+    let default_delay = (kills.restart || times > 1).then_some(LEADER_RESTART_DELAY);
+    if let Some(delay) = kills.restart_after.or(default_delay) {
+        action += &format!(" restart-after {} wait", Unit::Time.render(micros(delay)));
+    }
+
     Ok(LeaderKills {
-        action: format!("kill {target}{rest}"),
-        repetition: (times > 1).then_some((times, every.unwrap_or(0))),
+        action,
+        repetition: (times > 1).then_some((times, kills.every.map_or(0, micros))),
     })
 }
 
@@ -120,7 +116,6 @@ pub(crate) fn action_with_target(model: &RandomFaultSpec, text: &str, target: &s
     match (model.kind.as_str(), text.split_once(' ')) {
         ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
         ("process", None) => format!("{text} {target}"),
-        ("disk" | "clock", _) => format!("{} {target} {text}", model.kind),
         ("partition", _) if text == "one-way" => {
             let link = if target.contains('>') {
                 target.to_owned()
@@ -133,6 +128,7 @@ pub(crate) fn action_with_target(model: &RandomFaultSpec, text: &str, target: &s
             let node = target.split('>').next().unwrap_or(target);
             format!("isolate {node}")
         }
-        _ => text.to_owned(),
+        ("partition" | "link", _) => text.to_owned(),
+        (verb, _) => format!("{verb} {target} {text}"),
     }
 }

@@ -7,8 +7,8 @@ use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
-use zklab_ensemble::fault::registry as words;
-use zklab_ensemble::fault::registry::StepOptions;
+use zklab_ensemble::fault::step;
+use zklab_ensemble::fault::step::StepOptions;
 
 use super::reader::{self, Section, Value};
 use super::{UnresolvedStep, bounded_choice};
@@ -168,7 +168,7 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
         None => None,
         Some(node) => {
             let word = expand_numbers(&node.text()?);
-            let pause = words::parse(
+            let pause = step::parse(
                 &format!("pause {word}"),
                 &StepOptions::default(),
                 node_count,
@@ -259,14 +259,14 @@ fn parse_message_trigger(
         };
         let word = expand_numbers(&value.text()?);
         let step = format!("pause {word}");
-        words::parse(&step, &StepOptions::default(), node_count)
+        step::parse(&step, &StepOptions::default(), node_count)
             .map_err(|wrong| value.error(wrong.cause))?;
         Ok(Some(word))
     };
     let nth = section.get("nth").map(|v| v.amount(Unit::Count));
     Ok(MessageTrigger {
         message: zklab_ensemble::fault::message::parse_message_type(&value.text()?)
-            .map_err(|wrong| value.error(wrong.cause))?,
+            .map_err(|why| value.error(why))?,
         from: node("from")?,
         to: node("to")?,
         nth: nth.transpose()?.unwrap_or(1),

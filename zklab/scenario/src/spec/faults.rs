@@ -2,15 +2,18 @@
 
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
-use zklab_ensemble::fault::network::random_link_settings;
-use zklab_ensemble::fault::registry as words;
-use zklab_ensemble::fault::registry::{StepOptions, random_kinds};
+use zklab_ensemble::fault::link_settings::random_link_settings;
+use zklab_ensemble::fault::step;
+use zklab_ensemble::fault::step::StepOptions;
 
 use super::reader::{Section, Value};
 use super::{RandomFaultSpec, action, bounded_choice, error_at};
 
 /// Maximum expected number of random faults in one plan, which is held in memory.
 const EXPECTED_RANDOM_FAULTS_MAX: u64 = 1_000_000;
+
+/// The values of a random fault's `kind`.
+pub(super) const RANDOM_KINDS: [&str; 5] = ["process", "partition", "link", "disk", "clock"];
 
 /// Parses all `[[fault]]` tables.
 pub(super) fn parse_faults(
@@ -40,7 +43,7 @@ fn parse_fault(item: &Value<'_>, node_count: u8) -> Result<RandomFaultSpec, LabE
     keys.push("as");
 
     let section = item.section("a fault", &keys)?;
-    let kind = section.require("kind")?.one_of(&random_kinds())?;
+    let kind = section.require("kind")?.one_of(&RANDOM_KINDS)?;
 
     let check_key = |key: &'static str, is_allowed: bool| match section.get(key) {
         Some(value) if !is_allowed => {
@@ -115,7 +118,7 @@ fn validate_random_fault(
     }
 
     for target in section.get("on").iter().flat_map(Value::items) {
-        words::parse(
+        step::parse(
             &format!("pause {}", target.text()?),
             &StepOptions::default(),
             node_count,
@@ -130,7 +133,7 @@ fn validate_random_fault(
                 style: style.cloned(),
                 ..StepOptions::default()
             };
-            words::parse(&text, &options, node_count).map_err(|error| error_at(&item, error))?;
+            step::parse(&text, &options, node_count).map_err(|error| error_at(&item, error))?;
         }
     }
     Ok(())

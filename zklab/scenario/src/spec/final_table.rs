@@ -3,8 +3,8 @@
 use zklab_base::error::LabError;
 use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::fault::registry as words;
-use zklab_ensemble::fault::registry::StepOptions;
+use zklab_ensemble::fault::step;
+use zklab_ensemble::fault::step::StepOptions;
 
 use super::reader::{Section, Value};
 use super::{FinalCondition, FinalHeal, FinalModel, error_at};
@@ -25,7 +25,7 @@ pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalMode
             ["all"] => FinalHeal::All,
             ["random", "core"] | ["random", "core", "quorum"] => FinalHeal::RandomCore,
             ["core", nodes] if !nodes.contains('@') => {
-                words::parse(
+                step::parse(
                     &format!("pause {nodes}"),
                     &StepOptions::default(),
                     node_count,

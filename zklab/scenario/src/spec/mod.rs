@@ -33,8 +33,8 @@ use std::path::Path;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::members::is_add_step;
-use zklab_ensemble::fault::registry as words;
-use zklab_ensemble::fault::registry::{StepOptions, StepParseError};
+use zklab_ensemble::fault::step;
+use zklab_ensemble::fault::step::StepOptions;
 use zklab_ensemble::load::canaries::CanaryConfig;
 use zklab_ensemble::load::{ClientKind, OpMix};
 
@@ -368,7 +368,7 @@ impl Scenario {
     #[must_use]
     pub fn needs_links(&self) -> bool {
         let needs_links = |text: &str, options: &StepOptions| {
-            words::parse(text, options, u8::MAX).is_ok_and(|parsed| parsed.needs.links)
+            step::parse(text, options, u8::MAX).is_ok_and(|parsed| parsed.needs.links)
         };
         let any_step = self.steps.iter().any(|step| {
             let options = step.representative_options();
@@ -697,7 +697,7 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
 }
 
 /// Converts a step parse error to an error at the value's position in the file.
-fn error_at(value: &Value<'_>, error: StepParseError) -> LabError {
+fn error_at(value: &Value<'_>, error: LabError) -> LabError {
     LabError {
         hint: error.hint,
         ..value.error(error.cause)

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
 use zklab_ensemble::fault::LinkProfile;
-use zklab_ensemble::fault::syntax::{path_to_word, word_to_path};
+use zklab_ensemble::fault::options::{path_to_word, word_to_path};
 
 /// Directory with the copies of these files, beside the `scenario.toml` of a run directory.
 pub(crate) const SAVED_FILES_DIR: &str = "lab-files";

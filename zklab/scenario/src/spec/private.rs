@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use zklab_base::error::{ErrorContext, LabError};
-use zklab_ensemble::fault::syntax::{path_to_word, word_to_path};
+use zklab_ensemble::fault::options::{path_to_word, word_to_path};
 use zklab_ensemble::node::secrets::{HIDDEN, is_secret};
 use zklab_ensemble::node::setting_values::names_file;
 use zklab_ensemble::node::{Settings, private_files};

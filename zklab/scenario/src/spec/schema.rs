@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::fault::network::random_link_settings;
-use zklab_ensemble::fault::registry::random_kinds;
+use zklab_ensemble::fault::link_settings::random_link_settings;
 use zklab_ensemble::load::ClientKind;
 
 use super::condition::AWAITABLE_EVENTS;
 use super::expect::check_keys;
+use super::faults::RANDOM_KINDS;
 use super::limit_table::{LIMITS, LimitKind};
 use super::{KEYS, LOAD_KEYS, STEP_KEYS, lab};
 
@@ -49,7 +49,7 @@ pub fn schema() -> Value {
     step["oneOf"] = json!([{ "required": ["do"] }, { "required": ["exec"] }]);
 
     let mut fault = table(json!({
-        "kind": { "enum": random_kinds() }, "do": words, "style": words, "as": words, "on": words,
+        "kind": { "enum": RANDOM_KINDS }, "do": words, "style": words, "as": words, "on": words,
         "weight": { "type": "integer" }, "hold": time, "max_down": { "enum": ["minority", "all"] },
     }));
     for (key, unit) in random_link_settings() {
@@ -227,10 +227,7 @@ mod tests {
         let page = manual("reference/scenario-format.md");
         let (_, actions) = page.split_once("### Actions").unwrap();
         let (actions, _) = actions.split_once("\n## ").unwrap();
-        for verb in zklab_ensemble::fault::registry::TABLE
-            .iter()
-            .flat_map(|row| row.verbs)
-        {
+        for verb in zklab_ensemble::fault::syntax::fault_verbs() {
             let forms = [format!("`{verb}`"), format!("`{verb} ")];
             assert!(forms.iter().any(|form| actions.contains(form)), "{verb}");
         }

@@ -3,11 +3,10 @@
 //! Invariant: a key either has an effect on every action that the step may run, or is rejected.
 
 use zklab_base::error::LabError;
-use zklab_base::event::fault_class::FaultGroup;
-use zklab_ensemble::fault::Request;
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_ensemble::fault::heal::is_heal_target;
-use zklab_ensemble::fault::network::NetworkRequest;
-use zklab_ensemble::fault::registry::{self, StepOptions};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step::{self, StepOptions};
 use zklab_ensemble::fault::syntax::to_step;
 
 use super::reader::{Section, SourceFile, Value};
@@ -43,8 +42,8 @@ pub(super) fn normalize_action(
     *text = paths::locate_in_step(item.file(), text);
     *text = private::change_in_action(text, |settings| private::locate(settings, item.file()))?;
     let mut repetition = None;
-    if let ("kill-leader", options) = text.split_once(' ').unwrap_or((text, "")) {
-        let kills = action::expand_kill_leader(options).map_err(|why| item.error(why))?;
+    if text.split(' ').next() == Some("kill-leader") {
+        let kills = action::expand_kill_leader(text).map_err(|wrong| error_at(item, wrong))?;
         (*text, repetition) = (kills.action, kills.repetition);
     }
     check_option_keys(section, text)?;
@@ -112,7 +111,7 @@ fn check_action(
     node_count: u8,
 ) -> Result<(), LabError> {
     let options = step.representative_options();
-    registry::parse(text, &options, node_count).map_err(|wrong| error_at(item, wrong))?;
+    step::parse(text, &options, node_count).map_err(|wrong| error_at(item, wrong))?;
     for key in ["as", "style"] {
         for item in section.get(key).iter().flat_map(Value::items) {
             let mut options = options.clone();
@@ -120,7 +119,7 @@ fn check_action(
                 "as" => options.as_ = Some(item.text()?),
                 _ => options.style = Some(item.text()?),
             }
-            registry::parse(text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
+            step::parse(text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
         }
     }
     Ok(())
@@ -163,9 +162,8 @@ fn injects_one_network_fault(step: &UnresolvedStep) -> bool {
     let options: StepOptions = step.representative_options();
     let is_network_fault = |text: &String| {
         matches!(
-            registry::parse(text, &options, u8::MAX).map(|parsed| parsed.request),
-            Ok(Request::Withhold(_)
-                | Request::Network(NetworkRequest::Partition(_) | NetworkRequest::LinkSet { .. }))
+            step::parse(text, &options, u8::MAX).map(|parsed| parsed.request),
+            Ok(FaultRequest::Withhold(_) | FaultRequest::Partition(_) | FaultRequest::LinkSet(_))
         )
     };
     step.repeat.largest() == 1 && step.do_.iter().all(is_network_fault)
@@ -173,7 +171,7 @@ fn injects_one_network_fault(step: &UnresolvedStep) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use zklab_ensemble::fault::registry::TABLE;
+    use zklab_ensemble::fault::syntax::fault_verbs;
     use zklab_ensemble::supervisor::protocol::HexSeed;
 
     use crate::plan::Plan;
@@ -259,10 +257,10 @@ mod tests {
 
     #[test]
     fn every_key_changes_every_action_or_is_rejected() {
-        let mut verbs = Vec::from_iter(TABLE.iter().flat_map(|row| row.verbs));
+        let mut verbs = Vec::from_iter(fault_verbs());
         for (accepted, actions) in ACTIONS {
             for action in actions.split("; ") {
-                verbs.retain(|verb| action.split(' ').next() != Some(**verb));
+                verbs.retain(|verb| action.split(' ').next() != Some(*verb));
                 let base = match action {
                     "exec" => "exec = 'true'".to_owned(),
                     _ => format!("do = '{action}'"),
@@ -379,14 +377,14 @@ mod tests {
             ("do = 'heal z1'", "unknown fault"),
             ("do = 'heal step s2'", "exactly one network fault"),
             ("do = 'pause n1 for 1s', for = '2s'", "also a part of"),
-            ("do = 'pause n1 for 1s for 2s'", "twice"),
+            ("do = 'pause n1 for 1s for 2s'", "multiple times"),
             (
                 "do = 'drop ACK', nth = 2, when = { zxid_count = 3 }",
-                "twice",
+                "multiple times",
             ),
             ("do = 'pause n1', torn = false", "does not accept"),
             ("do = 'restart web,db rolling'", "only to servers"),
-            ("do = 'disk n1 full every 2'", "fail-fsync"),
+            ("do = 'disk n1 full every 2'", "--fail-fsync"),
             ("do = 'cut n1:n2 clients include'", "isolates nodes"),
             ("do = 'isolate n1 clients include', style = 'slow'", "slow"),
             (

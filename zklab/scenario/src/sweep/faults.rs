@@ -14,8 +14,9 @@ use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_ensemble::cluster::status::NodeState;
 use zklab_ensemble::fault::client::{ClientRequest, RulesReport};
-use zklab_ensemble::fault::registry::StepOptions;
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step::StepOptions;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::relay::{self, HexSessionId, RuleStatus, TraceKind, TraceRecord};
 use zklab_net::traffic;
 use zklab_net::traffic::sessions::{completes_handshake, is_expiry, longest_timeout};
@@ -102,7 +103,9 @@ impl<'l> ArmedFaults<'l> {
                 fault: injection.to_relay_rule(),
                 wait_ms: None,
             };
-            let report: Value = lab.call(Request::Fault(Fault::Client(inject))).await?;
+            let report: Value = lab
+                .call(Request::Fault(FaultRequest::Client(inject)))
+                .await?;
             let id = report["id"].as_str().unwrap_or_default();
             rules.push((injection.clone(), id.to_owned()));
         }
@@ -270,7 +273,7 @@ impl<'l> ArmedFaults<'l> {
 
     /// Returns the state of the relay's rules. The request also flushes the trace.
     async fn rule_statuses(&self) -> Result<Vec<RuleStatus>, LabError> {
-        let request = Request::Fault(Fault::Client(ClientRequest::Rules));
+        let request = Request::Fault(FaultRequest::Client(ClientRequest::Rules));
         Ok(self.lab.call::<RulesReport>(request).await?.rules)
     }
 

@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 use zkd_proto::ids::SessionId;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::client::{ClientRequest, RulesReport, SessionsReport};
-use zklab_ensemble::supervisor::protocol::{Fault, LabInfo, Request};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::probe::session::SessionError;
 use zklab_net::relay::{HexSessionId, SessionStatus, TraceRecord};
 use zklab_net::traffic;
@@ -162,7 +163,7 @@ impl SharedLab {
         let mut length = self.trace_length().await;
         loop {
             sleep(QUIET_PERIOD).await;
-            let request = Request::Fault(Fault::Client(ClientRequest::Sessions));
+            let request = Request::Fault(FaultRequest::Client(ClientRequest::Sessions));
             let sessions = self.lab.call::<SessionsReport>(request).await;
             let sessions = sessions.map(|report| report.sessions).ok();
             let previous = std::mem::replace(&mut length, self.trace_length().await);
@@ -178,7 +179,7 @@ impl SharedLab {
 
     async fn trace_length(&self) -> Option<u64> {
         // The request flushes the trace.
-        let request = Request::Fault(Fault::Client(ClientRequest::Rules));
+        let request = Request::Fault(FaultRequest::Client(ClientRequest::Rules));
         self.lab.call::<RulesReport>(request).await.ok()?;
         Some(std::fs::metadata(&self.trace_file).ok()?.len())
     }

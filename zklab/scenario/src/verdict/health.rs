@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use zklab_base::event::fault_class::FaultImpact;
+use zklab_base::event::fault_kind::FaultImpact;
 use zklab_base::event::fault_outcome::DiskEffect;
 use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use zklab_base::id::{NodeId, VotingRole};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use zkd_proto::prng::Prng;
-use zklab_ensemble::fault::syntax::word_to_path;
+use zklab_ensemble::fault::options::word_to_path;
 use zklab_ensemble::supervisor::import::ImportSource;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_scenario::spec::discover;

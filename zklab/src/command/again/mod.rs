@@ -7,7 +7,7 @@ mod shrink;
 use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_ensemble::fault::registry::StepOptions;
+use zklab_ensemble::fault::step::StepOptions;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::record::{ScheduleLine, Summary};
 use zklab_scenario::plan::PlannedStep;

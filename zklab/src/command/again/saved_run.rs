@@ -9,7 +9,6 @@ use serde_json::Value;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::LinkProfile;
 use zklab_net::links::NetKind;
-use zklab_scenario::spec::discover;
 use zklab_scenario::{Plan, RunDir, RunRecord, ServerSelection};
 
 use crate::cli::lab_options::LabArgs;
@@ -41,7 +40,7 @@ impl SavedRun {
             return Err(LabError::usage(cause).hint(record.repro));
         }
 
-        let scenario = discover::scenario_with(&run_dir.file("scenario.toml"), &|lab| {
+        let scenario = run_dir.scenario_with(&|lab| {
             // Up to release 0.7, only `run.json` names the servers.
             if lab.own.server.is_none() && lab.own.version_of.is_empty() {
                 lab.own.server = Some(record.server_word.clone());

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use zklab_base::error::{Exit, LabError};
 use zklab_bench::{BenchPlan, FailoverLoad, Workload};
-use zklab_ensemble::supervisor::protocol::{FailureMode, KillLeaderRequest, KillReport, Request};
+use zklab_ensemble::fault::signal::FailureMode;
+use zklab_ensemble::supervisor::protocol::{KillLeaderRequest, KillReport, Request};
 
 use super::target::BenchTarget;
 use super::{run_rounds, warm_up};

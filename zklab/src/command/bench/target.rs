@@ -7,11 +7,13 @@ use std::process;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::Status;
+use zklab_ensemble::fault::action::ActionReport;
+use zklab_ensemble::fault::process::{KillRequest, StartRequest};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::signal::FailureMode;
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
-use zklab_ensemble::supervisor::protocol::{
-    ActionReport, DownReport, FailureMode, Fault, LabInfo, NodeInfo, Request, UpReport,
-};
+use zklab_ensemble::supervisor::protocol::{DownReport, LabInfo, NodeInfo, Request, UpReport};
 
 use super::labs::BenchLab;
 use crate::cli::bench::{BenchArgs, BenchMode};
@@ -156,7 +158,7 @@ impl BenchTarget {
     pub(super) fn kill(&self, nodes: &[NodeId]) -> Result<(), LabError> {
         let _: ActionReport = call_supervisor(
             self.lab()?,
-            &Request::Fault(Fault::Kill {
+            &Request::Fault(FaultRequest::Kill(KillRequest {
                 nodes: nodes.iter().map(NodeId::to_string).collect(),
                 signal: 9,
                 restart_after_ms: None,
@@ -164,7 +166,7 @@ impl BenchTarget {
                 torn: false,
                 death: FailureMode::Process,
                 wait: false,
-            }),
+            })),
         )?;
         Ok(())
     }
@@ -199,9 +201,9 @@ impl BenchTarget {
 pub(super) fn start(lab: &str, nodes: &[NodeId]) -> Result<(), LabError> {
     let report: ActionReport = call_supervisor(
         lab,
-        &Request::Fault(Fault::Start {
+        &Request::Fault(FaultRequest::Start(StartRequest {
             nodes: nodes.iter().map(NodeId::to_string).collect(),
-        }),
+        })),
     )?;
     match report.exit {
         Exit::Ok => Ok(()),

@@ -5,7 +5,8 @@ use std::str::FromStr;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::client::ClientRequest;
-use zklab_ensemble::supervisor::protocol::{Fault, Request};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::supervisor::protocol::Request;
 use zklab_scenario::runner::application_faults::{ApplicationFault, FaultRotation};
 use zklab_scenario::runner::service::ServiceChecks;
 use zklab_scenario::runner::test_options::TestOptions;
@@ -92,7 +93,7 @@ fn rotation(
 
 /// Starts the relay of a running lab unless it has one. Returns false if the lab cannot add it.
 fn start_relay(context: &Context, lab: &ExistingLab) -> bool {
-    let request = Request::Fault(Fault::Client(ClientRequest::Trace));
+    let request = Request::Fault(FaultRequest::Client(ClientRequest::Trace));
     let Ok(report) = call_supervisor::<serde_json::Value>(&lab.name, &request) else {
         return false;
     };

@@ -15,7 +15,7 @@ use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::LabEvent;
 use zklab_ensemble::account::Account;
 use zklab_ensemble::cluster::status::Status;
-use zklab_ensemble::fault::registry::{StepOptions, parse};
+use zklab_ensemble::fault::step::{StepOptions, parse};
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};

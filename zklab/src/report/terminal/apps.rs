@@ -1,7 +1,8 @@
 //! Terminal output for the applications that run in a lab.
 
 use zklab_ensemble::cluster::apps::AppStatus;
-use zklab_ensemble::supervisor::protocol::{AppAction, UpReport};
+use zklab_ensemble::fault::action::AppAction;
+use zklab_ensemble::supervisor::protocol::UpReport;
 
 use super::ensemble::table;
 use crate::report::{Printer, format_ms, format_uptime};

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use zklab_base::event::EventSource;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::id::NodeId;
+use zklab_ensemble::fault::signal::FailureMode;
 use zklab_ensemble::load::writers::WriterStats;
 use zklab_ensemble::observe::waterfall::{Reelection, join_names};
-use zklab_ensemble::supervisor::protocol::{FailureMode, KillReport};
+use zklab_ensemble::supervisor::protocol::KillReport;
 
 use crate::report::{Printer, format_ms};
 

@@ -7,11 +7,11 @@ use zklab_base::error::Exit;
 use zklab_base::event::{FaultDetails, FaultKind, Role};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::{DigestStatus, NodeState, NodeStatus, Status};
+use zklab_ensemble::fault::action::ActionReport;
 use zklab_ensemble::node::VotingRole;
 use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::protocol::{
-    ActionReport, DownReport, ImportedData, MemberReport, NodeStateAfterStart, StateAfterNodeStart,
-    UpReport,
+    DownReport, ImportedData, MemberReport, NodeStateAfterStart, StateAfterNodeStart, UpReport,
 };
 
 use super::apps;
@@ -463,10 +463,7 @@ pub fn labs(out: &Printer, labs: &[Status]) {
 
 /// Formats the result of an action on one node.
 #[must_use]
-pub fn format_action(
-    out: &Printer,
-    action: &zklab_ensemble::supervisor::protocol::NodeAction,
-) -> String {
+pub fn format_action(out: &Printer, action: &zklab_ensemble::fault::action::NodeAction) -> String {
     let leader = if action.leader { " (leader)" } else { "" };
     let took = action
         .ms

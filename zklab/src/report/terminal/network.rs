@@ -4,10 +4,12 @@ use std::io::Write as _;
 use std::path::Path;
 
 use zklab_base::error::Exit;
+use zklab_ensemble::fault::heal::HealReport;
+use zklab_ensemble::fault::link_injection::FaultReport;
+use zklab_ensemble::fault::link_settings::{LinkReport, LinksReport};
 use zklab_ensemble::fault::links::change::{format_duration, format_rate, percent};
-use zklab_ensemble::supervisor::protocol::{
-    DropOrHoldReport, FaultReport, HealReport, LinkReport, LinksReport, PcapReport,
-};
+use zklab_ensemble::fault::message::DropOrHoldReport;
+use zklab_ensemble::supervisor::protocol::PcapReport;
 
 use super::ensemble::table;
 use crate::report::{Printer, account, format_bytes, format_ms};

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::json;
-use zklab_ensemble::fault::takeover::{FaultImpact, TakeoverOutcome};
+use zklab_ensemble::fault::takeover::TakeoverOutcome;
+use zklab_ensemble::fault::takeover::impact::FaultImpact;
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 use zklab_net::traffic::count_noun;
 use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};

@@ -15,7 +15,7 @@ use zkd_proto::prng::Prng;
 pub use super::data_files::DataFile;
 use super::data_files::{self, BLOCK_BYTES, LOG_HEADER_BYTES, ZERO_BLOCK};
 use super::older_copies::OlderCopies;
-use super::{FlippedBit, NodeDisk};
+use super::NodeDisk;
 
 /// Length of the checksum that precedes the length of each record in a transaction log.
 const RECORD_CHECKSUM_BYTES: usize = 8;
@@ -261,19 +261,6 @@ impl DamagePlan {
         file.set_len(length as u64)?;
         fs::rename(&temporary, &self.path)
     }
-
-    /// Returns the location of the bit, if the plan flips one.
-    pub(super) fn flipped_bit(&self) -> Option<FlippedBit> {
-        let Change::Flip { byte, bit } = self.change else {
-            return None;
-        };
-        Some(FlippedBit {
-            file: self.path.clone(),
-            byte: byte as u64,
-            of: self.used as u64,
-            bit,
-        })
-    }
 }
 
 impl fmt::Display for DamagePlan {
@@ -285,7 +272,9 @@ impl fmt::Display for DamagePlan {
         };
 
         match &self.change {
-            Change::Flip { .. } => self.flipped_bit().map_or(Ok(()), |bit| bit.fmt(f)),
+            Change::Flip { byte, bit } => {
+                write!(f, "flipped bit {bit} of byte {byte} (of {used}) in {name}")
+            }
             Change::Zero(block) => write!(f, "zeroed {} in {name}", bytes(block)),
             Change::Truncate(length) => {
                 write!(f, "truncated {name} to length {length} (of {used})")

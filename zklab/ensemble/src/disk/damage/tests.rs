@@ -164,3 +164,34 @@ fn wipe_keeps_only_myid() {
     );
     assert!(entries_to_wipe(root.path()).unwrap().is_empty());
 }
+
+#[test]
+fn bit_flip_hits_the_used_part_of_the_newest_non_empty_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().join("version-2");
+    fs::create_dir(&data_dir).unwrap();
+    let contents = [vec![7; 50], vec![0; 1000]].concat();
+    for (name, contents) in [
+        ("log.9", &contents[..]),
+        ("log.1f", &contents[..]),
+        // Preallocated, but still without records.
+        ("log.20", &contents[50..]),
+        ("log.txt", &contents[..]),
+    ] {
+        fs::write(data_dir.join(name), contents).unwrap();
+    }
+
+    let damage = FileDamage {
+        kind: DamageKind::Bitflip,
+        file: DataFile::Log,
+    };
+    for seed in 0..50 {
+        let plan = damage.plan(dir.path(), &OlderCopies::default(), &mut Prng::new(seed));
+        let plan = plan.unwrap().unwrap();
+        assert_eq!(plan.path, data_dir.join("log.1f"));
+        assert!(
+            matches!(plan.change, Change::Flip { byte: ..50, .. }),
+            "{plan}"
+        );
+    }
+}

@@ -7,7 +7,7 @@ use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_net::relay::{ClientAction, ClientFault};
 
 use super::{Hit, OwnerTerm};
-use crate::fault::client::parse_text;
+use crate::fault::step::parse_client_fault;
 use crate::observe::ownership::is_selected;
 
 /// Effect of a fault on the owner of a znode.
@@ -56,13 +56,13 @@ impl<'a> FaultHistory<'a> {
                 LabEventKind::NodeRemoved { .. } => servers.retain(|id| Some(*id) != event.node),
                 // The event is repeated whenever its fault changes.
                 LabEventKind::FaultOn(details) if position(&details.id).is_none() => {
-                    let rule =
-                        (details.what == FaultKind::Client).then(|| parse_text(&details.fault));
+                    let rule = (details.what == FaultKind::Client)
+                        .then(|| parse_client_fault(&details.fault));
                     faults.push(FaultPeriod {
                         details,
                         start_us: event.t_us,
                         end_us: u64::MAX,
-                        immediate_rule: rule.and_then(Result::ok).filter(ClientFault::is_immediate),
+                        immediate_rule: rule.flatten().filter(ClientFault::is_immediate),
                         voters: servers
                             .difference(&observers)
                             .map(ToString::to_string)

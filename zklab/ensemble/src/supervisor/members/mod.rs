@@ -23,11 +23,13 @@ use zklab_base::event::{EventSource, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_net::links::emulator::Emulator;
 
-use super::protocol::{AddRequest, MemberReport, NodeAction, ProgressMessage, SyncDetails};
+use super::protocol::{MemberReport, ProgressMessage, SyncDetails};
 use super::{Lab, ProgressSink, lifecycle, local_sockets};
 use crate::cluster::Ensemble;
 use crate::cluster::status::{self, NodeState, Status};
+use crate::fault::action::NodeAction;
 use crate::fault::links::active::HealOutcome;
+use crate::fault::members::AddRequest;
 use crate::fault::{action, network};
 use crate::load::writers::ContinuousWriters;
 use crate::node::{NodeSpec, tail};

@@ -29,18 +29,10 @@ pub use self::seed::HexSeed;
 use crate::cluster::apps::{AppRequest, AppStatus, address_variable};
 use crate::disk::InterceptMode;
 use crate::fault::LinkProfile;
-pub use crate::fault::Request as Fault;
-pub use crate::fault::action::{ActionReport, AppAction, NodeAction};
-pub use crate::fault::clock::ClockRequest;
-pub use crate::fault::disk::DiskRequest;
-pub use crate::fault::heal::HealReport;
-pub use crate::fault::members::AddRequest;
-pub use crate::fault::message::{
-    DropOrHoldReport, DropOrHoldRequest, InterceptedMessage, MessageSelection,
-};
-pub use crate::fault::network::{FaultReport, LinkReport, LinksReport, NetworkRequest};
-pub use crate::fault::partition::PartitionRequest;
-pub use crate::fault::process::FailureMode;
+use crate::fault::action::NodeAction;
+use crate::fault::message::MessageSelection;
+use crate::fault::request::FaultRequest;
+use crate::fault::signal::FailureMode;
 use crate::load::writers::WriterStats;
 use crate::node::tls::{self, ClientFiles};
 use crate::node::{ServerKind, Settings, VotingRole};
@@ -131,7 +123,7 @@ pub enum Request {
     },
     /// Inject or heal a fault.
     #[serde(untagged)]
-    Fault(Fault),
+    Fault(FaultRequest),
 }
 
 /// Request to start a lab.

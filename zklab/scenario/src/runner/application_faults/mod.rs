@@ -19,8 +19,9 @@ use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_ensemble::fault::client::{ClientRequest, RulesReport, SessionsReport};
-use zklab_ensemble::fault::registry::{self, StepOptions};
-use zklab_ensemble::supervisor::protocol::{Fault, Request};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step::{self, StepOptions};
+use zklab_ensemble::supervisor::protocol::Request;
 use zklab_net::relay::trace::TraceFollower;
 use zklab_net::relay::{
     ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, SessionStatus, TraceKind,
@@ -135,7 +136,7 @@ pub(crate) async fn call_step(
     options: &StepOptions,
 ) -> Result<(), LabError> {
     let last_node = lab.nodes.iter().map(|node| node.0).max().unwrap_or(1);
-    let step = registry::parse(action, options, last_node);
+    let step = step::parse(action, options, last_node);
     let step = step.map_err(|error| LabError::usage(error.cause))?;
     lab.call::<Value>(Request::Fault(step.request))
         .await
@@ -144,7 +145,7 @@ pub(crate) async fn call_step(
 
 /// Returns the sessions that applications have opened through the relay, if the servers list them.
 async fn application_sessions(lab: &Lab) -> Option<Vec<SessionStatus>> {
-    let request = Request::Fault(Fault::Client(ClientRequest::Sessions));
+    let request = Request::Fault(FaultRequest::Client(ClientRequest::Sessions));
     let mut sessions = lab.call::<SessionsReport>(request).await.ok()?.sessions;
     sessions.retain(|one| one.app.as_ref().is_some_and(|app| app != WORKLOAD_APP_NAME));
     Some(sessions)
@@ -170,7 +171,7 @@ pub(crate) async fn expire_absent_session(
     let Err(error) = ended else {
         return Ok(());
     };
-    let request = Request::Fault(Fault::Client(ClientRequest::Rules));
+    let request = Request::Fault(FaultRequest::Client(ClientRequest::Rules));
     let rules = lab.call::<RulesReport>(request).await?.rules;
     match (rules.iter()).any(|rule| rule.error.as_ref() == Some(&error.cause)) {
         true => Err(LabError::environment(error.cause)),
@@ -393,7 +394,7 @@ impl FaultInjector {
         }
 
         // This request flushes the trace.
-        let rules = Request::Fault(Fault::Client(ClientRequest::Rules));
+        let rules = Request::Fault(FaultRequest::Client(ClientRequest::Rules));
         let _ = self.executor.lab.call::<Value>(rules).await;
         self.read_trace();
         self.unreached_faults()
@@ -689,7 +690,7 @@ impl FaultInjector {
     ) -> Option<String> {
         let (lab, text) = (&self.executor.lab, fault.to_string());
         let (t_us, is_immediate) = (lab.timeline_now_us(), fault.is_immediate());
-        let request = Request::Fault(Fault::Client(ClientRequest::Inject {
+        let request = Request::Fault(FaultRequest::Client(ClientRequest::Inject {
             fault,
             wait_ms: None,
         }));

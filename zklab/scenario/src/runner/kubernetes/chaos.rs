@@ -15,9 +15,9 @@ use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::faults::Fault;
 use zklab_ensemble::cluster::select;
-use zklab_ensemble::fault::Request;
-use zklab_ensemble::fault::description::{action_of, describe};
-use zklab_ensemble::fault::network::{FaultReport, NetworkRequest};
+use zklab_ensemble::fault::link_injection::FaultReport;
+use zklab_ensemble::fault::link_settings::LinkSetRequest;
+use zklab_ensemble::fault::request::FaultRequest;
 
 use super::cleanup::DELETE_TIMEOUT_ARG;
 use super::lab::ClusterLab;
@@ -48,28 +48,28 @@ impl ClusterLab {
     /// Injects a network, disk or clock fault, and returns the report that a supervisor would.
     pub(super) async fn inject_chaos(
         self: &Arc<Self>,
-        request: &Request,
+        request: &FaultRequest,
     ) -> Result<Value, LabError> {
-        let what = action_of(request).unwrap_or_default();
+        let what = request.action().unwrap_or_default();
         match request {
-            Request::Network(NetworkRequest::Partition(partition)) => {
+            FaultRequest::Partition(partition) => {
                 self.inject_on_links(request, FaultKind::Partition, what, partition.for_ms)
                     .await
             }
-            Request::Network(NetworkRequest::LinkSet { for_ms, .. }) => {
+            FaultRequest::LinkSet(LinkSetRequest { for_ms, .. }) => {
                 self.inject_on_links(request, FaultKind::Link, what, *for_ms)
                     .await
             }
-            Request::Network(NetworkRequest::LinkReset { .. }) => {
+            FaultRequest::LinkReset(_) => {
                 let healed = self.heal_matching(|fault| fault.what == FaultKind::Link);
                 Ok(json!({"healed": healed.await?}))
             }
-            Request::Disk(disk) => {
+            FaultRequest::Disk(disk) => {
                 let fault = (FaultKind::Disk, what);
                 self.inject_on_nodes(request, &disk.nodes, fault, disk.for_ms)
                     .await
             }
-            Request::Clock(clock) => {
+            FaultRequest::Clock(clock) => {
                 let fault = (FaultKind::Clock, what);
                 self.inject_on_nodes(request, &clock.nodes, fault, clock.for_ms)
                     .await
@@ -79,7 +79,7 @@ impl ClusterLab {
     }
 
     /// Translates a fault, or else the link profile, with the roles that the nodes have now.
-    fn experiments(&self, request: Option<&Request>) -> Result<Vec<Experiment>, LabError> {
+    fn experiments(&self, request: Option<&FaultRequest>) -> Result<Vec<Experiment>, LabError> {
         let fault_events = self.events.with(|events| {
             let faults = events
                 .iter()
@@ -98,7 +98,7 @@ impl ClusterLab {
 
     async fn inject_on_links(
         self: &Arc<Self>,
-        request: &Request,
+        request: &FaultRequest,
         kind: FaultKind,
         what: String,
         for_ms: Option<u64>,
@@ -159,7 +159,7 @@ impl ClusterLab {
     /// Injects one fault per node, which replaces the node's earlier fault of the same kind.
     async fn inject_on_nodes(
         self: &Arc<Self>,
-        request: &Request,
+        request: &FaultRequest,
         selectors: &[String],
         (kind, what): (FaultKind, String),
         for_ms: Option<u64>,
@@ -171,7 +171,7 @@ impl ClusterLab {
         self.heal_matching(is_replaced).await?;
         let (mut faults, mut labelled) = (Vec::new(), Vec::new());
         for &node in nodes.iter().filter(|_| !experiments.is_empty()) {
-            let description = describe(request, &[node]);
+            let description = request.describe(&[node]);
             let fault = self.update(|state| state.new_fault(kind, description, vec![node]));
             let of_node = experiments.iter().filter(|one| one.pod == node.index());
             labelled.extend(of_node.map(|one| (fault.id.clone(), one)));

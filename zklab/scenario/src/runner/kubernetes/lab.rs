@@ -17,8 +17,11 @@ use zklab_ensemble::cluster::faults::Fault as ActiveFault;
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::fault::heal::{HealReport, HealRequest};
+use zklab_ensemble::fault::process::{KillRequest, RestartRequest, StartRequest, StopRequest};
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::load::LoadHandle;
-use zklab_ensemble::supervisor::protocol::{Fault, HealReport, NetworkRequest, Request};
+use zklab_ensemble::supervisor::protocol::Request;
 
 use super::agent_client::AgentClient;
 use super::cleanup::RunScope;
@@ -203,33 +206,33 @@ impl ClusterLab {
         response.map_err(|error| self.record_error(error))
     }
 
-    async fn apply(self: &Arc<Self>, fault: Fault) -> Result<Value, LabError> {
+    async fn apply(self: &Arc<Self>, fault: FaultRequest) -> Result<Value, LabError> {
         Ok(match &fault {
-            Fault::Kill {
+            FaultRequest::Kill(KillRequest {
                 nodes,
                 restart_after_ms,
                 ..
-            } => json!(
+            }) => json!(
                 self.stop_nodes(nodes, FaultKind::Kill, *restart_after_ms)
                     .await?
             ),
-            Fault::Stop { nodes, for_ms, .. } => {
+            FaultRequest::Stop(StopRequest { nodes, for_ms, .. }) => {
                 json!(self.stop_nodes(nodes, FaultKind::Stop, *for_ms).await?)
             }
-            Fault::Start { nodes } => json!(self.start_nodes(nodes).await?),
-            Fault::Restart {
+            FaultRequest::Start(StartRequest { nodes }) => json!(self.start_nodes(nodes).await?),
+            FaultRequest::Restart(RestartRequest {
                 nodes,
                 rolling,
                 hard,
                 ..
-            } => {
+            }) => {
                 let mode = OutageMode {
                     is_abrupt: *hard,
                     is_rolling: *rolling,
                 };
                 json!(self.restart_nodes(nodes, mode).await?)
             }
-            Fault::Network(NetworkRequest::Heal { what, core, .. }) => {
+            FaultRequest::Heal(HealRequest { what, core, .. }) => {
                 json!(self.heal(what.as_deref(), core).await?)
             }
             _ => self.inject_chaos(&fault).await?,

@@ -5,10 +5,11 @@ use std::sync::PoisonError;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::Status;
-use zklab_ensemble::fault::Request;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
-use zklab_ensemble::fault::network::NetworkRequest;
-use zklab_ensemble::fault::process::FailureMode;
+use zklab_ensemble::fault::heal::HealRequest;
+use zklab_ensemble::fault::process::{KillRequest, RestartRequest, StopRequest};
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::signal::FailureMode;
 
 use super::outage::OutageMode;
 use super::state::assumed_status;
@@ -177,47 +178,50 @@ impl ClusterTarget {
 
         let parsed = step.parse_action(plan.last_node())?;
         let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
-        zklab_ensemble::fault::syntax::check_portable(&parsed.request)
+        parsed
+            .request
+            .check_portable()
             .map_err(|why| unsupported(&why))?;
 
         let reason = match &parsed.request {
-            Request::Kill { lose_unsynced, .. } if *lose_unsynced => {
+            FaultRequest::Kill(KillRequest { lose_unsynced, .. }) if *lose_unsynced => {
                 "a cluster cannot simulate a power loss"
             }
-            Request::Kill { death, .. } if *death == FailureMode::Host => {
+            FaultRequest::Kill(KillRequest { death, .. }) if *death == FailureMode::Host => {
                 "a cluster cannot simulate the failure of a host"
             }
-            Request::Kill { nodes, .. } => {
+            FaultRequest::Kill(KillRequest { nodes, .. }) => {
                 return self.check_outage(status, nodes, OutageMode::KILL);
             }
-            Request::Stop { nodes, .. } => {
+            FaultRequest::Stop(StopRequest { nodes, .. }) => {
                 return self.check_outage(status, nodes, OutageMode::STOP);
             }
-            Request::Restart {
+            FaultRequest::Restart(RestartRequest {
                 nodes,
                 rolling,
                 hard,
                 ..
-            } => {
+            }) => {
                 let mode = OutageMode {
                     is_abrupt: *hard,
                     is_rolling: *rolling,
                 };
                 return self.check_outage(status, nodes, mode);
             }
-            Request::Pause { .. } | Request::Resume { .. } => "Kubernetes cannot pause a container",
-            Request::Add(_) | Request::Rm { .. } => "zklab does not resize a StatefulSet",
-            Request::Start { .. } => return Ok(()),
-            Request::Network(NetworkRequest::Heal { core, .. }) if core.is_empty() => return Ok(()),
-            Request::Network(NetworkRequest::Partition(partition))
+            FaultRequest::Pause(_) | FaultRequest::Resume(_) => {
+                "Kubernetes cannot pause a container"
+            }
+            FaultRequest::Add(_) | FaultRequest::Rm(_) => "zklab does not resize a StatefulSet",
+            FaultRequest::Start(_) => return Ok(()),
+            FaultRequest::Heal(HealRequest { core, .. }) if core.is_empty() => return Ok(()),
+            FaultRequest::Partition(partition)
                 if partition.words.first().is_some_and(|kind| kind == "flap") =>
             {
                 "Chaos Mesh cannot switch a partition on and off quickly"
             }
             request => {
                 let translation = self.translate(plan, status, 0, Some(request))?;
-                let is_partition =
-                    matches!(request, Request::Network(NetworkRequest::Partition(_)));
+                let is_partition = matches!(request, FaultRequest::Partition(_));
                 if !is_partition || !translation.experiments.is_empty() {
                     return Ok(());
                 }
@@ -259,7 +263,7 @@ impl ClusterTarget {
         plan: &Plan,
         status: &Status,
         seed: u64,
-        request: Option<&Request>,
+        request: Option<&FaultRequest>,
     ) -> Result<Translation, LabError> {
         let translation = chaos_mesh::translate(plan, &self.layout, status, seed, request)?;
         for experiment in &translation.experiments {

@@ -14,7 +14,6 @@ use zkd_proto::prng::Prng;
 use zklab_base::error::{LabError, closest_match};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::amount::AmountDistribution;
-use zklab_ensemble::fault::registry::TABLE;
 use zklab_ensemble::load::ClientKind;
 
 use self::cases::{CaseDeck, Episode, SyncEvidence};
@@ -37,6 +36,28 @@ pub struct ChaosSpec {
 
 /// The fault categories that `zklab chaos` accepts.
 pub const KINDS: [&str; 4] = ["net", "proc", "disk", "clock"];
+
+/// Returns the entries of a scenario's `fault` list for a group, if `zklab chaos` draws it.
+fn random_faults(group: FaultGroup) -> Option<&'static str> {
+    Some(match group {
+        FaultGroup::Network => {
+            r#"
+            { kind = "partition", do = ["halves", "isolate leader", "isolate", "bridge", "ring", "one-way", "majority", "minority"], style = ["drop", "jam"], weight = 4 },
+            { kind = "link", delay = "0..40ms", jitter = "0..10ms", loss = "0..5%", dup = "0..2%", reorder = "0..5%", weight = 2 },"#
+        }
+        FaultGroup::Process => {
+            r#"{ kind = "process", do = ["kill", "pause"], weight = 3, max_down = "minority" },"#
+        }
+        // Only slow fsyncs: a failed one stops the server, and nothing would restart it.
+        FaultGroup::Disk => {
+            r#"{ kind = "disk", do = ["slow-fsync 20ms", "slow-fsync 80ms"], weight = 1 },"#
+        }
+        FaultGroup::Clock => {
+            r#"{ kind = "clock", do = ["jump +1h", "jump -1h", "jump -1h rate 1.2", "rate 10", "freeze"], weight = 1 },"#
+        }
+        FaultGroup::Client => return None,
+    })
+}
 
 impl ChaosSpec {
     /// Builds the scenario with only the random faults, which never stop a majority.
@@ -72,20 +93,18 @@ impl ChaosSpec {
         self.faults.iter().any(|allowed| allowed == kind)
     }
 
-    /// Returns a scenario with the default settings, and the random faults that the fault table
-    /// declares for the allowed categories.
+    /// Returns a scenario with the default settings, and the random faults of the allowed groups.
     fn declared_faults(&self) -> Result<Scenario, LabError> {
         let mut declared = String::new();
         for kind in &self.faults {
-            let mut rows = TABLE.iter().filter(|row| row.sort == Some(kind)).peekable();
-            if rows.peek().is_none() {
+            let Some(lines) = FaultGroup::from_name(kind).and_then(random_faults) else {
                 let guess = closest_match(kind, KINDS)
                     .map(|near| format!("; did you mean {near}?"))
                     .unwrap_or_default();
                 let cause = format!("unknown fault type {kind:?}{guess}");
                 return Err(LabError::usage(cause).hint(format!("one of {}", KINDS.join(", "))));
-            }
-            declared.extend(rows.map(|row| row.chaos));
+            };
+            declared += lines;
         }
         Scenario::parse(
             "chaos",
@@ -344,7 +363,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use zklab_ensemble::disk::damage::DamageKind;
-    use zklab_ensemble::fault::{Request, registry};
+    use zklab_ensemble::fault::registry;
+    use zklab_ensemble::fault::request::FaultRequest;
     use zklab_ensemble::supervisor::protocol::HexSeed;
 
     use super::*;
@@ -472,8 +492,8 @@ mod tests {
             for plan in plans(nodes, 0, &[], nodes.into()) {
                 let mut hit = Vec::new();
                 for step in &plan.steps {
-                    let parsed = registry::parse(&step.do_, &step.options, nodes);
-                    if let Ok(Request::Disk(disk)) = parsed.map(|parsed| parsed.request) {
+                    let parsed = step::parse(&step.do_, &step.options, nodes);
+                    if let Ok(FaultRequest::Disk(disk)) = parsed.map(|parsed| parsed.request) {
                         assert!(!disk.wipe);
                         kinds.extend(disk.damage.map(|damage| damage.kind.name()));
                         hit.extend(disk.damage.map(|_| disk.nodes).unwrap_or_default());

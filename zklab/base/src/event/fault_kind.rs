@@ -1,8 +1,37 @@
-//! Classifies the kinds of faults: by the group that `heal` selects, and by their impact.
+//! The kinds of injected faults, with the group that `heal` selects and their impact.
 //!
 //! The matches here are exhaustive, so that a new kind of fault must be classified.
 
-use super::FaultKind;
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
+
+/// Kind of an injected fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
+#[serde(rename_all = "lowercase")]
+pub enum FaultKind {
+    /// The network is partitioned.
+    Partition,
+    /// A link is slow or loses packets.
+    Link,
+    /// A process or a whole host was killed.
+    Kill,
+    /// A process is suspended with SIGSTOP.
+    Pause,
+    /// A process was stopped gracefully.
+    Stop,
+    /// A process is being restarted.
+    Restart,
+    /// Protocol messages are dropped.
+    Drop,
+    /// Protocol messages are delayed until the fault is healed.
+    Hold,
+    /// A disk fails or is slow.
+    Disk,
+    /// A wall clock is skewed.
+    Clock,
+    /// A client's requests, connection or session are disturbed.
+    Client,
+}
 
 /// Group of faults, as in `zklab heal net`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +101,41 @@ pub enum FaultImpact {
 }
 
 impl FaultKind {
+    /// Returns the letter that the ids of such faults start with.
+    #[must_use]
+    pub fn id_prefix_letter(self) -> char {
+        match self {
+            Self::Partition => 'f',
+            Self::Link => 'l',
+            Self::Kill => 'k',
+            Self::Pause => 'p',
+            Self::Stop => 's',
+            Self::Restart => 'r',
+            Self::Drop | Self::Hold => 'h',
+            Self::Disk => 'd',
+            Self::Clock => 'c',
+            Self::Client => 'q',
+        }
+    }
+
+    /// Returns true if the fault terminates a process. Such a fault ends when the node runs again.
+    #[must_use]
+    pub fn ends_processes(self) -> bool {
+        self.impact() == FaultImpact::Terminated
+    }
+
+    /// Returns true for network faults.
+    #[must_use]
+    pub fn is_of_network(self) -> bool {
+        self.group() == FaultGroup::Network
+    }
+
+    /// Returns true for process faults.
+    #[must_use]
+    pub fn is_of_process(self) -> bool {
+        self.group() == FaultGroup::Process
+    }
+
     /// Returns the group that this kind belongs to.
     #[must_use]
     pub fn group(self) -> FaultGroup {
