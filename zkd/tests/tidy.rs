@@ -91,9 +91,12 @@ const PLANTED_FILE: &str = "planted.rs";
 const SLAB_FILE: &str = "tree/slab.rs";
 
 /// Modules whose children must not import each other in a cycle, each with its source directory.
-const ACYCLIC_MODULES: [(&str, &str); 2] = [
+const ACYCLIC_MODULES: [(&str, &str); 5] = [
     ("zkd/runtime/src", "runtime"),
     ("zkd/state/src", "pipeline"),
+    ("zklab/ensemble/src", "cluster"),
+    ("zklab/ensemble/src", "disk"),
+    ("zklab/ensemble/src", "fault"),
 ];
 
 /// Words that the wording rules in CONTRIBUTING.md exclude, each with what to write instead.

@@ -1,6 +1,6 @@
 //! `zklab cli`: runs `zkd cli` on the lab's servers.
 //!
-//! The forms in [`ClientCli`] have a released output and JSON fields that differ from zkCli's, and
+//! The forms in [`ClientCli`] have an output and JSON fields that differ from zkCli's, and
 //! need no zkd. This file runs those itself, with the third-party `zookeeper-client` crate.
 
 use std::os::unix::process::CommandExt;

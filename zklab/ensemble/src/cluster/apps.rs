@@ -19,18 +19,14 @@ use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
 use zklab_base::event::{EventSource, FaultKind, LabEventKind};
 use zklab_base::id::NodeId;
-use zklab_net::links::matrix::FIRST_NON_NODE_ENDPOINT;
 
-use super::select::is_node_selector;
-use super::target::Target;
+use super::select::{HOST_CLIENTS_SELECTOR, is_node_selector};
+use super::status::AppStatus;
+use super::target::{Target, network_slot};
 use super::{Ensemble, ProcessExit};
 use crate::node::process::{self, ExitReason, ProcessHandle};
 use crate::node::tls::{self, ClientFiles};
 
-/// Selector for all clients that connect from the host, outside the lab.
-pub const HOST_CLIENTS_SELECTOR: &str = "clients";
-/// Selector for all applications in a link, unless one of them has this name.
-pub(crate) const ALL_APPS_SELECTOR: &str = "apps";
 /// Interval at which the applications' new ports are made reachable from the host.
 const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of applications, limited by the available addresses.
@@ -133,12 +129,6 @@ pub(crate) async fn forward_ports_periodically(lab: Weak<Ensemble>) {
     }
 }
 
-/// Returns the network slot of the application with this index.
-#[must_use]
-pub fn network_slot(index: usize) -> usize {
-    FIRST_NON_NODE_ENDPOINT + 1 + index
-}
-
 /// An application in a running lab, with its process state.
 #[derive(Debug)]
 pub struct App {
@@ -162,26 +152,6 @@ pub struct AppState {
     pub end: Option<ProcessExit>,
     /// Whether the lab has signalled the process to exit.
     is_stopping: bool,
-}
-
-/// Status of an application, as `zklab status` shows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppStatus {
-    /// Name of the application.
-    pub name: String,
-    /// `running`, `paused` or `ended`.
-    pub state: String,
-    /// The application's IP address, if it has its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub addr: Option<String>,
-    /// Uptime of the process, in milliseconds.
-    pub up_ms: Option<u64>,
-    /// Process id, if the application is running.
-    pub pid: Option<u32>,
-    /// Short descriptions of the active faults on the application and its links, with their ids.
-    pub faults: Vec<String>,
-    /// How and when the application exited, if it is not running.
-    pub note: Option<String>,
 }
 
 impl App {

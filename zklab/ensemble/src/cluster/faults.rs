@@ -15,6 +15,7 @@ use zklab_base::id::NodeId;
 
 use super::Ensemble;
 use super::action_scope::ActionScope;
+use super::status::FaultStatus;
 use super::target::Target;
 use crate::clock_skew::Skew;
 use crate::disk::DiskFaultConfig;
@@ -77,6 +78,19 @@ impl Fault {
             format!("{brief} {seconds} s ago (fault {})", self.id)
         } else {
             format!("{brief} (fault {})", self.id)
+        }
+    }
+}
+
+impl From<&Fault> for FaultStatus {
+    fn from(fault: &Fault) -> Self {
+        Self {
+            id: fault.id.clone(),
+            what: fault.what,
+            fault: fault.fault.clone(),
+            nodes: fault.nodes.clone(),
+            links: fault.links.clone(),
+            since_ms: now_us().saturating_sub(fault.at_us) / 1000,
         }
     }
 }

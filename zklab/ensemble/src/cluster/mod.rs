@@ -3,7 +3,7 @@
 //! The module is event-driven. Process exits, event feed lines and probe responses update one
 //! [`ReportedState`] per node, and [`Ensemble::wait_until`] re-evaluates its condition after every
 //! event. The lab uses these cached states for its own timing. The status shown to the user comes
-//! from new probes instead (`ensemble::status`).
+//! from new probes instead (`status_probe`).
 
 mod account;
 pub(crate) mod action_scope;
@@ -20,6 +20,7 @@ mod relay;
 mod roles;
 pub mod select;
 pub mod status;
+pub mod status_probe;
 pub(crate) mod target;
 
 use std::collections::BTreeMap;

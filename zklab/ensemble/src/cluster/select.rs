@@ -8,11 +8,16 @@ use zklab_base::event::Role;
 use zklab_base::id::{NodeId, VotingRole};
 
 use super::Ensemble;
-use super::apps::ALL_APPS_SELECTOR;
 use super::status::{NodeStatus, Status};
 
 /// The characters between the names in a selector.
 pub(crate) const SEPARATORS: [char; 3] = [':', '>', ','];
+
+/// Selector for all clients that connect from the host, outside the lab.
+pub const HOST_CLIENTS_SELECTOR: &str = "clients";
+
+/// Selector for all applications in a link, unless one of them has this name.
+pub(crate) const ALL_APPS_SELECTOR: &str = "apps";
 
 /// The selectors that choose nodes by role.
 pub const ROLES: [&str; 9] = [

@@ -13,7 +13,7 @@ use zklab_base::id::NodeId;
 use zklab_net::links::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 
 use super::action_scope::ActionScope;
-use super::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR, network_slot};
+use super::select::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR};
 use super::status::Status;
 use super::{Ensemble, select};
 use crate::node::process::ProcessHandle;
@@ -55,6 +55,12 @@ impl Target {
             Self::HostClients | Self::App(_) => None,
         }
     }
+}
+
+/// Returns the network slot of the application with this index.
+#[must_use]
+pub(crate) fn network_slot(index: usize) -> usize {
+    FIRST_NON_NODE_ENDPOINT + 1 + index
 }
 
 /// Returns these nodes as targets.

@@ -28,9 +28,6 @@ use std::time::{Duration, SystemTime};
 
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
-use zkd_proto::prng::Prng;
-
-use super::power_loss::PowerLossReport;
 
 /// Time within which Linux writes dirty data back by default: `vm.dirty_expire_centisecs` plus
 /// `vm.dirty_writeback_centisecs`.
@@ -546,15 +543,6 @@ impl DurableState {
             }
         }
         Ok(())
-    }
-
-    /// Simulates a power loss by reverting all files to their durable state. With `torn`,
-    /// transaction logs keep a random prefix of the data that was not fsynced.
-    pub(super) fn cut_power(&mut self, torn: bool, prng: &mut Prng) -> io::Result<PowerLossReport> {
-        self.apply_dsync_writes()?;
-        let report = super::power_loss::revert_to_durable_state(self, torn, prng)?;
-        self.mark_all_durable()?;
-        Ok(report)
     }
 }
 

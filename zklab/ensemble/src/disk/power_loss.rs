@@ -60,8 +60,19 @@ impl fmt::Display for PowerLossReport {
     }
 }
 
+impl DurableState {
+    /// Simulates a power loss by reverting all files to their durable state. With `torn`,
+    /// transaction logs keep a random prefix of the data that was not fsynced.
+    pub(super) fn cut_power(&mut self, torn: bool, prng: &mut Prng) -> io::Result<PowerLossReport> {
+        self.apply_dsync_writes()?;
+        let report = revert_to_durable_state(self, torn, prng)?;
+        self.mark_all_durable()?;
+        Ok(report)
+    }
+}
+
 /// Reverts the data directory to its durable state. No process may have its files open.
-pub(super) fn revert_to_durable_state(
+fn revert_to_durable_state(
     state: &DurableState,
     torn: bool,
     prng: &mut Prng,

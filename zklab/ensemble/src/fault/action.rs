@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 
-use crate::cluster::status::{self, Status};
+use crate::cluster::status::Status;
+use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::{Ensemble, target};
 
 /// Result of an action on one node.
@@ -76,7 +77,7 @@ pub async fn select_nodes(
     lab: &Ensemble,
     selectors: &[String],
 ) -> Result<(Vec<NodeId>, Status), LabError> {
-    let now = status::probe_all_nodes(lab).await;
+    let now = probe_all_nodes(lab).await;
     let nodes = lab.require_nodes(&target::resolve(lab, Some(&now), selectors)?)?;
     Ok((nodes, now))
 }

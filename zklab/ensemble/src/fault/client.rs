@@ -1,6 +1,5 @@
 //! Faults for clients and their requests. The `relay` module applies them.
 
-use zklab_net::relay::HexSessionId;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,14 +11,16 @@ use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::FaultKind;
 use zklab_net::relay::spec::parse_times;
 use zklab_net::relay::{
-    ClientAction, ClientFault, OTHER_CLIENTS_APP_NAME, RuleStatus, SessionStatus, WORKLOAD_APP_NAME,
+    ClientAction, ClientFault, HexSessionId, OTHER_CLIENTS_APP_NAME, RuleStatus, SessionStatus,
+    WORKLOAD_APP_NAME,
 };
 
 use super::definition::{EffectCondition, FaultDefinition, FaultProperties};
 use super::description::ActionText;
 use super::options::{parse_millis, parse_timeout_ms};
 use super::shape::{LabShape, unknown_name};
-use crate::cluster::{Ensemble, select, status};
+use crate::cluster::status_probe::probe_all_nodes;
+use crate::cluster::{Ensemble, select};
 
 const SELECTOR_HELP: &str = "OP is an operation such as create, delete, setData, multi, getData, \
     exists, getChildren, addWatch, setWatches or connect; or read, write or any; or a \
@@ -472,7 +473,7 @@ async fn resolve_fault_targets(
     validate_app(fault, apps)?;
 
     if let ClientAction::Route { to } = &mut fault.action {
-        let current = status::probe_all_nodes(lab).await;
+        let current = probe_all_nodes(lab).await;
         let nodes = select::nodes(&current, std::slice::from_ref(to))?;
         let [node] = nodes[..] else {
             let cause = format!("route needs one node, but {to:?} selects {}", nodes.len());
@@ -517,7 +518,7 @@ fn validate_app<'a>(
 mod tests {
     use super::*;
     use crate::fault::request::FaultRequest;
-use crate::fault::step::{StepOptions, parse};
+    use crate::fault::step::{StepOptions, parse};
 
     #[test]
     fn steps_round_trip_through_their_text() {

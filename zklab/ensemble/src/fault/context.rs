@@ -1,14 +1,15 @@
 //! The state on which all faults of one lab act.
 
-use zklab_base::error::LabError;
-use zklab_base::id::NodeId;
-use zklab_base::event::FaultKind;
-use crate::cluster::Ensemble;
-use crate::cluster::target::Target;
 use std::sync::Arc;
+
+use zklab_base::error::LabError;
+use zklab_base::event::FaultKind;
+use zklab_base::id::NodeId;
 
 use super::intercept::InterceptRules;
 use super::links::active::LinkFaultSet;
+use crate::cluster::Ensemble;
+use crate::cluster::target::Target;
 
 /// An ensemble together with the state needed to inject and heal its faults.
 #[derive(Debug)]

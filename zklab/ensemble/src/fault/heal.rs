@@ -1,6 +1,5 @@
 //! The `heal` command: removes faults of any kind and observes the recovery.
 
-use super::links::emulator;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use zklab_base::id::NodeId;
 use super::context::FaultContext;
 use super::definition::{FaultDefinition, FaultProperties, RequiredLabFeatures};
 use super::description::ActionText;
+use super::links::emulator;
 use super::links::partition::LinkEnds;
 use super::links::selector::SelectorResolver;
 use super::network::record_healed;

@@ -1,6 +1,5 @@
 //! Injects a partition or a link fault, schedules its heal, and reports the result.
 
-use super::heal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 
 use super::context::FaultContext;
+use super::heal;
 use super::heal::{HealReport, HealScope};
 use super::links::active::FaultLayer;
 use super::links::applications::check_coverage;

@@ -1,6 +1,5 @@
 //! The `link` and `throttle` faults, which change the delay, loss or bandwidth of links.
 
-use super::links::emulator;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ use super::links::active::{FaultLayer, LinkEffect};
 use super::links::change::{LINK_SETTINGS, SettingKind};
 use super::links::partition::{self, LinkEnds};
 use super::links::selector::{SelectorResolver, link_names};
-use super::links::{LinkChange, LinkProfile, LinkSettingsTrace, change};
+use super::links::{LinkChange, LinkProfile, LinkSettingsTrace, change, emulator};
 use super::network::{endpoint_nodes, record_healed};
 use super::options::{parse_micros, parse_millis, word_to_path};
 use super::owner::{FindOwner, OwnerArg};

@@ -1,13 +1,12 @@
 //! The requests that add and remove nodes. The supervisor executes them, because only it can
 //! create a node.
 
-use zklab_base::error::LabError;
-use super::description::server_argument;
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use zklab_base::error::LabError;
 
 use super::definition::{EffectCondition, FaultDefinition, FaultProperties};
-use super::description::ActionText;
+use super::description::{ActionText, server_argument};
 use super::options::{parse_timeout_ms, word_to_path};
 use super::shape::LabShape;
 use crate::node::{ServerKind, VotingRole};

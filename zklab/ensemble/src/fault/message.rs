@@ -1,7 +1,6 @@
 //! The `drop` and `hold` faults: messages between servers are discarded, or delayed until the fault
 //! is healed.
 
-use super::heal;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +20,7 @@ use zklab_net::links::emulator::Emulator;
 use super::context::FaultContext;
 use super::definition::{FaultDefinition, FaultProperties, describe};
 use super::description::ActionText;
+use super::heal;
 use super::heal::{HealReport, HealScope};
 use super::intercept::InterceptedMessage;
 use super::links::emulator;

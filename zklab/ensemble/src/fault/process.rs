@@ -1,8 +1,5 @@
 //! Process faults: killing, stopping and pausing servers, and simulated host failures.
 
-use zklab_base::error::closest_match;
-use crate::node::ServerKind;
-use super::description::server_argument;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +8,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use zklab_base::clock::{ms, now_us};
-use zklab_base::error::{Exit, LabError};
+use zklab_base::error::{Exit, LabError, closest_match};
 use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
 
@@ -21,7 +18,7 @@ use super::action::{
 };
 use super::context::FaultContext;
 use super::definition::{EffectCondition, FaultDefinition, FaultProperties, RequiredLabFeatures};
-use super::description::ActionText;
+use super::description::{ActionText, server_argument};
 use super::disk::PowerCutOptions;
 use super::options::{parse_millis, word_to_path};
 use super::owner::{FindOwner, OwnerArg};
@@ -32,7 +29,7 @@ use crate::cluster::Ensemble;
 use crate::cluster::status::{NodeState, Status};
 use crate::cluster::target::{self, Target};
 use crate::disk::InterceptMode;
-use crate::node::{NamedServer, SettingChanges};
+use crate::node::{NamedServer, ServerKind, SettingChanges};
 
 /// Maximum time for a server to start serving.
 pub const SERVE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,8 +4,7 @@ use zklab_base::error::{LabError, closest_match};
 use zklab_base::id::NodeId;
 
 use super::owner::OWNER;
-use crate::cluster::apps::{ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR};
-use crate::cluster::select::{self, SEPARATORS};
+use crate::cluster::select::{self, ALL_APPS_SELECTOR, HOST_CLIENTS_SELECTOR, SEPARATORS};
 
 /// The nodes and applications of a lab that need not be running.
 #[derive(Clone, Copy, Debug)]

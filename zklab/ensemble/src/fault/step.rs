@@ -3,8 +3,6 @@
 //! A step has three things that a command lacks: keys such as `for` beside its text, a lab that does
 //! not exist yet, and the short forms `majority` and `heal step ID`.
 
-use crate::cluster::select::is_node_selector;
-use super::request::FaultRequest;
 use clap::{Command, FromArgMatches};
 use zklab_base::error::{LabError, closest_match};
 use zklab_net::relay::{ClientAction, ClientFault};
@@ -16,8 +14,10 @@ use super::definition::RequiredLabFeatures;
 use super::leader_kills::LeaderKillArgs;
 use super::owner::OWNER;
 use super::partition::PARTITION_NOUNS;
+use super::request::FaultRequest;
 use super::shape::{LabShape, unknown_name};
 use super::{label, syntax};
+use crate::cluster::select::is_node_selector;
 
 /// Time for which a step waits for a client's pause of unknown length to end, in milliseconds.
 const PAUSE_END_TIMEOUT_MS: u64 = 80_000;

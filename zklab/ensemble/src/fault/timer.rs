@@ -1,20 +1,21 @@
 //! Heals faults when their duration has passed.
 
-use zklab_base::error::LabError;
-use crate::cluster::Ensemble;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use zkd_proto::log;
+use zklab_base::error::LabError;
+
+use crate::cluster::Ensemble;
 
 /// Duration of a fault, and whether the command waits for its end.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FaultDuration {
+pub(crate) struct FaultDuration {
     /// Heal the fault after this many milliseconds.
-    pub for_ms: Option<u64>,
+    pub(crate) for_ms: Option<u64>,
     /// Respond only when the fault is healed and every running voter is serving.
-    pub wait: bool,
+    pub(crate) wait: bool,
 }
 
 /// Timer that heals the faults of one command. Dropping it does not cancel it.

@@ -3,8 +3,6 @@
 //! Invariant: a fault is applied completely, with its timer, even if its command disconnects. Only
 //! a rolling restart is cancelled, between two nodes.
 
-use crate::fault::partition;
-use crate::fault::heal;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -17,7 +15,7 @@ use crate::cluster::action_scope::ActionScope;
 use crate::fault::action::ActionReport;
 use crate::fault::process::{KillRequest, RestartRequest};
 use crate::fault::request::FaultRequest;
-use crate::fault::{clock, link_settings, message, process};
+use crate::fault::{clock, heal, link_settings, message, partition, process};
 
 /// Executes a fault request and sends the response, whose field `injected` lists the new faults.
 pub(super) async fn handle(lab: &Arc<Lab>, request: FaultRequest, connection: CommandConnection) {

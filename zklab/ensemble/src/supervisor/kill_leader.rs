@@ -19,6 +19,7 @@ use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::status::{DigestStatus, NodeState, Status};
+use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::target::Target;
 use crate::cluster::{Ensemble, status};
 use crate::fault::process;
@@ -143,7 +144,7 @@ fn unexpected_exits(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
 /// Probes for the leader and returns it with its epoch, provided that the other voters can elect a
 /// new one.
 async fn leader_to_kill(ensemble: &Ensemble) -> Result<(NodeId, i64), LabError> {
-    let status = status::probe_all_nodes(ensemble).await;
+    let status = probe_all_nodes(ensemble).await;
     let Some(leader) = status.leader else {
         let followers = status
             .nodes
@@ -328,7 +329,7 @@ async fn await_record(ensemble: &Ensemble, seq: u64, epoch: i64) -> Option<Box<E
 async fn compare_trees(ensemble: &Ensemble) -> Option<DigestStatus> {
     let deadline = Instant::now() + DIGEST_TIMEOUT;
     loop {
-        let status = status::probe_all_nodes(ensemble).await;
+        let status = probe_all_nodes(ensemble).await;
         let count = status
             .nodes
             .iter()

@@ -64,6 +64,7 @@ use self::packet_events::PacketObserverState;
 use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
+use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::{Ensemble, WaitSource, catch_up, status};
 use crate::fault::LinkProfile;
 use crate::fault::context::FaultContext;
@@ -286,7 +287,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
         }
         Request::Status => {
             connection
-                .send_final_response(Ok(status::probe_all_nodes(ensemble).await))
+                .send_final_response(Ok(probe_all_nodes(ensemble).await))
                 .await
         }
         Request::Info => connection.send_final_response(Ok(lab.info())).await,

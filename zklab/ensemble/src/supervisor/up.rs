@@ -29,6 +29,7 @@ use super::protocol::{
     UpReport, UpRequest,
 };
 use super::{Lab, ProgressSink, network_setup, start_failure};
+use crate::cluster::target::network_slot;
 use crate::cluster::{Ensemble, LabSpec, apps};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::node::credentials::lockout_error;
@@ -89,7 +90,7 @@ pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, L
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
     let (net, no_links) = network_setup::create(request, &ids)?;
     for index in 0..request.apps.len() {
-        net.admit(apps::network_slot(index))?;
+        net.admit(network_slot(index))?;
     }
 
     let spec = LabSpec {

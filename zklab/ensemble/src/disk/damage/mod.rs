@@ -12,10 +12,10 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use zkd_proto::prng::Prng;
 
+use super::NodeDisk;
 pub use super::data_files::DataFile;
 use super::data_files::{self, BLOCK_BYTES, LOG_HEADER_BYTES, ZERO_BLOCK};
 use super::older_copies::OlderCopies;
-use super::NodeDisk;
 
 /// Length of the checksum that precedes the length of each record in a transaction log.
 const RECORD_CHECKSUM_BYTES: usize = 8;

@@ -9,8 +9,9 @@ use zklab_base::id::NodeId;
 
 use super::partition::{self, LATER_NODE, LinkEnds};
 use crate::cluster::Ensemble;
-use crate::cluster::apps::ALL_APPS_SELECTOR;
-use crate::cluster::status::{self, Status};
+use crate::cluster::select::ALL_APPS_SELECTOR;
+use crate::cluster::status::Status;
+use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::target::{self, Target};
 
 /// Resolver of node and link selectors. It probes the nodes only if a selector uses a role.
@@ -34,7 +35,7 @@ impl<'a> SelectorResolver<'a> {
         let status = if selectors.iter().all(has_no_role) {
             None
         } else {
-            Some(status::probe_all_nodes(lab).await)
+            Some(probe_all_nodes(lab).await)
         };
         Self { lab, status }
     }

@@ -27,6 +27,7 @@ use super::protocol::{MemberReport, ProgressMessage, SyncDetails};
 use super::{Lab, ProgressSink, lifecycle, local_sockets};
 use crate::cluster::Ensemble;
 use crate::cluster::status::{self, NodeState, Status};
+use crate::cluster::status_probe::probe_all_nodes;
 use crate::fault::action::NodeAction;
 use crate::fault::links::active::HealOutcome;
 use crate::fault::members::AddRequest;
@@ -81,7 +82,7 @@ pub(super) async fn add(
 ) -> Result<MemberReport, LabError> {
     let _guard = lab.membership_lock.lock().await;
     let ensemble = &lab.ensemble;
-    let status = status::probe_all_nodes(ensemble).await;
+    let status = probe_all_nodes(ensemble).await;
     if !status.quorum {
         return Err(LabError::new(
             Exit::Missed,

@@ -128,7 +128,7 @@ pub struct ChaosRounds {
     decks: Vec<CaseDeck>,
     drawn_rounds: u64,
     /// Source of the damage to files, or `None` if the rounds have none. It is separate from
-    /// `prng`, so that a released seed keeps its other faults.
+    /// `prng`, so that a seed keeps its other faults.
     damage_prng: Option<Prng>,
     /// The user's `tickTime`, in microseconds.
     tick_us: Option<u64>,
@@ -230,7 +230,7 @@ impl ChaosRounds {
     pub fn next_scenario(&mut self) -> Scenario {
         self.drawn_rounds += 1;
         let mut settings = cases::draw_settings(&mut self.prng);
-        // Every round draws the random faults' values, so that a released seed keeps its rounds.
+        // Every round draws the random faults' values, so that a seed keeps its rounds.
         let mut scenario = self.random_round();
         // An episode needs a quorum without the learner.
         let has_episodes =
@@ -333,7 +333,7 @@ impl ChaosRounds {
             script.run("start all");
         }
 
-        // The next groups come last, so that the steps of a released seed keep their ids and times.
+        // The next groups come last, so that the steps of a seed keep their ids and times.
         if spec.allows("net") && spec.nodes >= 3 {
             script.begin_group("locks");
             script.sleep_until(spec.round_us);
@@ -468,7 +468,7 @@ mod tests {
                 let load = (plan.clients, plan.rate, &plan.mix);
                 text += &format!("{:?}", (load, &plan.heal, &plan.own.settings.config));
                 for step in &plan.steps {
-                    // These steps run after all released ones.
+                    // These steps run after all others.
                     if step.id.starts_with("locks-") || step.id.starts_with("damage-") {
                         continue;
                     }
