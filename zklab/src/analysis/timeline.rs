@@ -374,7 +374,7 @@ impl RunTimeline {
 /// sample.
 fn timeline_end_us(run_dir: &RunData) -> u64 {
     let seen = run_dir.samples.last().map_or(0, |sample| sample.t_us);
-    let done = run_dir.deeds.last().map_or(0, |deed| deed.t_us);
+    let done = run_dir.actions.last().map_or(0, |deed| deed.t_us);
     let work = seen.max(done).max(run_dir.load.end_us());
     let last = run_dir.events.last().map_or(0, |event| event.t_us);
     let end = if work == 0 {

@@ -120,18 +120,9 @@ pub struct BenchArgs {
     #[arg(short, long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
-    /// The value of `--nodes`.
-    #[arg(from_global)]
-    pub nodes: Option<u8>,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Option<String>,
     /// Compare with a second server, given as for --server or --servers
     #[arg(long, value_name = "PATH|HOST:PORT,…")]
     pub against: Option<String>,
-    /// The value of `--data`.
-    #[arg(from_global)]
-    pub data: String,
     /// Benchmark servers that are already running; their CPU time and memory are not reported
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     #[arg(conflicts_with_all = ["server", "nodes", "data"])]
@@ -158,7 +149,7 @@ impl BenchArgs {
     /// Returns the number of servers per ensemble: `--nodes`, or the default of the benchmark.
     #[must_use]
     pub fn ensemble_size(&self) -> u8 {
-        self.nodes.unwrap_or(match self.mode {
+        self.lab.nodes.unwrap_or(match self.mode {
             BenchMode::Election => 5,
             BenchMode::Tree => 1,
             _ => 3,

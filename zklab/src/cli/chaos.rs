@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Arg, Args, Command, Subcommand};
-use zklab_net::links::NetKind;
+use clap::{Args, Subcommand};
 
 use super::lab_options::{LabArgs, default_text, for_scenarios};
-use super::run::{FirstSeed, InconclusiveAs, KeepPolicy, RunArgs};
+use super::run::{FirstSeed, ResultArgs};
 use super::value::duration;
 
 /// Arguments of `zklab chaos`.
@@ -19,7 +18,7 @@ use super::value::duration;
         `zklab run`, and 4 if no round finished.\n\n\
         Example: zklab chaos -n 3 --faults net,proc,disk --server apache:3.9.3 --for 10m"
 )]
-#[command(mut_args(share_definition), mut_args(for_scenarios))]
+#[command(mut_args(for_scenarios))]
 #[command(mut_arg("nodes", |option| option.default_value("5")))]
 #[command(mut_arg("tick", default_text("500ms, and 200ms in a round of random faults")))]
 pub struct ChaosArgs {
@@ -43,18 +42,9 @@ pub struct ChaosArgs {
     /// Seed of the first round, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,
-    /// The value of `--nodes`.
-    #[arg(from_global)]
-    pub nodes: u8,
     /// How long a round injects random faults
     #[arg(long, default_value = "3s", value_parser = duration, value_name = "DURATION")]
     pub round: Duration,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Option<String>,
-    /// The value of `--net`.
-    #[arg(from_global)]
-    pub net: NetKind,
     /// Directory for the results of rounds that did not pass
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
@@ -62,33 +52,8 @@ pub struct ChaosArgs {
     #[arg(long, value_name = "N", requires = "seed", conflicts_with = "for_")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) only_round: Option<u32>,
-    // `share_definition` replaces the definitions of the remaining options.
-    #[arg(long)]
-    pub(crate) junit: Option<PathBuf>,
-    #[arg(long)]
-    pub(crate) keep: Option<KeepPolicy>,
-    #[arg(long)]
-    pub(crate) fail_fast: bool,
-    #[arg(long)]
-    pub(crate) inconclusive_as: Option<InconclusiveAs>,
-    #[arg(long)]
-    pub(crate) accept: Option<PathBuf>,
-}
-
-/// Returns the definition that `run` has for an option that `chaos` shares with it, and any other
-/// option unchanged. The released argument structs cannot share a flattened field.
-fn share_definition(option: Arg) -> Arg {
-    const SHARED: [&str; 5] = ["junit", "keep", "fail_fast", "inconclusive_as", "accept"];
-    if !SHARED.contains(&option.get_id().as_str()) {
-        return option;
-    }
-
-    let owner = RunArgs::augment_args(Command::new("owner"));
-    let shared = owner
-        .get_arguments()
-        .find(|other| other.get_id() == option.get_id());
-    let shared = shared.expect("`run` defines the option").clone();
-    shared.display_order(option.get_display_order())
+    #[command(flatten)]
+    pub(crate) results: ResultArgs,
 }
 
 fn parse_fraction(text: &str) -> Result<f64, String> {
@@ -117,12 +82,6 @@ pub struct ReplayArgs {
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub tries: u32,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Option<String>,
-    /// The value of `--net`.
-    #[arg(from_global)]
-    pub net: NetKind,
     /// Directory for the results
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
@@ -151,9 +110,6 @@ pub struct ShrinkArgs {
     /// Total time budget
     #[arg(long, default_value = "10m", value_parser = duration, value_name = "DURATION")]
     pub budget: Duration,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Option<String>,
 }
 
 /// Subcommand of `zklab scenario`.

@@ -1,13 +1,9 @@
 //! Arguments of the commands that start, stop and inspect labs: `up`, `down` and `status`.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use zklab_base::id::NodeId;
-use zklab_ensemble::cluster::apps::AppRequest;
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_net::links::NetKind;
 
 use super::lab_options::{LabArgs, remark};
 use super::value::duration;
@@ -49,63 +45,6 @@ pub struct UpArgs {
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     pub timeout: Option<Duration>,
-    /// The value of `--nodes`.
-    #[arg(from_global)]
-    pub nodes: u8,
-    /// The value of `--observers`.
-    #[arg(from_global)]
-    pub observers: u8,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Option<String>,
-    /// The value of `--version-of`.
-    #[arg(from_global)]
-    pub version_of: Vec<(NodeId, String)>,
-    /// The value of `--tick`.
-    #[arg(from_global)]
-    pub tick: Duration,
-    /// The value of `--net`.
-    #[arg(from_global)]
-    pub net: Option<NetKind>,
-    /// The value of `--publish`.
-    #[arg(from_global)]
-    pub publish: Option<u16>,
-    /// The value of `--profile`.
-    #[arg(from_global)]
-    pub profile: Option<String>,
-    /// The value of `--no-wire`.
-    #[arg(from_global)]
-    pub no_wire: bool,
-    /// The value of `--data`.
-    #[arg(from_global)]
-    pub data: Option<String>,
-    /// The value of `--app`.
-    #[arg(from_global)]
-    pub app: Vec<AppRequest>,
-    /// The value of `--relay`.
-    #[arg(from_global)]
-    pub relay: bool,
-    /// The value of `--from`.
-    #[arg(from_global)]
-    pub from: Option<PathBuf>,
-    /// The value of `--from-logs`.
-    #[arg(from_global)]
-    pub from_logs: Option<PathBuf>,
-    /// The value of `--set`.
-    #[arg(from_global)]
-    pub set: Vec<(String, String)>,
-    /// The value of `--env`.
-    #[arg(from_global)]
-    pub env: Vec<(String, String)>,
-    /// The value of `--jvm`.
-    #[arg(from_global)]
-    pub jvm: Vec<String>,
-    /// The value of `--disk-faults`.
-    #[arg(from_global)]
-    pub disk_faults: bool,
-    /// The value of `--disk-writes`.
-    #[arg(from_global)]
-    pub disk_writes: bool,
 }
 
 /// Arguments of `zklab down`.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use zklab_ensemble::supervisor::protocol::HexSeed;
-use zklab_net::links::NetKind;
 
 use super::kubernetes::KubernetesArgs;
 use super::lab_options::{LabArgs, for_scenarios, remark};
@@ -60,38 +59,18 @@ pub struct RunArgs {
     /// Run only scenarios whose file name contains this text
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Vec<String>,
-    /// The value of `--net`.
-    #[arg(from_global)]
-    pub net: NetKind,
-    /// Write the results as JUnit XML, and update the file after each case
-    #[arg(long, value_name = "FILE")]
-    pub junit: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) results: ResultArgs,
     /// Write an HTML report for every case into this directory
     #[arg(long, value_name = "DIR")]
     pub html: Option<PathBuf>,
     /// Directory for the results
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs: PathBuf,
-    /// Which run directories to keep (default: on-fail; all if there is only one case)
-    #[arg(long, value_name = "WHEN")]
-    pub keep: Option<KeepPolicy>,
-    /// Stop at the first case that fails
-    #[arg(long)]
-    pub fail_fast: bool,
-    /// How to count inconclusive and skipped cases
-    #[arg(long, value_name = "VERDICT")]
-    pub inconclusive_as: Option<InconclusiveAs>,
     /// Repeat a case up to N times while a slow host makes it inconclusive. A failure, or a step
     /// without an effect, is never repeated
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub(crate) retries: u8,
-    /// TOML file of known bugs, such as configs/apache-signatures.toml. A case whose failures all
-    /// have one of their signatures is shown, but does not fail
-    #[arg(long, value_name = "FILE")]
-    pub(crate) accept: Option<PathBuf>,
     /// Host stalls up to this length excuse nothing; longer ones excuse the time that they took
     #[arg(long, default_value = "100ms", value_parser = duration, value_name = "DURATION")]
     pub stall_limit: Duration,
@@ -100,6 +79,28 @@ pub struct RunArgs {
     pub dry_run: bool,
     #[command(flatten)]
     pub(crate) kubernetes: KubernetesArgs,
+}
+
+/// The options of `run` and `chaos` that decide how the results of cases count and are kept.
+#[derive(Debug, Args)]
+#[command(about = None, long_about = None)]
+pub(crate) struct ResultArgs {
+    /// Write the results as JUnit XML, and update the file after each case
+    #[arg(long, value_name = "FILE")]
+    pub(crate) junit: Option<PathBuf>,
+    /// Which run directories to keep (default: on-fail; all if there is only one case)
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) keep: Option<KeepPolicy>,
+    /// Stop at the first case that fails
+    #[arg(long)]
+    pub(crate) fail_fast: bool,
+    /// How to count inconclusive and skipped cases
+    #[arg(long, value_name = "VERDICT")]
+    pub(crate) inconclusive_as: Option<InconclusiveAs>,
+    /// TOML file of known bugs, such as configs/apache-signatures.toml. A case whose failures all
+    /// have one of their signatures is shown, but does not fail
+    #[arg(long, value_name = "FILE")]
+    pub(crate) accept: Option<PathBuf>,
 }
 
 /// Value of `--seed`: the first seed to use.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 use regex::Regex;
-use zklab_net::links::NetKind;
 use zklab_scenario::sweep::Injection;
 
 use super::lab_options::{LabArgs, default_text, for_scenarios, remark};
@@ -53,9 +52,6 @@ const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay
 pub struct TestArgs {
     #[command(flatten)]
     pub(crate) lab: LabArgs,
-    /// The value of `--nodes`.
-    #[arg(from_global)]
-    pub nodes: Option<u8>,
     /// Repeat the faults of this scenario: a file, or a name from `zklab scenario ls`
     #[arg(long, value_name = "FILE")]
     pub scenario: Option<PathBuf>,
@@ -76,12 +72,6 @@ pub struct TestArgs {
     /// (default for those: 5m)
     #[arg(long, value_parser = zkd_proto::time::parse_wait, value_name = "DURATION")]
     pub timeout: Option<Duration>,
-    /// The value of `--server`.
-    #[arg(from_global)]
-    pub server: Option<String>,
-    /// The value of `--net`.
-    #[arg(from_global)]
-    pub net: NetKind,
     /// Seed for the fault schedule, such as 8f21c0, or `random`
     #[arg(long, default_value = "random", value_name = "SEED", value_parser = super::run::first_seed)]
     pub seed: FirstSeed,

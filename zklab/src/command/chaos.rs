@@ -64,14 +64,14 @@ pub(super) fn run(context: &Context, args: &ChaosArgs) -> Result<Exit, LabError>
     }
     let keep = only_round.map_or(KeepPolicy::OnFail, |_| KeepPolicy::All);
     let mut options = RunOptions {
-        inconclusive_as: args.inconclusive_as,
-        finds: FindLog::open(args.accept.as_deref())?,
-        ..run_options(args.keep.unwrap_or(keep))
+        inconclusive_as: args.results.inconclusive_as,
+        finds: FindLog::open(args.results.accept.as_deref())?,
+        ..run_options(args.results.keep.unwrap_or(keep))
     };
 
     // An unwritable path must not be noticed only at the end.
     let mut log = ResultLog::new(&options);
-    log.keep_junit(args.junit.as_deref())?;
+    log.keep_junit(args.results.junit.as_deref())?;
 
     let mut search = ChaosSearch {
         context,
@@ -100,7 +100,11 @@ fn check_counts(args: &ChaosArgs, name: &str, scenario: &Scenario) -> Result<(),
     let given = args.lab.flags(&[]);
     let observers = args.lab.observers.filter(|count| *count > 0);
     for (flag, wanted, actual) in [
-        ("--nodes", Some(args.nodes), scenario.lab.nodes.largest()),
+        (
+            "--nodes",
+            Some(args.lab.voters()),
+            scenario.lab.nodes.largest(),
+        ),
         ("--observers", observers, scenario.lab.observers.largest()),
     ] {
         if given.contains(&flag) && wanted.is_some_and(|count| u64::from(count) != actual) {
@@ -119,7 +123,7 @@ impl RoundSource {
         let existing = target_lab::select_existing_lab(context, &args.lab.flags(&COUNTS))?;
 
         let spec = ChaosSpec {
-            nodes: args.nodes,
+            nodes: args.lab.voters(),
             faults: args.faults.clone(),
             intensity: args.intensity,
             round_us: micros(args.round),
@@ -131,8 +135,9 @@ impl RoundSource {
             return Ok(Self::RunningLab(Box::new(existing), Box::new(scenario)));
         }
 
-        let describe =
-            |tick_us| LabDescription::with_defaults(args.nodes, tick_us, |lab| args.lab.apply(lab));
+        let describe = |tick_us| {
+            LabDescription::with_defaults(args.lab.voters(), tick_us, |lab| args.lab.apply(lab))
+        };
         let lab = describe(0);
         if args.only_round.is_none() {
             lab.check_several_labs(false)?;
@@ -180,7 +185,7 @@ impl RoundSource {
                 let plan = Plan::from_scenario(&scenario, seed)?;
                 // The user's settings have been validated, but not against this round's steps.
                 plan.validate_lab(servers)?;
-                case(plan, servers.clone(), args.net)
+                case(plan, servers.clone(), args.lab.net_or_auto())
             }
             Self::RunningLab(lab, scenario) => {
                 lab.case(Plan::from_scenario(scenario, seed)?, STALL_LIMIT_US)
@@ -211,7 +216,7 @@ impl ChaosSearch<'_> {
             // If a lab does not start, further rounds would fail in the same way, and at once.
             let summary = &self.log.summary;
             let cannot_run = (summary.cases.last()).is_some_and(|case| case.servers.is_empty());
-            let must_stop = !is_finished || self.args.fail_fast && summary.failed > 0;
+            let must_stop = !is_finished || self.args.results.fail_fast && summary.failed > 0;
             if must_stop || cannot_run || interrupt::is_requested() || now_us() >= limit_us {
                 break;
             }
@@ -281,7 +286,7 @@ impl ChaosSearch<'_> {
 
         match &self.source {
             RoundSource::RunningLab(lab, _) => add("-L", lab.name.clone()),
-            RoundSource::NewLabs(..) => add("-n", args.nodes.to_string()),
+            RoundSource::NewLabs(..) => add("-n", args.lab.voters().to_string()),
         }
         add("--faults", args.faults.join(","));
         add("--intensity", args.intensity.to_string());

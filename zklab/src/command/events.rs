@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use zklab_base::error::{Exit, LabError, closest_match};
-use zklab_base::event::election::{CatchUp, RESULT_KIND};
-use zklab_base::event::owner::OWNER_KIND;
+use zklab_base::event::election::CatchUp;
 use zklab_base::event::{
-    ACCOUNT_KINDS, DISK_ERROR_KIND, DeliveryStatus, EventSource, HexZxid, KINDS, LabEvent,
-    LabEventKind, WireMessageDetails,
+    DeliveryStatus, EventSource, HexZxid, LabEvent, LabEventKind, WireMessageDetails,
 };
 use zklab_base::id::NodeId;
 use zklab_ensemble::account::format_span;
@@ -185,14 +183,7 @@ fn matches_kind(kind: &str, filter: &str) -> bool {
 }
 
 fn check_kind(filter: &str) -> Result<(), LabError> {
-    let known = || {
-        KINDS.into_iter().chain(ACCOUNT_KINDS).chain([
-            RESULT_KIND,
-            OWNER_KIND,
-            DISK_ERROR_KIND,
-            "all",
-        ])
-    };
+    let known = || LabEventKind::names().iter().copied().chain(["all"]);
     if known().any(|kind| matches_kind(kind, filter)) {
         return Ok(());
     }

@@ -9,24 +9,17 @@ use crate::cli::Command;
 /// gets that setting's line.
 pub(super) fn with_imported_config(
     context: &mut Context,
-    mut command: Command,
+    command: Command,
     run: impl FnOnce(&mut Context, Command) -> Result<Exit, LabError>,
 ) -> Result<Exit, LabError> {
-    // The commands' own copies of `--nodes` were filled before the file was read.
-    let lab = match &mut command {
+    let lab = match &command {
         Command::Up(args) => &args.lab,
         Command::Run(args) => &args.lab,
         Command::Replay(args) => &args.lab,
         Command::Shrink(args) => &args.lab,
         Command::Test(args) => &args.lab,
-        Command::Chaos(args) => {
-            args.nodes = args.lab.nodes.unwrap_or(args.nodes);
-            &args.lab
-        }
-        Command::Bench(args) => {
-            args.nodes = args.lab.nodes;
-            &args.lab
-        }
+        Command::Chaos(args) => &args.lab,
+        Command::Bench(args) => &args.lab,
         _ => return run(context, command),
     };
     let Some(config) = lab.imported_config()?.cloned() else {

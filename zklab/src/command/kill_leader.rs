@@ -79,7 +79,7 @@ fn kill_servers(context: &Context, args: &KillLeaderArgs) -> Result<(Exit, Optio
         times: args.kills.times,
         every_ms: millis(args.kills.every.unwrap_or_default()),
         restart_after_ms: args.kills.restart_after.map(millis).or(at_once),
-        death: args.kills.as_.unwrap_or_default(),
+        failure_mode: args.kills.as_.unwrap_or_default(),
         budget_ms: args.budget.map(millis),
         timeout_ms: millis(args.timeout),
     });

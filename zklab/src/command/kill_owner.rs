@@ -137,7 +137,7 @@ fn kill_once(
         restart_after_ms: args.kills.restart_after.map(millis),
         lose_unsynced: false,
         torn: false,
-        death: args.kills.as_.unwrap_or_default(),
+        failure_mode: args.kills.as_.unwrap_or_default(),
         wait: false,
     });
     context.request_supervisor::<ActionReport>(&Request::Fault(request))?;

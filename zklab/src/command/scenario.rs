@@ -215,12 +215,12 @@ fn validate_lab(plan: &Plan) -> Result<Vec<String>, LabError> {
         cause: format!("{}: {}", plan.file, error.cause),
         ..error
     };
-    let error = match plan.validate_lab(&ServerSelection::kinds_of(&plan.own)) {
-        Err(error) if plan.own.server.is_none() => error,
+    let error = match plan.validate_lab(&ServerSelection::kinds_of(&plan.setup)) {
+        Err(error) if plan.setup.server.is_none() => error,
         result => return result.map_err(in_file),
     };
 
-    let mut setup = plan.own.clone();
+    let mut setup = plan.setup.clone();
     setup.server = Some("apache".to_owned());
     let mut warnings = (plan.validate_lab(&ServerSelection::kinds_of(&setup))).map_err(in_file)?;
     warnings.push(format!("zkd cannot run this lab: {}", error.cause));

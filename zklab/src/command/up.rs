@@ -72,9 +72,10 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
 
 /// Builds the request for the supervisor.
 fn build_up_request(context: &Context, args: &UpArgs) -> Result<UpRequest, LabError> {
-    let mut lab = LabDescription::with_defaults(args.nodes, TICK_US, |lab| args.lab.apply(lab));
+    let mut lab =
+        LabDescription::with_defaults(args.lab.voters(), TICK_US, |lab| args.lab.apply(lab));
     let servers = find_servers(&lab)?;
-    if args.net.is_none() {
+    if args.lab.net.is_none() {
         lab.net = default_network(&lab, &servers);
     }
 

@@ -328,20 +328,10 @@ fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
     }
 
     let missed = run.expects.iter().find(|expect| !expect.ok)?;
-    match missed.what.as_str() {
-        "no_writes_max" => account.longest_write_pause_us.clone(),
-        "quorum_regained_within" => {
-            let outage = account
-                .outages()
-                .max_by_key(|outage| outage.regain_us(end_us));
-            let outage = outage.map(|outage| outage.during(end_us));
-            account.unexplained_pause_us.clone().or(outage)
-        }
-        "converge_within" | "all serve" => {
-            let healed_us = account.healed_us?;
-            Some(healed_us..account.convergence_us.map_or(end_us, |us| healed_us + us))
-        }
-        _ => run.program_failed_us.map(|us| us..us),
+    match missed.find_period() {
+        Some(find) => find(account),
+        None if missed.what == "all serve" => account.convergence_period(),
+        None => run.program_failed_us.map(|us| us..us),
     }
 }
 

@@ -16,7 +16,7 @@ const REQUESTS: [&str; 24] = [
     r#"{"cmd":"start","nodes":["T"]}"#,
     r#"{"cmd":"stop","nodes":["T"],"for_ms":18446744073709551615}"#,
     r#"{"cmd":"kill","nodes":["T"],"signal":9}"#,
-    r#"{"cmd":"kill","nodes":["T"],"signal":9,"death":"host","lose_unsynced":true}"#,
+    r#"{"cmd":"kill","nodes":["T"],"signal":9,"failure_mode":"host","lose_unsynced":true}"#,
     r#"{"cmd":"restart","nodes":["T"],"rolling":false,"hard":false}"#,
     r#"{"cmd":"pause","nodes":["T"],"for_ms":3600000,"wait":false}"#,
     r#"{"cmd":"resume","nodes":["T"]}"#,

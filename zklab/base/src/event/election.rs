@@ -9,9 +9,6 @@ use zkd_proto::ids::Zxid;
 use super::{HexZxid, LabEventKind};
 use crate::id::NodeId;
 
-/// Kind of the event that holds an [`ElectionRecord`].
-pub const RESULT_KIND: &str = "election.result";
-
 /// Why a server won an election, and how the others caught up with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -10,6 +10,7 @@
 pub mod election;
 pub mod fault_kind;
 pub mod fault_outcome;
+mod names;
 pub mod owner;
 
 use serde::{Deserialize, Serialize};
@@ -195,66 +196,6 @@ pub struct WireMessageDetails {
     /// Whether the message was delivered, held or dropped.
     pub fate: DeliveryStatus,
 }
-
-/// Serialized names of the variants of [`LabEventKind`], apart from [`election::RESULT_KIND`],
-/// [`owner::OWNER_KIND`], [`DISK_ERROR_KIND`] and [`ACCOUNT_KINDS`]. The length is part of a
-/// released type.
-pub const KINDS: [&str; 33] = [
-    "node.added",
-    "node.removed",
-    "node.spawned",
-    "node.starting",
-    "node.listening",
-    "node.recovered",
-    "node.role",
-    "node.serving",
-    "node.not_serving",
-    "node.stopping",
-    "node.stepped_down",
-    "node.exited",
-    "election.started",
-    "election.vote",
-    "election.ended",
-    "epoch.proposed",
-    "epoch.acked",
-    "epoch.bumped",
-    "epoch.first_commit",
-    "sync",
-    "leader.elected",
-    "learner.uptodate",
-    "wire.message",
-    "quorum.lost",
-    "quorum.regained",
-    "client.write_acked",
-    "net.ready",
-    "fault.on",
-    "fault.off",
-    "fault.flip",
-    "host.stall",
-    "app.started",
-    "app.ended",
-];
-
-/// Serialized name of [`LabEventKind::DiskError`].
-pub const DISK_ERROR_KIND: &str = "disk.error";
-
-/// Serialized names of the events that are recorded for the account of a lab.
-pub const ACCOUNT_KINDS: [&str; 14] = [
-    "log.warning",
-    "link.unobserved",
-    "link.silent",
-    "link.contact",
-    "node.suspended",
-    "node.continued",
-    "node.removing",
-    "txn.committed",
-    "client.unmeasured",
-    "lab.started",
-    "net.cut",
-    "catchup.goal",
-    "catchup.zxid",
-    "client.write_pause",
-];
 
 /// Kind of a lab event, with its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

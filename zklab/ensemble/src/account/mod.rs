@@ -278,6 +278,13 @@ fn may_delay_replication(fault: &FaultDetails) -> bool {
 }
 
 impl Account {
+    /// Returns the time from the last heal until the servers had converged, or else to the end.
+    #[must_use]
+    pub fn convergence_period(&self) -> Option<Range<u64>> {
+        let healed_us = self.healed_us?;
+        Some(healed_us..self.convergence_us.map_or(self.end_us, |us| healed_us + us))
+    }
+
     /// Returns the steps of all incidents, in time order.
     pub fn steps(&self) -> impl DoubleEndedIterator<Item = &IncidentStep> {
         self.incidents.iter().flat_map(|incident| &incident.steps)

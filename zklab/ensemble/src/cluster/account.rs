@@ -80,7 +80,7 @@ impl Ensemble {
         let mut guard = (self.account.lock()).expect("the account mutex is not poisoned");
         let live = &mut *guard;
 
-        for event in self.journal.after(live.last_seq) {
+        for event in self.event_log.after(live.last_seq) {
             live.last_seq = event.seq;
             if live.state.observe(&event) {
                 live.longest_pause_us = 0;
@@ -99,7 +99,7 @@ impl Ensemble {
 
     fn accounted_until_us(&self) -> u64 {
         let delay_us = REPORT_DELAY_MAX.as_micros() as u64;
-        self.journal.elapsed_us().saturating_sub(delay_us)
+        self.event_log.elapsed_us().saturating_sub(delay_us)
     }
 
     /// Waits until the account includes all events so far.
@@ -113,10 +113,10 @@ impl Ensemble {
 
     /// Returns the account from `since_us` on the system clock until now.
     pub(crate) async fn account_since(&self, since_us: u64) -> Account {
-        let now_us = self.journal.elapsed_us();
+        let now_us = self.event_log.elapsed_us();
         self.await_accounted().await;
 
-        let period = self.journal.since_start(since_us)..now_us;
+        let period = self.event_log.since_start(since_us)..now_us;
         let starts = self.server_starts();
         let mut live = self.live_account();
         let open_pause = live.open_pauses.values().cloned().max_by_key(length_us);
@@ -149,7 +149,7 @@ impl Ensemble {
         if current.has_changed() {
             let links = current.clone();
             let kind = LabEventKind::LinksCut { links };
-            self.journal.push(at_us, None, EventSource::Fault, kind);
+            self.event_log.push(at_us, None, EventSource::Fault, kind);
         }
     }
 
@@ -157,7 +157,7 @@ impl Ensemble {
     pub(crate) fn record_write_pause(&self, pause: &Range<u64>, src: EventSource) {
         let took_us = length_us(pause);
         let kind = LabEventKind::WritePause { took_us };
-        self.journal.push(pause.end, None, src, kind);
+        self.event_log.push(pause.end, None, src, kind);
     }
 
     /// Records a write pause, unless a longer one was offered since the last change of a role or a
@@ -184,7 +184,8 @@ impl Ensemble {
         let pauses = &mut self.live_account().open_pauses;
         pauses.remove(&source);
         if let Some(pause) = pause {
-            let [from_us, to_us] = [pause.start, pause.end].map(|us| self.journal.since_start(us));
+            let [from_us, to_us] =
+                [pause.start, pause.end].map(|us| self.event_log.since_start(us));
             pauses.insert(source, from_us..to_us);
         }
     }

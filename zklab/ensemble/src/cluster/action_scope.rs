@@ -50,7 +50,7 @@ pub struct RoleSnapshot {
 impl RoleSnapshot {
     pub(crate) fn of(lab: &Ensemble) -> Self {
         Self {
-            t_us: lab.journal.elapsed_us(),
+            t_us: lab.event_log.elapsed_us(),
             leader: lab.serving_leader().map(|(id, _)| id),
             voters: lab.voters(),
             serving: lab.nodes_in_current_epoch(),

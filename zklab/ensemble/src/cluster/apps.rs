@@ -292,7 +292,7 @@ impl Ensemble {
             app: request.name.clone(),
             pid: handle.pid(),
         };
-        self.journal
+        self.event_log
             .push(handle.started_us, None, EventSource::Proc, kind);
         self.end_faults_of(
             Target::App(index),
@@ -339,7 +339,7 @@ impl Ensemble {
             signal: how.signal,
             expected,
         };
-        self.journal.push(at_us, None, EventSource::Proc, kind);
+        self.event_log.push(at_us, None, EventSource::Proc, kind);
         self.end_faults_of(Target::App(index), at_us, |what| what == FaultKind::Pause);
         self.end_client_pauses(Target::App(index));
 

@@ -78,7 +78,7 @@ impl ZxidPoller {
             let is_first = self.zxids.insert(node, zxid).is_none();
             if self.is_recorded && (is_first || zxid >= goal) {
                 let kind = LabEventKind::NodeZxid { zxid };
-                (lab.journal).push(now_us(), Some(node), EventSource::Probe, kind);
+                (lab.event_log).push(now_us(), Some(node), EventSource::Probe, kind);
             }
         }
     }
@@ -103,7 +103,7 @@ impl ZxidPoller {
         self.goal = Some(zxid);
         if self.is_recorded {
             let kind = LabEventKind::CatchUpGoal { zxid };
-            lab.journal.push(asked_us, None, EventSource::Probe, kind);
+            lab.event_log.push(asked_us, None, EventSource::Probe, kind);
         }
     }
 
@@ -230,7 +230,7 @@ impl Ensemble {
 
 /// Records after each heal when the servers reach the leader's zxid, until the lab is gone.
 pub(crate) async fn record_catch_ups_until_down(lab: Weak<Ensemble>) {
-    let subscribe = |lab: Arc<Ensemble>| lab.journal.subscribe();
+    let subscribe = |lab: Arc<Ensemble>| lab.event_log.subscribe();
     let Some(mut changes) = lab.upgrade().map(subscribe) else {
         return;
     };
@@ -242,7 +242,7 @@ pub(crate) async fn record_catch_ups_until_down(lab: Weak<Ensemble>) {
         let Some(ensemble) = lab.upgrade() else {
             return;
         };
-        let events = ensemble.journal.after(last_seq);
+        let events = ensemble.event_log.after(last_seq);
         last_seq = events.last().map_or(last_seq, |event| event.seq);
 
         if events.iter().any(is_heal) {

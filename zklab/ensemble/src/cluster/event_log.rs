@@ -99,18 +99,18 @@ mod tests {
 
     #[test]
     fn events_are_numbered_from_one_and_read_from_any_point() {
-        let journal = EventLog::new("x", 1_000);
+        let event_log = EventLog::new("x", 1_000);
         for ms in 1..=3 {
-            journal.push(
+            event_log.push(
                 1_000 + ms,
                 None,
                 EventSource::Host,
                 LabEventKind::HostStall { ms },
             );
         }
-        let seqs: Vec<(u64, u64)> = journal.after(1).iter().map(|e| (e.seq, e.t_us)).collect();
+        let seqs: Vec<(u64, u64)> = event_log.after(1).iter().map(|e| (e.seq, e.t_us)).collect();
         assert_eq!(seqs, [(2, 2), (3, 3)]);
-        assert_eq!(journal.last_seq(), 3);
-        assert!(journal.after(3).is_empty());
+        assert_eq!(event_log.last_seq(), 3);
+        assert!(event_log.after(3).is_empty());
     }
 }

@@ -411,7 +411,7 @@ impl Ensemble {
             what: fault.what,
             nodes: fault.nodes.clone(),
             links: fault.links.clone(),
-            effective_us: self.journal.since_start(at_us),
+            effective_us: self.event_log.since_start(at_us),
             outcome: fault.outcome,
         }
     }
@@ -427,7 +427,7 @@ impl Ensemble {
         } else {
             LabEventKind::FaultOff(note)
         };
-        self.journal.push(at_us, node, EventSource::Fault, kind);
+        self.event_log.push(at_us, node, EventSource::Fault, kind);
         self.record_cut_links(at_us);
     }
 

@@ -166,7 +166,7 @@ pub struct Ensemble {
     /// The network that connects the nodes.
     pub net: Box<dyn Network>,
     /// The log of all lab events.
-    pub journal: EventLog,
+    pub event_log: EventLog,
     /// When the lab was started, in microseconds on the system clock.
     pub start_us: u64,
     /// The user's applications that run in the lab.
@@ -231,7 +231,7 @@ impl Ensemble {
             node_settings: Mutex::default(),
             relay: OnceLock::new(),
             has_added_interception: AtomicBool::new(false),
-            journal: EventLog::new(&spec.name, start_us),
+            event_log: EventLog::new(&spec.name, start_us),
             spec,
             net,
             start_us,
@@ -286,7 +286,7 @@ impl Ensemble {
 
     /// Waits until `condition` holds or `deadline` passes. Returns whether the condition holds.
     pub async fn wait_until(&self, deadline: Instant, condition: impl Fn(&Self) -> bool) -> bool {
-        let mut changes = self.journal.subscribe();
+        let mut changes = self.event_log.subscribe();
         loop {
             if condition(self) {
                 return true;
@@ -396,7 +396,7 @@ impl Ensemble {
             if let Some(lab) = lab.upgrade() {
                 let error = format!("{errno:?}");
                 let kind = LabEventKind::DiskError { error };
-                lab.journal
+                lab.event_log
                     .push(now_us(), Some(id), EventSource::Fault, kind);
             }
         });
@@ -734,9 +734,9 @@ impl Ensemble {
             self.quorum_change_event(&mut observed)
         };
 
-        self.journal.push(at_us, Some(id), src, kind);
+        self.event_log.push(at_us, Some(id), src, kind);
         for kind in epoch_event.into_iter().chain(quorum_event) {
-            self.journal.push(at_us, None, EventSource::Lab, kind);
+            self.event_log.push(at_us, None, EventSource::Lab, kind);
         }
     }
 
@@ -788,7 +788,7 @@ impl Ensemble {
             .expect("the disks mutex is not poisoned")
             .remove(&id);
         if let Some(kind) = quorum {
-            self.journal.push(now_us(), None, EventSource::Lab, kind);
+            self.event_log.push(now_us(), None, EventSource::Lab, kind);
         }
     }
 

@@ -74,7 +74,7 @@ impl Ensemble {
     /// Polls a server until its process exits, and records changes of its role as events.
     pub(super) async fn poll_until_exit(self: Arc<Self>, id: NodeId, handle: ProcessHandle) {
         let mut history = PollHistory::default();
-        let mut lab_events = self.journal.subscribe();
+        let mut lab_events = self.event_log.subscribe();
         let mut seen = *lab_events.borrow();
         let factor = if self.spec.polls_slowly { 10 } else { 1 };
         let shortest = POLL_INTERVAL_MIN * factor;
@@ -116,7 +116,7 @@ impl Ensemble {
     /// Waits for an event after the one numbered `seen`. Host stalls and write pauses do not count.
     async fn next_change(&self, lab_events: &mut watch::Receiver<u64>, seen: &mut u64) {
         while lab_events.changed().await.is_ok() {
-            let events = self.journal.after(*seen);
+            let events = self.event_log.after(*seen);
             *seen = events.last().map_or(*seen, |event| event.seq);
             let is_measurement = |kind: &LabEventKind| {
                 matches!(

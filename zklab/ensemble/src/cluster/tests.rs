@@ -68,7 +68,7 @@ async fn feed_events_precede_exit_event() {
     }
     assert_eq!(std::fs::read_to_string(done).unwrap(), "closed\n");
     let kinds: Vec<String> = lab
-        .journal
+        .event_log
         .after(0)
         .iter()
         .map(|event| event.kind_name())

@@ -17,9 +17,9 @@ pub struct FaultContext {
     /// The ensemble that the faults act on.
     pub ensemble: Arc<Ensemble>,
     /// The active link faults.
-    pub board: LinkFaultSet,
+    pub link_faults: LinkFaultSet,
     /// The active rules that drop or hold messages.
-    pub withheld: Arc<InterceptRules>,
+    pub intercept_rules: Arc<InterceptRules>,
     /// Seed for the faults' random choices.
     pub seed: u64,
 }
@@ -36,11 +36,11 @@ impl FaultContext {
             .active_faults_on(id, FaultKind::ends_processes);
         if exit_faults
             .iter()
-            .any(|fault| self.board.contains(&fault.id))
+            .any(|fault| self.link_faults.contains(&fault.id))
         {
             let is_healed = |fault_id: &str| exit_faults.iter().any(|fault| fault.id == fault_id);
             // No need to wait: the links are restored before the server has started.
-            drop(self.board.heal(&*self.ensemble.net, is_healed));
+            drop(self.link_faults.heal(&*self.ensemble.net, is_healed));
         }
         self.ensemble.start(id)
     }

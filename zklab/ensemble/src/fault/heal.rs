@@ -264,12 +264,12 @@ pub async fn heal_scope(
     let healed = match scope {
         HealScope::Core(nodes) => {
             let active = ensemble.active_faults();
-            lab.board
+            lab.link_faults
                 .heal_links_within_group(&*ensemble.net, nodes, |id| {
                     active.iter().any(|fault| is_of_network(fault, id))
                 })
         }
-        _ => lab.board.heal(&*ensemble.net, |id| {
+        _ => lab.link_faults.heal(&*ensemble.net, |id| {
             chosen.iter().any(|fault| is_of_network(fault, id))
         }),
     };
@@ -334,7 +334,7 @@ async fn undo_non_link_effects(lab: &FaultContext, fault: &Fault) -> Result<u64,
         // The links have already been restored.
         FaultKind::Partition | FaultKind::Link => {}
         FaultKind::Drop | FaultKind::Hold => {
-            return intercept::remove_rule(&lab.ensemble, &lab.withheld, fault).await;
+            return intercept::remove_rule(&lab.ensemble, &lab.intercept_rules, fault).await;
         }
         FaultKind::Disk => disk::end_fault(&lab.ensemble, &fault.id)?,
         FaultKind::Clock => clock::end_fault(&lab.ensemble, &fault.id)?,

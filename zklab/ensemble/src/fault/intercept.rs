@@ -142,7 +142,7 @@ pub fn record_interception(
         };
 
         let catch = InterceptedMessage {
-            t_us: lab.journal.since_start(observed.at_us),
+            t_us: lab.event_log.since_start(observed.at_us),
             from: note.from,
             to: note.to,
             zxid: note.zxid,

@@ -69,7 +69,7 @@ pub(super) async fn inject(
     let coverage = check_coverage(ensemble, &links)?;
 
     let begin = now_us();
-    let (replaced, applied_at) = lab.board.inject(&*ensemble.net, layer);
+    let (replaced, applied_at) = lab.link_faults.inject(&*ensemble.net, layer);
     let at_us = applied_at.await?;
     for id in replaced {
         ensemble.mark_fault_healed(at_us, &id);
@@ -88,7 +88,7 @@ pub(super) async fn inject(
         let healer = tokio::spawn(async move {
             sleep(Duration::from_millis(for_ms)).await;
             // The fault may have been healed already.
-            if !lab.board.contains(&id) {
+            if !lab.link_faults.contains(&id) {
                 return None;
             }
             Some(heal::heal_scope(&lab, &HealScope::One(id), duration.wait).await)

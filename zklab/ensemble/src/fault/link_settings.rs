@@ -438,7 +438,7 @@ async fn replay_trace(
     loop {
         for (ms, step) in &trace.steps {
             sleep_until(begin + Duration::from_millis(*ms)).await;
-            let altered = lab.board.modify(&*lab.ensemble.net, &id, |layer| {
+            let altered = lab.link_faults.modify(&*lab.ensemble.net, &id, |layer| {
                 for (pair, effect) in &mut layer.links {
                     *effect = LinkEffect::Set(base.for_link(*pair).with_defaults(step));
                 }
@@ -468,7 +468,7 @@ pub async fn reset(lab: &FaultContext, selectors: &[String]) -> Result<FaultRepo
         .await
         .all_links(selectors)?;
     let begin = now_us();
-    let healed = lab.board.remove_link_settings(&*ensemble.net, &links);
+    let healed = lab.link_faults.remove_link_settings(&*ensemble.net, &links);
     let (at_us, _, _) = record_healed(ensemble, healed).await?;
     let what = format!("link reset {}", selectors.join(" "));
     let mut report = fault_report(ensemble, "link reset", what, link_names(ensemble, &links));

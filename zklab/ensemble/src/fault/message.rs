@@ -48,7 +48,7 @@ pub struct MessageFaultArgs {
     /// Message type: FOLLOWERINFO OBSERVERINFO LEADERINFO ACKEPOCH DIFF TRUNC SNAP NEWLEADER
     /// UPTODATE PROPOSAL ACK COMMIT COMMITANDACTIVATE INFORM INFORMANDACTIVATE REQUEST SYNC PING
     /// REVALIDATE, or VOTE
-    #[arg(value_name = "MSG", value_parser = parse_message_type)]
+    #[arg(value_name = "MSG")]
     message: String,
     /// Match only messages from these nodes or roles
     #[arg(long, value_delimiter = ',', value_name = "NODES")]
@@ -81,10 +81,10 @@ pub struct MessageFaultArgs {
 }
 
 impl MessageFaultArgs {
-    pub(super) fn into_request(self, hold: bool) -> DropOrHoldRequest {
-        DropOrHoldRequest {
+    pub(super) fn into_request(self, hold: bool) -> Result<DropOrHoldRequest, LabError> {
+        Ok(DropOrHoldRequest {
             message: MessageSelection {
-                message: self.message,
+                message: parse_message_type(&self.message).map_err(LabError::usage)?,
                 from: self.from,
                 to: self.to,
                 zxid: self.zxid.map(|zxid| HexZxid(zxid.0)),
@@ -95,7 +95,7 @@ impl MessageFaultArgs {
             for_ms: self.for_ms,
             wait: self.wait,
             timeout_ms: self.timeout,
-        }
+        })
     }
 }
 
@@ -330,7 +330,7 @@ pub async fn install_drop_or_hold_rule(
         .on_nodes(nodes)
         .on_links(links.clone());
 
-    let rule = lab.withheld.add(&fault, request.hold);
+    let rule = lab.intercept_rules.add(&fault, request.hold);
 
     let begin = now_us();
     let armed_us = emulator
@@ -356,7 +356,7 @@ pub async fn install_drop_or_hold_rule(
         id: id.clone(),
         what: text,
         links,
-        t_us: ensemble.journal.since_start(armed_us),
+        t_us: ensemble.event_log.since_start(armed_us),
         effective_us: armed_us.saturating_sub(begin),
         caught: Vec::new(),
         healed: None,
@@ -393,7 +393,7 @@ async fn schedule_heal_and_wait(
         let wait = request.wait;
         tokio::spawn(async move {
             sleep(Duration::from_millis(for_ms)).await;
-            let caught = lab.withheld.intercepted_by(rule);
+            let caught = lab.intercept_rules.intercepted_by(rule);
             (caught, heal::heal_scope(&lab, &scope, wait).await)
         })
     });
@@ -403,16 +403,16 @@ async fn schedule_heal_and_wait(
 
     match healer {
         None => {
-            let mut matches = lab.withheld.match_count.subscribe();
+            let mut matches = lab.intercept_rules.match_count.subscribe();
             let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
             let enough = request.message.count as usize;
-            while lab.withheld.intercepted_by(rule).len() < enough {
+            while lab.intercept_rules.intercepted_by(rule).len() < enough {
                 if timeout_at(deadline, matches.changed()).await.is_err() {
                     report.exit = Exit::Missed;
                     break;
                 }
             }
-            report.caught = lab.withheld.intercepted_by(rule);
+            report.caught = lab.intercept_rules.intercepted_by(rule);
         }
         Some(healer) => {
             // The task cannot panic, and is cancelled only when the supervisor exits.

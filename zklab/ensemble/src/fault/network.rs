@@ -19,7 +19,7 @@ use crate::cluster::faults::Fault;
 ///
 /// # Errors
 /// Fails if the emulator has stopped.
-pub async fn record_healed(
+pub(crate) async fn record_healed(
     lab: &Ensemble,
     healed: HealOutcome,
 ) -> Result<(u64, Vec<String>, Vec<LinkEnds>), LabError> {
@@ -68,7 +68,7 @@ fn targeted_nodes(nodes: &[NodeId], links: &[LinkEnds]) -> Vec<NodeId> {
 ///
 /// # Errors
 /// Fails if a profile is given but the network has no emulated links.
-pub fn new_link_fault_set(
+pub(crate) fn new_link_fault_set(
     lab: &Ensemble,
     seed: u64,
     profile: Option<&LinkProfile>,
@@ -95,7 +95,7 @@ pub fn new_link_fault_set(
 /// Applies the active faults to the links of a node that was just added, and records that.
 pub(crate) fn extend_active_faults(lab: &FaultContext, node: NodeId) {
     let ensemble = &lab.ensemble;
-    for (id, links) in lab.board.extend_faults_to(&*ensemble.net, node) {
+    for (id, links) in lab.link_faults.extend_faults_to(&*ensemble.net, node) {
         ensemble.set_fault_links(now_us(), &id, link_names(ensemble, &links));
     }
 }
@@ -119,7 +119,7 @@ pub(super) async fn cut_links_for_host_failure(
     let mut layer = FaultLayer::new(fault.id.clone(), &links, effect);
     layer.later_links = partition::between(&[id.index()], &[LATER_NODE]);
     layer.clients = vec![(id, ForwardState::Gone)];
-    let (_, applied_at) = lab.board.inject(&*ensemble.net, layer);
+    let (_, applied_at) = lab.link_faults.inject(&*ensemble.net, layer);
     applied_at.await?;
     Ok(())
 }

@@ -221,7 +221,7 @@ pub async fn partition(
 
     if plan.brief == FLAP {
         let period_ms = request.period_ms.unwrap_or(FLAP_PERIOD_MS);
-        let prng = lab.board.with_prng(Prng::fork);
+        let prng = lab.link_faults.with_prng(Prng::fork);
         tokio::spawn(toggle_until_healed(
             Arc::clone(lab),
             fault.id.clone(),
@@ -294,7 +294,10 @@ async fn toggle_until_healed(lab: Arc<FaultContext>, id: String, period_ms: u64,
         .await;
         is_on = !is_on;
         let net = &*lab.ensemble.net;
-        let Some(applied_at) = lab.board.modify(net, &id, |layer| layer.is_on = is_on) else {
+        let Some(applied_at) = lab
+            .link_faults
+            .modify(net, &id, |layer| layer.is_on = is_on)
+        else {
             return;
         };
         let Ok(at_us) = applied_at.await else {
@@ -305,7 +308,7 @@ async fn toggle_until_healed(lab: Arc<FaultContext>, id: String, period_ms: u64,
             on: is_on,
         };
         lab.ensemble
-            .journal
+            .event_log
             .push(at_us, None, EventSource::Fault, kind);
         lab.ensemble.record_cut_links(at_us);
     }
@@ -391,13 +394,13 @@ async fn resolve_partition(
     let (brief, group) = match (kind, &words[1.min(words.len())..]) {
         ("halves", []) => (
             "cut off",
-            lab.board.with_prng(|prng| {
+            lab.link_faults.with_prng(|prng| {
                 let half = random_half(count, prng);
                 half.into_iter().map(|n| slots[n]).collect()
             }),
         ),
         ("bridge" | "ring", []) => {
-            let (brief, links) = lab.board.with_prng(|prng| match kind {
+            let (brief, links) = lab.link_faults.with_prng(|prng| match kind {
                 "ring" => ("ring", ring_partition_links(count, prng)),
                 _ => ("bridge", bridge_partition_links(count, prng)),
             });

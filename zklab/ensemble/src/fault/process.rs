@@ -86,7 +86,7 @@ impl KillArgs {
             restart_after_ms: self.restart_after,
             lose_unsynced: self.lose_unsynced,
             torn: self.torn,
-            death: self.as_,
+            failure_mode: self.as_,
             wait: self.wait,
         })
     }
@@ -132,7 +132,7 @@ pub struct KillRequest {
     pub torn: bool,
     /// Whether only the process fails, or its whole host.
     #[serde(default)]
-    pub death: FailureMode,
+    pub failure_mode: FailureMode,
     /// Respond only when the nodes have restarted and are serving.
     #[serde(default)]
     pub wait: bool,
@@ -152,7 +152,7 @@ impl FaultDefinition for KillRequest {
             )
             .option(
                 "as",
-                (self.death == FailureMode::Host).then_some(self.death),
+                (self.failure_mode == FailureMode::Host).then_some(self.failure_mode),
             );
         Some(text.millis("restart-after", self.restart_after_ms))
     }
@@ -162,7 +162,7 @@ impl FaultDefinition for KillRequest {
     }
 
     fn check_targets(&self, lab: &LabShape<'_>) -> Result<(), LabError> {
-        let as_host = (self.death == FailureMode::Host).then_some("as host");
+        let as_host = (self.failure_mode == FailureMode::Host).then_some("as host");
         lab.check_processes(
             &self.nodes,
             as_host.or(self.lose_unsynced.then_some("lose-unsynced")),
@@ -171,7 +171,7 @@ impl FaultDefinition for KillRequest {
 
     fn properties(&self) -> FaultProperties {
         let needs = RequiredLabFeatures {
-            links: self.death == FailureMode::Host,
+            links: self.failure_mode == FailureMode::Host,
             disks: if self.lose_unsynced {
                 InterceptMode::Syncs
             } else {
@@ -457,7 +457,7 @@ impl FaultDefinition for RestartRequest {
 #[derive(Clone, Copy, Debug, Default)]
 struct KillOptions<'a> {
     /// Whether the process or the whole host fails.
-    death: FailureMode,
+    failure_mode: FailureMode,
     /// If set, a power loss is simulated too.
     power: Option<&'a PowerCutOptions>,
 }
@@ -499,7 +499,7 @@ pub async fn kill(
         seed: lab.seed,
     };
     let options = KillOptions {
-        death: request.death,
+        failure_mode: request.failure_mode,
         power: request.lose_unsynced.then_some(&power),
     };
     let duration = FaultDuration {
@@ -510,7 +510,7 @@ pub async fn kill(
     let signal = request.signal;
     let signal = Signal::try_from(signal)
         .map_err(|_| LabError::usage(format!("unknown signal {signal}")))?;
-    check_failure_mode(&lab.ensemble, signal, options.death)?;
+    check_failure_mode(&lab.ensemble, signal, options.failure_mode)?;
     if let Some(power) = options.power {
         power.check(&lab.ensemble, signal)?;
     }
@@ -558,7 +558,7 @@ async fn terminate_nodes(
     let (nodes, status) = select_nodes(lab, selectors).await?;
     let targets = target::from_nodes(&nodes);
     let how = Termination {
-        mode: options.death,
+        mode: options.failure_mode,
         heals_on_timer: duration.for_ms.is_some(),
         ..Termination::with_signal(signal)
     };
@@ -572,7 +572,7 @@ async fn terminate_nodes(
         actions.push(if outage.already_down.contains(&Target::Node(*id)) {
             node_action(lab, *id, "is already down".to_owned(), None, false)
         } else {
-            terminated_node_result(lab, *id, options.death, begin, &status)
+            terminated_node_result(lab, *id, options.failure_mode, begin, &status)
         });
     }
     let mut report = build_action_report(lab, cmd, actions);

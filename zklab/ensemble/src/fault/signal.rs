@@ -354,10 +354,10 @@ pub(crate) async fn start_down_targets(
 
 /// Removes the link cuts of a host failure, if the fault has any.
 fn restore_links(faults: &FaultContext, id: &str) {
-    if faults.board.contains(id) {
+    if faults.link_faults.contains(id) {
         drop(
             faults
-                .board
+                .link_faults
                 .heal(&*faults.ensemble.net, |known| known == id),
         );
     }

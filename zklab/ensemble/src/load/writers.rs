@@ -643,7 +643,7 @@ impl Writer {
     /// Connects to a serving node, preferably the home node. If none accepts, waits briefly for a
     /// lab event and returns `None`.
     async fn connect(&mut self) -> Option<(NodeId, Session)> {
-        let mut events = self.lab.journal.subscribe();
+        let mut events = self.lab.event_log.subscribe();
         for node in self.candidates() {
             let opened = self
                 .lab

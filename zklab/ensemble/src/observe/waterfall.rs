@@ -78,7 +78,7 @@ pub struct Reelection {
     pub signal: String,
     /// Failure mode. `process` means that the host and its links stayed up.
     #[serde(rename = "as")]
-    pub death: String,
+    pub failure_mode: String,
     /// Wall-clock time of the failure, such as `12:00:04.118`.
     pub at: String,
     /// Epoch of the old leader.

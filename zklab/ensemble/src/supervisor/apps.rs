@@ -190,7 +190,7 @@ fn operation_for(request: &FaultRequest) -> Result<RequestedOperation, LabError>
             ..
         }) => servers_only("--lose-unsynced"),
         FaultRequest::Kill(KillRequest {
-            death: FailureMode::Host,
+            failure_mode: FailureMode::Host,
             ..
         }) => servers_only("--as host"),
         FaultRequest::Kill(KillRequest {

@@ -200,7 +200,7 @@ impl CommandLog {
         let action = LoggedAction {
             owner_pattern: self.owner_pattern(&request),
             request,
-            begin_us: lab.journal.elapsed_us(),
+            begin_us: lab.event_log.elapsed_us(),
             end_us: None,
             roles: RoleSnapshot::of(lab),
             selections: BTreeMap::new(),
@@ -211,7 +211,7 @@ impl CommandLog {
 
         let result = ActionScope::enter(Some(scope), work).await?;
         if let Some((action, _)) = self.entries().actions.get_mut(index) {
-            action.end_us = Some(lab.journal.elapsed_us());
+            action.end_us = Some(lab.event_log.elapsed_us());
         }
         Ok(result)
     }
@@ -251,7 +251,7 @@ impl CommandLog {
                 .and_then(|start| start.config.clone()),
             actions: actions.filter(has_effect).collect(),
             omitted: entries.omitted,
-            now_us: lab.journal.elapsed_us(),
+            now_us: lab.event_log.elapsed_us(),
         }
     }
 

@@ -15,7 +15,7 @@ pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Publishes each record once its learners have caught up, until the lab is gone.
 pub(super) async fn publish_until_down(lab: Weak<Ensemble>) {
-    let subscribe = |lab: Arc<Ensemble>| lab.journal.subscribe();
+    let subscribe = |lab: Arc<Ensemble>| lab.event_log.subscribe();
     let Some(mut changes) = lab.upgrade().map(subscribe) else {
         return;
     };
@@ -64,7 +64,7 @@ impl ResultPublisher {
             let mut published = Box::new(record.clone());
             published.hidden_by = why_votes_are_hidden(lab).map(str::to_owned);
             let kind = LabEventKind::ElectionResult(published);
-            lab.journal
+            lab.event_log
                 .push(now_us(), Some(record.leader), EventSource::Lab, kind);
             self.published_count += 1;
             self.waiting_since = None;

@@ -17,11 +17,11 @@ use zklab_net::links::emulator::Emulator;
 use super::election_results::CATCH_UP_TIMEOUT;
 use super::protocol::{KillLeaderRequest, KillReport, ProgressMessage};
 use super::{Lab, ProgressSink};
+use crate::cluster::Ensemble;
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::status::{DigestStatus, NodeState, Status};
 use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::target::Target;
-use crate::cluster::{Ensemble, status};
 use crate::fault::process;
 use crate::fault::process::{KillRequest, StartRequest};
 use crate::fault::request::FaultRequest;
@@ -49,10 +49,10 @@ pub async fn run(
     progress: &ProgressSink,
 ) -> Result<KillReport, LabError> {
     let ensemble = &lab.ensemble;
-    process::check_failure_mode(ensemble, Signal::SIGKILL, request.death)?;
+    process::check_failure_mode(ensemble, Signal::SIGKILL, request.failure_mode)?;
     leader_to_kill(ensemble).await?;
 
-    let seq = ensemble.journal.last_seq();
+    let seq = ensemble.event_log.last_seq();
     let clients = ContinuousWriters::start(ensemble);
     let deadline = Instant::now() + FIRST_WRITE_TIMEOUT;
     if !clients.wait_for_first_acks(deadline).await {
@@ -125,7 +125,7 @@ fn exit_status(kills: &[Reelection], read_back: &ReadBack, died: &[NodeId]) -> E
 
 /// Returns the nodes that exited unexpectedly after the event `seq`.
 fn unexpected_exits(ensemble: &Ensemble, seq: u64) -> Vec<NodeId> {
-    let events = ensemble.journal.after(seq).into_iter();
+    let events = ensemble.event_log.after(seq).into_iter();
     events
         .filter(|event| {
             matches!(
@@ -221,7 +221,7 @@ async fn kill_once(
         .move_clients_to_home_nodes(Instant::now() + ALL_CLIENTS_RECOVER_TIMEOUT)
         .await;
     let stats_before = clients.stats();
-    let seq = ensemble.journal.last_seq();
+    let seq = ensemble.event_log.last_seq();
     let (survivors, absent) = split_other_nodes(ensemble, victim);
 
     let at = format_utc_time_of_day(now_us());
@@ -242,16 +242,16 @@ async fn kill_once(
     let election = await_record(ensemble, seq, new_epoch).await;
     let account = ensemble.account_since(killed_us).await;
 
-    let events = ensemble.journal.after(seq);
+    let events = ensemble.event_log.after(seq);
     let new_leader = waterfall::leader_of_epoch(new_epoch, &events)
         .or_else(|| waterfall::last_leader(&events).map(|(node, _)| node))
         .unwrap_or(ack.node);
     let kill = LeaderKill {
         victim,
         old_epoch,
-        t_us: ensemble.journal.since_start(killed_us),
+        t_us: ensemble.event_log.since_start(killed_us),
         ack,
-        ack_t_us: ensemble.journal.since_start(ack.at_us),
+        ack_t_us: ensemble.event_log.since_start(ack.at_us),
         new_leader,
     };
     let (ms_from, feed_ms, (mut phases, notes, rounds, votes)) =
@@ -277,7 +277,7 @@ async fn kill_once(
         cmd: "kill-leader".to_owned(),
         victim,
         signal: "KILL".to_owned(),
-        death: request.death.to_string(),
+        failure_mode: request.failure_mode.to_string(),
         at,
         old_epoch,
         new_epoch,
@@ -312,7 +312,7 @@ async fn kill_once(
 /// Waits for the record of the election that established `epoch`, after the event `seq`.
 async fn await_record(ensemble: &Ensemble, seq: u64, epoch: i64) -> Option<Box<ElectionRecord>> {
     let find = |lab: &Ensemble| {
-        let mut events = lab.journal.after(seq).into_iter();
+        let mut events = lab.event_log.after(seq).into_iter();
         events.find_map(|event| match event.kind {
             LabEventKind::ElectionResult(record) if record.epoch == epoch => Some(record),
             _ => None,
@@ -381,7 +381,7 @@ async fn kill_node(
     request: &KillLeaderRequest,
 ) -> Result<(u64, String), LabError> {
     let how = Termination {
-        mode: request.death,
+        mode: request.failure_mode,
         heals_on_timer: request.restart_after_ms.is_some(),
         ..Termination::with_signal(Signal::SIGKILL)
     };
@@ -399,7 +399,7 @@ async fn kill_node(
         restart_after_ms: None,
         lose_unsynced: false,
         torn: false,
-        death: request.death,
+        failure_mode: request.failure_mode,
         wait: false,
     });
     lab.commands.record(&lab.ensemble, action, work).await

@@ -45,7 +45,7 @@ impl LabFacts {
             starts.push(start);
         }
 
-        let links = lab.faults.board.states_since(origin_us);
+        let links = lab.faults.link_faults.states_since(origin_us);
         Self { starts, links }
     }
 }
@@ -64,5 +64,6 @@ pub(super) fn record_start(lab: &Ensemble, profile: Option<&LinkProfile>) {
         observers,
         settings,
     };
-    lab.journal.push(lab.start_us, None, EventSource::Lab, kind);
+    lab.event_log
+        .push(lab.start_us, None, EventSource::Lab, kind);
 }

@@ -44,7 +44,7 @@ pub(super) async fn observe_until_down(lab: Weak<Ensemble>, wire: Arc<PacketObse
         && lab.net.links().is_some_and(|links| !links.has_dissector())
     {
         let kind = LabEventKind::LinksUnobserved;
-        lab.journal.push(now_us(), None, EventSource::Lab, kind);
+        lab.event_log.push(now_us(), None, EventSource::Lab, kind);
     }
 
     loop {
@@ -104,7 +104,7 @@ impl LogWatch {
         }
 
         if is_lasting && let Some(kind) = self.warnings.take_change() {
-            lab.journal.push(now_us(), None, EventSource::Lab, kind);
+            lab.event_log.push(now_us(), None, EventSource::Lab, kind);
         }
     }
 }
@@ -142,7 +142,7 @@ impl ProcessWatch {
                 }
                 _ => continue,
             };
-            (lab.journal).push(now_us(), Some(node), EventSource::Proc, kind);
+            (lab.event_log).push(now_us(), Some(node), EventSource::Proc, kind);
         }
     }
 }
@@ -249,7 +249,7 @@ impl LinkWatch {
             } else {
                 continue;
             };
-            (lab.journal).push(at_us, Some(follower), EventSource::Wire, kind);
+            (lab.event_log).push(at_us, Some(follower), EventSource::Wire, kind);
         }
     }
 }
@@ -401,7 +401,7 @@ impl ProposalWatch {
         if !std::mem::replace(&mut self.has_reported_unmeasured, true) {
             let why = why.to_owned();
             let kind = LabEventKind::WritesUnmeasured { why };
-            lab.journal.push(now_us(), None, EventSource::Lab, kind);
+            lab.event_log.push(now_us(), None, EventSource::Lab, kind);
         }
     }
 }

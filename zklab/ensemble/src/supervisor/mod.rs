@@ -65,7 +65,7 @@ use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
 use crate::cluster::status_probe::probe_all_nodes;
-use crate::cluster::{Ensemble, WaitSource, catch_up, status};
+use crate::cluster::{Ensemble, WaitSource, catch_up};
 use crate::fault::LinkProfile;
 use crate::fault::context::FaultContext;
 use crate::fault::network::new_link_fault_set;
@@ -331,7 +331,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
         Request::Pcap(request) => pcap::handle(&lab, request, connection).await,
         Request::Events { follow } => connection.stream_events(ensemble, 0, follow).await,
         Request::LastEvents { count } => {
-            let skipped = ensemble.journal.last_seq().saturating_sub(count);
+            let skipped = ensemble.event_log.last_seq().saturating_sub(count);
             connection.stream_events(ensemble, skipped, false).await;
         }
         Request::Account { since_us } => {
@@ -341,7 +341,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
                 .builder
                 .application_events()
                 .to_vec();
-            let from_us = ensemble.journal.since_start(since_us);
+            let from_us = ensemble.event_log.since_start(since_us);
             add_owner_gaps(&mut account, &events, from_us);
             connection.send_final_response(Ok(account)).await;
         }
@@ -404,7 +404,7 @@ impl Lab {
                 took_us: net_ready_us - begin,
             };
             ensemble
-                .journal
+                .event_log
                 .push(net_ready_us, None, EventSource::Lab, kind);
         }
 
@@ -414,7 +414,9 @@ impl Lab {
                 let kind = LabEventKind::HostStall {
                     ms: length_us / 1000,
                 };
-                ensemble.journal.push(end_us, None, EventSource::Host, kind);
+                ensemble
+                    .event_log
+                    .push(end_us, None, EventSource::Host, kind);
             })
         };
         let weak = Arc::downgrade(&ensemble);
@@ -427,12 +429,12 @@ impl Lab {
         }
         tokio::spawn(liveness::observe_until_down(weak, Arc::clone(&wire)));
         let faults = Arc::new(FaultContext {
-            board: new_link_fault_set(&ensemble, request.seed, request.profile.as_deref())?,
-            withheld: Arc::clone(&wire.rules),
+            link_faults: new_link_fault_set(&ensemble, request.seed, request.profile.as_deref())?,
+            intercept_rules: Arc::clone(&wire.rules),
             seed: request.seed,
             ensemble: Arc::clone(&ensemble),
         });
-        ensemble.follow_cut_links(faults.board.cut_links());
+        ensemble.follow_cut_links(faults.link_faults.cut_links());
 
         Ok(Self {
             faults,
@@ -703,10 +705,10 @@ impl CommandConnection {
 
     /// Sends the events after the one numbered `last_seq`.
     async fn stream_events(mut self, ensemble: &Ensemble, mut last_seq: u64, follow: bool) {
-        let mut changes = ensemble.journal.subscribe();
+        let mut changes = ensemble.event_log.subscribe();
         loop {
             changes.mark_unchanged();
-            for event in ensemble.journal.after(last_seq) {
+            for event in ensemble.event_log.after(last_seq) {
                 last_seq = event.seq;
                 if self.write_queue.send(Frame::Event(event).into()).is_err() {
                     return;

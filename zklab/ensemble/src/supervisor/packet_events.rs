@@ -156,7 +156,7 @@ fn on_observation(
 
         if is_always_logged || is_awaited {
             let kind = LabEventKind::WireMessage(note);
-            lab.journal
+            lab.event_log
                 .push(observed.at_us, Some(from), EventSource::Wire, kind);
         }
     }
@@ -191,7 +191,7 @@ fn track_broadcast(lab: &Ensemble, wire: &PacketObserverState, observed: &Observ
         let last_commit = wire.broadcast().take_last_commit();
         if let Some(zxid) = last_commit {
             let kind = LabEventKind::LastCommit { zxid };
-            (lab.journal).push(observed.at_us, None, EventSource::Wire, kind);
+            (lab.event_log).push(observed.at_us, None, EventSource::Wire, kind);
         }
     }
 }
@@ -229,8 +229,8 @@ fn notify_waiters(
         // Ignore the error: the waiting command may have disconnected.
         let _ = waiter.sender.send(LabEvent {
             v: 1,
-            seq: lab.journal.last_seq() + 1,
-            t_us: lab.journal.since_start(observed.at_us),
+            seq: lab.event_log.last_seq() + 1,
+            t_us: lab.event_log.since_start(observed.at_us),
             lab: lab.spec.name.clone(),
             node: Some(note.from),
             src: EventSource::Wire,

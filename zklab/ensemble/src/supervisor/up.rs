@@ -475,8 +475,8 @@ fn report(
         )
     })?;
 
-    let events = ensemble.journal.after(0);
-    let acked = ensemble.journal.since_start(acked_us);
+    let events = ensemble.event_log.after(0);
+    let acked = ensemble.event_log.since_start(acked_us);
     let phases = phases(&events, leader, ensemble.quorum_size(), acked);
     let total: u64 = phases.iter().map(|(_, us)| us).sum();
 

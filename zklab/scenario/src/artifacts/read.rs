@@ -533,7 +533,7 @@ pub struct RunData {
     /// The events in `events.ndjson`, sorted by time.
     pub events: Vec<RecordedEvent>,
     /// The actions in `schedule.ndjson`, sorted by time.
-    pub deeds: Vec<RecordedAction>,
+    pub actions: Vec<RecordedAction>,
     /// The samples in `samples.ndjson`, sorted by time.
     pub samples: Vec<RecordedSample>,
     /// The servers' messages about the writes that the verdict mentions (`wire.ndjson`), sorted by
@@ -593,7 +593,7 @@ impl RunData {
             dir: dir.to_owned(),
             run,
             events,
-            deeds: actions,
+            actions,
             samples,
             scope,
             flow,
@@ -657,7 +657,7 @@ impl RunData {
 
     /// Returns the times that the account needs, for a run that has saved no facts.
     fn infer_facts(&self) -> RunFacts {
-        let mut final_steps = self.deeds.iter().filter(|action| action.step == "final");
+        let mut final_steps = self.actions.iter().filter(|action| action.step == "final");
         let reload = final_steps.find(|action| action.what == account::RELOAD_ACTION);
 
         let mut facts = RunFacts {

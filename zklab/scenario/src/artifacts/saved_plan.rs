@@ -13,7 +13,9 @@ use zklab_ensemble::node::private_files;
 use zklab_ensemble::supervisor::import::ImportSource;
 
 use super::RunDir;
+use crate::Scenario;
 use crate::plan::Plan;
+use crate::spec::LabOverrides;
 use crate::spec::lab::is_directory;
 use crate::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
 use crate::spec::private::{self, PRIVATE_DIR};
@@ -28,7 +30,7 @@ impl RunDir {
     /// Fails if a file cannot be read or written.
     pub fn save_plan(&self, plan: &Plan) -> Result<(), LabError> {
         let mut saved = plan.clone();
-        let setup = &mut saved.own;
+        let setup = &mut saved.setup;
         let versions = setup.version_of.iter_mut().map(|(_, server)| server);
         for server in versions
             .chain(&mut setup.server)

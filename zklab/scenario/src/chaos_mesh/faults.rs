@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nix::errno::Errno;
 use serde_json::{Value, json};
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_ensemble::fault::clock::ClockRequest;
 use zklab_ensemble::fault::disk::DiskRequest;
 use zklab_ensemble::fault::links::change::{format_rate, percent};
@@ -32,11 +33,11 @@ impl WorkflowBuilder<'_> {
             FaultRequest::Kill(KillRequest {
                 nodes,
                 lose_unsynced,
-                death,
+                failure_mode,
                 ..
             }) => {
                 self.note_difference("the pod is stopped gracefully instead of killed");
-                if *lose_unsynced || *death == FailureMode::Host {
+                if *lose_unsynced || *failure_mode == FailureMode::Host {
                     self.note_difference("power loss is not simulated");
                 }
                 self.stop(nodes)

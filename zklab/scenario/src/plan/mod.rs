@@ -13,13 +13,12 @@ use std::convert::Infallible;
 use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 use zklab_ensemble::disk::InterceptMode;
-use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::definition::RequiredLabFeatures;
 use zklab_ensemble::fault::label::Label;
 use zklab_ensemble::fault::link_settings::LinkSetRequest;
 use zklab_ensemble::fault::members::is_add_step;
-use zklab_ensemble::fault::registry as words;
 use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::{ParsedStep, StepOptions};
 use zklab_ensemble::load::ClientKind;
 use zklab_ensemble::load::canaries::CanaryConfig;
@@ -60,7 +59,7 @@ pub struct Plan {
     /// Name or path of the link profile.
     pub profile: Option<String>,
     /// The options of the lab that the seed does not choose.
-    pub own: LabSetup,
+    pub setup: LabSetup,
     /// Number of workload clients.
     pub clients: u32,
     /// The client implementation that the workload uses.
@@ -170,7 +169,7 @@ impl Plan {
     #[must_use]
     pub fn without_secrets(&self) -> Self {
         let mut plan = self.clone();
-        private::conceal(&mut plan.own.settings).expect("a hidden value has no blank");
+        private::conceal(&mut plan.setup.settings).expect("a hidden value has no blank");
         for step in &mut plan.steps {
             step.do_ = conceal_action(&step.do_);
         }
@@ -204,7 +203,7 @@ impl Plan {
             } else {
                 Some(lab.pick(&scenario.lab.profile).clone())
             },
-            own: scenario.lab.own.clone(),
+            setup: scenario.lab.setup.clone(),
             clients: to_u32(scenario.load.clients.draw(&mut load)),
             rate: to_u32(scenario.load.rate.draw(&mut load)),
             via: if let [only] = scenario.load.via[..] {
@@ -257,7 +256,7 @@ impl Plan {
             net: self.net.parse().unwrap_or(NetKind::Auto),
             data: self.data.clone(),
             profile: self.profile.clone(),
-            setup: self.own.clone(),
+            setup: self.setup.clone(),
         }
     }
 
@@ -284,7 +283,7 @@ impl Plan {
     /// Returns the first step that requires emulated links.
     #[must_use]
     pub fn first_step_needing_links(&self) -> Option<&PlannedStep> {
-        let cut = self.parsed_steps().find(|(_, deed)| deed.needs.links);
+        let cut = self.parsed_steps().find(|(_, parsed)| parsed.needs.links);
         cut.map(|(step, _)| step)
     }
 
@@ -306,8 +305,8 @@ impl Plan {
     /// Returns the disk interception that the steps require.
     #[must_use]
     pub fn intercept_mode(&self) -> InterceptMode {
-        let deeds = self.parsed_steps().map(|(_, deed)| deed.needs.disks);
-        deeds.max().unwrap_or_default()
+        let actions = self.parsed_steps().map(|(_, parsed)| parsed.needs.disks);
+        actions.max().unwrap_or_default()
     }
 
     /// Returns a step that requires the highest level of disk interception, if any step requires
@@ -316,16 +315,16 @@ impl Plan {
     pub fn step_needing_disk_intercept(&self) -> Option<&PlannedStep> {
         let watching = self
             .parsed_steps()
-            .filter(|(_, deed)| deed.needs.disks != InterceptMode::No);
+            .filter(|(_, parsed)| parsed.needs.disks != InterceptMode::No);
         watching
-            .max_by_key(|(_, deed)| deed.needs.disks)
+            .max_by_key(|(_, parsed)| parsed.needs.disks)
             .map(|(step, _)| step)
     }
 
     /// Returns the first step that skews a clock.
     #[must_use]
     pub fn first_step_skewing_clock(&self) -> Option<&PlannedStep> {
-        let found = self.parsed_steps().find(|(_, deed)| deed.needs.clocks);
+        let found = self.parsed_steps().find(|(_, parsed)| parsed.needs.clocks);
         found.map(|(step, _)| step)
     }
 
@@ -333,8 +332,8 @@ impl Plan {
     /// fault.
     #[must_use]
     pub fn may_leave_faults(&self) -> bool {
-        let mut deeds = self.parsed_steps();
-        deeds.any(|(_, ParsedStep { needs, request, .. })| {
+        let mut actions = self.parsed_steps();
+        actions.any(|(_, ParsedStep { needs, request, .. })| {
             needs != RequiredLabFeatures::default() || matches!(request, FaultRequest::Client(_))
         }) || self.steps.iter().any(|step| step.exec_command().is_some())
     }

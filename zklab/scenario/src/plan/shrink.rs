@@ -153,7 +153,7 @@ fn shrink_nodes(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> 
 
 fn drop_versions_of_removed_nodes(plan: &mut Plan) {
     let total = plan.total_nodes();
-    plan.own.version_of.retain(|(node, _)| node.0 <= total);
+    plan.setup.version_of.retain(|(node, _)| node.0 <= total);
 }
 
 /// Halves the duration, the number of clients and the rate for as long as the plan still fails.

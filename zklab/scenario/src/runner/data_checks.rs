@@ -52,7 +52,7 @@ pub(super) async fn record(
         has_capture = trace.scope.is_some_and(|scope| scope.gaps_us.is_empty());
         facts.data.progress_at_exits = trace.marks;
     }
-    if !executor.plan.check.logs {
+    if !executor.plan.check.is_on(LOGS) {
         return;
     }
 
@@ -74,7 +74,7 @@ pub(super) async fn record(
         restart_after_ms: None,
         lose_unsynced: false,
         torn: false,
-        death: FailureMode::Process,
+        failure_mode: FailureMode::Process,
         wait: false,
     });
     let history = run_dir.file("history.ndjson");

@@ -120,7 +120,7 @@ impl Plan {
 
     fn validate_request(&self, request: &UpRequest) -> Result<Vec<String>, LabError> {
         if let Some(leader) = self
-            .own
+            .setup
             .leader
             .filter(|leader| *leader > NodeId(self.nodes))
         {
@@ -132,15 +132,15 @@ impl Plan {
         }
         if let Some(id) = self.step_needing_messages() {
             let cause = format!("step {id:?} needs the messages between the servers");
-            if self.own.no_wire {
+            if self.setup.no_wire {
                 return Err(LabError::usage(cause).hint("remove --no-wire"));
             }
-            if self.own.settings.has_quorum_tls() {
+            if self.setup.settings.has_quorum_tls() {
                 let error = LabError::usage(format!("{cause}, but sslQuorum encrypts them"));
                 return Err(error.hint("add --set sslQuorum=false"));
             }
         }
-        Ok([self.own.import_notes.clone(), request.validate()?].concat())
+        Ok([self.setup.import_notes.clone(), request.validate()?].concat())
     }
 
     /// Returns the id of a step that waits for a message between servers, or withholds one.

@@ -70,7 +70,7 @@ use crate::artifacts::facts::{Convergence, TreeComparison};
 use crate::artifacts::record::{LoadRecord, RunRecord, Verdict};
 use crate::artifacts::{RunDir, checksums, copy_tree, timestamp};
 use crate::plan::Plan;
-use crate::spec::builtin;
+use crate::spec::{builtin, checks};
 use crate::verdict;
 
 /// Maximum time to wait for the workload's first successful operation.
@@ -135,9 +135,9 @@ impl Case {
     /// Saves the plan in the run directory, with the server that the case runs.
     fn save_plan(&self, run_dir: &RunDir) -> Result<(), LabError> {
         let mut plan = self.plan.clone();
-        plan.own.server = Some(self.servers.word.clone()).filter(|word| word != "zkd");
+        plan.setup.server = Some(self.servers.word.clone()).filter(|word| word != "zkd");
         if self.on.is_some() {
-            plan.own.from = None;
+            plan.setup.from = None;
         }
         run_dir.save_plan(&plan)
     }
@@ -154,7 +154,7 @@ impl Case {
             return format!("zklab replay {}", shell_path(&self.folder));
         };
 
-        let is_default = self.servers.word == "zkd" && plan.own.server.is_none();
+        let is_default = self.servers.word == "zkd" && plan.setup.server.is_none();
         let server = if is_default || self.on.is_some() {
             String::new()
         } else {
@@ -233,7 +233,7 @@ fn run_within(
     reconnects::configure(case, options, &mut request);
     full_disks::configure(case, &mut request);
     // The elections for `lab.leader` must not disturb the applications.
-    request.defers_apps = case.plan.own.leader.is_some();
+    request.defers_apps = case.plan.setup.leader.is_some();
     round.apply(&mut record, &mut request);
 
     let lab = match &case.on {
@@ -520,7 +520,7 @@ async fn execute(
     info: &LabInfo,
     run_dir: &RunDir,
 ) -> Result<Arc<Executor>, (Arc<Executor>, LabError)> {
-    let election = initial_leader::elect(&lab, case.plan.own.leader);
+    let election = initial_leader::elect(&lab, case.plan.setup.leader);
     let elected = round.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(&lab, &case.plan).await;
     let written_back = write_back_new_disks(case, &lab).await;
@@ -648,7 +648,7 @@ async fn stop_load_and_compare_trees(
         Ok(load) => join_load(load, executor.lab.scale_timeout(LOAD_STOP_TIMEOUT)).await,
         Err(failure) => Err(failure),
     };
-    if executor.plan.check.digest && convergence.trees == TreeComparison::Unknown {
+    if executor.plan.check.is_on(checks::DIGEST) && convergence.trees == TreeComparison::Unknown {
         convergence.trees = executor.compare_trees(convergence.healed_nodes()).await;
     }
     load

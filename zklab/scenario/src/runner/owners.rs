@@ -15,7 +15,7 @@ use zklab_ensemble::supervisor::protocol::Request;
 use super::executor::Executor;
 use crate::plan::PlannedStep;
 use crate::spec::action;
-use crate::spec::expect::render_measured;
+use crate::spec::expect::{NO_OWNER_MAX, render_measured};
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
 /// to expire.
@@ -176,13 +176,13 @@ impl Executor {
 
     /// Returns true if the lab may have clients that outlive the run's own programs.
     pub(super) fn has_contenders(&self) -> bool {
-        !self.plan.own.apps.is_empty() || self.lab.existing.is_some()
+        !self.plan.setup.apps.is_empty() || self.lab.existing.is_some()
     }
 
     /// Records the takeovers and the gaps after the final heal, which began at `heal_us`.
     pub(super) async fn record_owners(&self, heal_us: u64) {
         self.record_takeovers(heal_us).await;
-        for (pattern, limit_us) in &self.limits.no_owner_max {
+        for (pattern, limit_us) in self.limits.times_by_path(NO_OWNER_MAX) {
             let gap_us = self.longest_gap_us(pattern, *limit_us, heal_us).await;
             self.records()
                 .facts

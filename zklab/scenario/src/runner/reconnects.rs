@@ -22,17 +22,17 @@ fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
         let words = Vec::from_iter(step.do_.split_whitespace());
         step.exec_command().is_none()
             && !matches!(words[..], [_, owner::OWNER, ..])
-            && !matches!(words[..], [_, name] if plan.own.apps.iter().any(|app| app.name == name))
+            && !matches!(words[..], [_, name] if plan.setup.apps.iter().any(|app| app.name == name))
     };
     let has_faults = match options.and_then(|options| options.rotation.as_ref()) {
         Some(rotation) => rotation.faults.contains(&ApplicationFault::KillLeader),
         None => plan.steps.iter().any(may_hit_leader),
     };
     has_faults
-        && (case.subject.is_some() || !plan.own.apps.is_empty())
+        && (case.subject.is_some() || !plan.setup.apps.is_empty())
         && plan.total_nodes() > 1
         && case.servers.server.has_feed()
-        && plan.own.settings.config.iter().all(|(key, _)| key != KEY)
+        && plan.setup.settings.config.iter().all(|(key, _)| key != KEY)
 }
 
 /// Adds the setting to the request that starts the case's lab, if the case needs it.

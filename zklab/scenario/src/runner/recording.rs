@@ -36,7 +36,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
     };
 
     let mut notes = Vec::from_iter(full_disks::note(case));
-    if lab.existing.is_some() && plan.own.needs_new_servers() {
+    if lab.existing.is_some() && plan.setup.needs_new_servers() {
         notes.push("the scenario's server settings were not applied".to_owned());
     }
 
@@ -58,7 +58,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         skips_availability: !plan.check.is_on(AVAILABILITY),
         has_relay: relay::is_needed(plan),
         has_workload_faults: false,
-        has_applications: !plan.own.apps.is_empty(),
+        has_applications: !plan.setup.apps.is_empty(),
         has_step_commands: plan.steps.iter().any(|step| step.exec_command().is_some()),
         has_test_command: case.subject.is_some(),
     };

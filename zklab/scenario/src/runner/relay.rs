@@ -37,7 +37,7 @@ fn client_faults(plan: &Plan) -> impl Iterator<Item = ClientFault> {
 
 /// Returns true if the plan asks for the relay or has a client fault.
 pub(super) fn is_needed(plan: &Plan) -> bool {
-    plan.own.forces_relay || client_faults(plan).next().is_some()
+    plan.setup.forces_relay || client_faults(plan).next().is_some()
 }
 
 /// Returns true if the case has clients other than the lab's own.
@@ -62,8 +62,8 @@ pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
 /// has no other client, so that it cannot use up a fault that is meant for the user's program.
 /// Where the servers' addresses lead to the relay, its own ports set it apart from a test command.
 pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
-    let is_relayed =
-        has_workload_faults(case, info) || case.plan.own.forces_relay && !has_programs(case, info);
+    let is_relayed = has_workload_faults(case, info)
+        || case.plan.setup.forces_relay && !has_programs(case, info);
     let shares_ports = case.subject.is_some() && is_transparent(info);
     match &info.relay {
         Some(relay) if is_relayed || shares_ports => {

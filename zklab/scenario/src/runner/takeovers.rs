@@ -9,6 +9,7 @@ use zklab_ensemble::observe::ownership::is_selected;
 
 use super::executor::Executor;
 use super::owners::{POLL_INTERVAL, successor_timeout};
+use crate::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
 
 /// Time for which a fault stays after a takeover that has a limit, in microseconds. A lock passes
 /// to the next session even if its application then fails to become the primary.
@@ -17,7 +18,7 @@ const SUCCESSOR_WATCH_US: u64 = 2_000_000;
 impl Executor {
     /// Returns the patterns in the limits and the steps, each with its limit or 0.
     pub(super) fn named_owners(&self) -> Vec<(&str, u64)> {
-        let gaps = self.limits.no_owner_max.iter();
+        let gaps = self.limits.times_by_path(NO_OWNER_MAX).iter();
         let gaps = gaps.map(|(path, us)| (path.as_str(), *us));
         gaps.chain(self.contended_owners()).collect()
     }
@@ -25,7 +26,7 @@ impl Executor {
     /// Like [`Self::named_owners`], without those that only `no_owner_max` names. A heal waits only
     /// for these, because a znode that registers a member never gets a successor.
     fn contended_owners(&self) -> Vec<(&str, u64)> {
-        let limits = self.limits.takeover_max.iter();
+        let limits = self.limits.times_by_path(TAKEOVER_MAX).iter();
         let steps = self
             .plan
             .steps
@@ -72,7 +73,7 @@ impl Executor {
             let is_watched = one.outcome == TakeoverOutcome::TakenOver
                 && self
                     .limits
-                    .takeover_max
+                    .times_by_path(TAKEOVER_MAX)
                     .keys()
                     .any(|pattern| is_about(pattern, one))
                 && self.lab.timeline_now_us()
@@ -81,9 +82,9 @@ impl Executor {
             is_watched
                 || self.is_awaited(one) && contended.any(|(pattern, _)| is_about(pattern, one))
         };
-        let may_have_standby = self.plan.own.apps.len() > 1
+        let may_have_standby = self.plan.setup.apps.len() > 1
             || self.lab.existing.is_some()
-            || !self.limits.takeover_max.is_empty();
+            || !self.limits.times_by_path(TAKEOVER_MAX).is_empty();
         while may_have_standby && self.takeovers().await.iter().any(is_awaited) {
             sleep(POLL_INTERVAL).await;
         }
@@ -91,14 +92,14 @@ impl Executor {
 
     /// Lets `takeover_max` measure a takeover that was pending when the user's command exited.
     pub(super) async fn await_limited_takeovers(&self) {
-        if self.has_contenders() && !self.limits.takeover_max.is_empty() {
+        if self.has_contenders() && !self.limits.times_by_path(TAKEOVER_MAX).is_empty() {
             self.await_takeovers().await;
         }
     }
 
     /// Records the takeovers after the final heal, which began at `heal_us`.
     pub(super) async fn record_takeovers(&self, heal_us: u64) {
-        let limits = &self.limits.takeover_max;
+        let limits = self.limits.times_by_path(TAKEOVER_MAX);
         let has_run_steps = !self.records().effects.is_empty();
         let mut records = loop {
             let records = self.takeovers().await;

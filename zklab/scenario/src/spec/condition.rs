@@ -400,14 +400,14 @@ pub(crate) fn reject_cycles(
 
 #[cfg(test)]
 mod tests {
-    use zklab_base::event::KINDS;
+    use zklab_base::event::LabEventKind;
 
     use super::AWAITABLE_EVENTS;
 
     #[test]
     fn trigger_events_are_known_kinds() {
         for kind in AWAITABLE_EVENTS {
-            assert!(KINDS.contains(&kind), "{kind}");
+            assert!(LabEventKind::names().contains(&kind), "{kind}");
         }
     }
 }

@@ -15,29 +15,22 @@ use super::checks;
 use super::limit_table::{LIMITS, Limit};
 use super::reader::{Section, Value};
 
-/// The expectations of a scenario. Times are in microseconds.
+/// The expectations of a scenario.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expectations {
-    /// Maximum time without an acknowledged write.
-    pub no_writes_max: Option<u64>,
-    /// Maximum 99th percentile of the request latency.
-    pub p99_max: Option<u64>,
-    /// Maximum number of sessions that expire while their client is running.
-    pub sessions_lost: Option<u64>,
-    /// Allowed number of newly established epochs, that is, of leader changes.
-    pub epoch_bumps: Option<AmountDistribution>,
-    /// Maximum time from the final heal until all nodes serve and have caught up.
-    pub converge_within: Option<u64>,
-    /// Maximum time to regain a lost quorum, counted from the last heal or node start.
-    pub quorum_regained_within: Option<u64>,
-    /// Minimum number of successful operations.
-    pub ops_min: Option<u64>,
-    /// Maximum time without an owner, by the path of an ephemeral znode or a lock.
-    pub(crate) no_owner_max: BTreeMap<String, u64>,
-    /// Maximum time from a fault until another application is the owner, by path.
-    pub(crate) takeover_max: BTreeMap<String, u64>,
+    /// The limits that are set, by the key of their row in `LIMITS`.
+    pub(super) bounds: BTreeMap<&'static str, Bound>,
     /// Overrides for ensembles that include Apache ZooKeeper.
     pub apache: Option<Box<Self>>,
+}
+
+/// The value of a limit. Times are in microseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Bound {
+    Time(u64),
+    TimeByPath(BTreeMap<String, u64>),
+    Count(u64),
+    CountRange(AmountDistribution),
 }
 
 /// Key of the limits on the time without an owner. It also starts the names of their results.
@@ -71,7 +64,7 @@ fn parse_limits(section: &Section<'_>) -> Result<Expectations, LabError> {
     let mut limits = Expectations::default();
     for limit in LIMITS {
         if let Some(value) = section.get(limit.key) {
-            limit.parse(&value, &mut limits)?;
+            limits.set(limit.key, limit.parse(&value)?);
         }
     }
     Ok(limits)
@@ -84,68 +77,54 @@ impl Expectations {
     pub fn for_server(&self, is_apache: bool) -> Self {
         let mut limits = self.clone();
         if let Some(apache) = limits.apache.take().filter(|_| is_apache) {
-            for limit in LIMITS {
-                limit.copy(&apache, &mut limits);
+            for (key, bound) in apache.bounds {
+                limits.set(key, bound);
             }
         }
         limits
     }
+
+    /// Sets a limit. A limit for paths keeps its other paths, and is not set without any.
+    fn set(&mut self, key: &'static str, bound: Bound) {
+        match (self.bounds.get_mut(key), bound) {
+            (Some(Bound::TimeByPath(times)), Bound::TimeByPath(more)) => times.extend(more),
+            (_, Bound::TimeByPath(times)) if times.is_empty() => {}
+            (_, bound) => _ = self.bounds.insert(key, bound),
+        }
+    }
+
+    /// Returns the maximum times of a limit for paths, such as [`TAKEOVER_MAX`], in microseconds.
+    pub(crate) fn times_by_path(&self, key: &str) -> &BTreeMap<String, u64> {
+        static NONE: BTreeMap<String, u64> = BTreeMap::new();
+        match self.bounds.get(key) {
+            Some(Bound::TimeByPath(times)) => times,
+            _ => &NONE,
+        }
+    }
 }
 
 /// The enabled checks. All are enabled unless the scenario disables them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnabledChecks {
-    /// Rules that are checked on the client history.
-    pub rules: Vec<Rule>,
-    /// Whether to check that all data trees are equal at the same zxid.
-    pub digest: bool,
-    /// Whether to check that the transaction logs agree.
-    pub logs: bool,
-    /// The other checks that are off.
+    /// The names of the checks that are off.
     disabled: BTreeSet<&'static str>,
-}
-
-impl Default for EnabledChecks {
-    fn default() -> Self {
-        Self {
-            rules: Rule::ALL.to_vec(),
-            digest: true,
-            logs: true,
-            disabled: BTreeSet::new(),
-        }
-    }
 }
 
 impl EnabledChecks {
     /// Returns true unless the check with this name is off.
     pub(crate) fn is_on(&self, name: &str) -> bool {
-        match Rule::ALL.into_iter().find(|rule| rule.name() == name) {
-            Some(rule) => self.rules.contains(&rule),
-            None if name == checks::DIGEST => self.digest,
-            None if name == checks::LOGS => self.logs,
-            None => !self.disabled.contains(name),
-        }
+        !self.disabled.contains(name)
     }
 
-    fn turn_off(&mut self, name: &'static str) {
-        match Rule::ALL.into_iter().find(|rule| rule.name() == name) {
-            Some(rule) => self.rules.retain(|other| *other != rule),
-            None if name == checks::DIGEST => self.digest = false,
-            None if name == checks::LOGS => self.logs = false,
-            None => _ = self.disabled.insert(name),
-        }
+    /// Returns the rules that are checked on the client history.
+    pub(crate) fn rules(&self) -> Vec<Rule> {
+        Vec::from_iter(Rule::ALL.into_iter().filter(|rule| self.is_on(rule.name())))
     }
 }
 
 /// Returns the keys of the `check` table, including an alias, each with the name of its check.
 pub(super) fn check_keys() -> impl Iterator<Item = (String, &'static str)> {
     checks::keys().chain([("sessions".to_owned(), Rule::SessionFifo.name())])
-}
-
-/// Returns a rule's key in the `check` table: its name with underscores.
-#[must_use]
-pub fn rule_key(rule: Rule) -> String {
-    rule.name().replace('-', "_")
 }
 
 /// Parses the `check` table.
@@ -170,7 +149,7 @@ pub(crate) fn parse_checks(value: Option<Value<'_>>) -> Result<EnabledChecks, La
             _ => entry.boolean()?,
         };
         if !is_on && let Some((_, name)) = names.iter().find(|(key, _)| key == entry.key()) {
-            checks.turn_off(name);
+            checks.disabled.insert(name);
         }
     }
     Ok(checks)

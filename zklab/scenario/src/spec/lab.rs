@@ -82,7 +82,7 @@ impl LabDescription {
             net,
             data,
             profile,
-            own,
+            setup,
         } = model;
         Self {
             nodes: count(nodes),
@@ -91,7 +91,7 @@ impl LabDescription {
             net: net.parse().unwrap_or(NetKind::Auto),
             data: data.into_iter().next().unwrap_or_default(),
             profile: profile.into_iter().next(),
-            setup: own,
+            setup,
         }
     }
 
@@ -159,7 +159,7 @@ impl LabModel {
             net: "auto".to_owned(),
             data: vec!["auto".to_owned()],
             profile: Vec::new(),
-            own: LabSetup::default(),
+            setup: LabSetup::default(),
         }
     }
 
@@ -181,7 +181,7 @@ impl LabModel {
         if let Some(nodes) = lab.get("nodes") {
             model.nodes = bounded_choice(&nodes, Unit::Count, 1, 25)?;
         }
-        model.own = LabSetup::parse(&lab, model.nodes.smallest(), import)?;
+        model.setup = LabSetup::parse(&lab, model.nodes.smallest(), import)?;
         if let Some(observers) = lab.get("observers") {
             model.observers = bounded_choice(&observers, Unit::Count, 0, 25)?;
         }

@@ -6,9 +6,10 @@ use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 
 use super::expect::{
-    ExpectationResult, Expectations, LimitNumbers, LimitUnit, Period, Timing, render_measured,
+    Bound, ExpectationResult, Expectations, LimitNumbers, LimitUnit, Period, Timing,
+    render_measured,
 };
-use super::limit_table::{LIMITS, Limit, LimitKind, Measurements, MissingFigure};
+use super::limit_table::{FindPeriod, LIMITS, Limit, LimitKind, Measurements, MissingFigure};
 use super::reader::Value;
 use super::setup::quoted;
 
@@ -28,76 +29,50 @@ impl Limit {
     }
 
     pub(crate) fn is_set(&self, limits: &Expectations) -> bool {
-        self.render(limits).is_some()
+        limits.bounds.contains_key(self.key)
     }
 
-    /// Sets the limit to a value of the scenario.
-    pub(super) fn parse(&self, value: &Value<'_>, to: &mut Expectations) -> Result<(), LabError> {
-        match &self.kind {
-            LimitKind::Time { field, .. } => *(field.get_mut)(to) = Some(value.amount(Unit::Time)?),
-            LimitKind::TimeByPath { field, .. } => {
-                *(field.get_mut)(to) = parse_times_by_path(self.key, value)?;
+    /// Parses the limit's value in a scenario.
+    pub(super) fn parse(&self, value: &Value<'_>) -> Result<Bound, LabError> {
+        Ok(match self.kind {
+            LimitKind::Time { .. } => Bound::Time(value.amount(Unit::Time)?),
+            LimitKind::TimeByPath { .. } => {
+                Bound::TimeByPath(parse_times_by_path(self.key, value)?)
             }
-            LimitKind::Count { field, .. } => {
-                *(field.get_mut)(to) = Some(value.amount(Unit::Count)?);
-            }
-            LimitKind::CountRange { field, .. } => {
-                *(field.get_mut)(to) = Some(value.choice(Unit::Count)?);
-            }
-        }
-        Ok(())
+            LimitKind::Count { .. } => Bound::Count(value.amount(Unit::Count)?),
+            LimitKind::CountRange { .. } => Bound::CountRange(value.choice(Unit::Count)?),
+        })
     }
 
     /// Returns the limit's value in TOML, if it is set.
     pub(crate) fn render(&self, limits: &Expectations) -> Option<String> {
-        let time = |us: u64| quoted(&Unit::Time.render(us));
-        match &self.kind {
-            LimitKind::Time { field, .. } => (field.get)(limits).map(time),
-            LimitKind::TimeByPath { field, .. } => {
-                let times = (field.get)(limits).iter();
-                let entries = times.map(|(path, us)| format!("{} = {}", quoted(path), time(*us)));
-                let entries = Vec::from_iter(entries);
-                (!entries.is_empty()).then(|| format!("{{ {} }}", entries.join(", ")))
+        let time = |us: &u64| quoted(&Unit::Time.render(*us));
+        Some(match limits.bounds.get(self.key)? {
+            Bound::Time(us) => time(us),
+            Bound::TimeByPath(times) => {
+                let entries = times
+                    .iter()
+                    .map(|(path, us)| format!("{} = {}", quoted(path), time(us)));
+                format!("{{ {} }}", Vec::from_iter(entries).join(", "))
             }
-            LimitKind::Count { field, .. } => (field.get)(limits).map(|count| count.to_string()),
-            LimitKind::CountRange { field, .. } => (field.get)(limits).as_ref().map(render_range),
-        }
-    }
-
-    /// Copies the limit, or the limit of each path, if `from` sets it.
-    pub(super) fn copy(&self, from: &Expectations, to: &mut Expectations) {
-        if !self.is_set(from) {
-            return;
-        }
-        match &self.kind {
-            LimitKind::Time { field, .. } | LimitKind::Count { field, .. } => {
-                *(field.get_mut)(to) = *(field.get)(from);
-            }
-            LimitKind::TimeByPath { field, .. } => {
-                (field.get_mut)(to).extend((field.get)(from).clone());
-            }
-            LimitKind::CountRange { field, .. } => {
-                (field.get_mut)(to).clone_from((field.get)(from));
-            }
-        }
+            Bound::Count(count) => count.to_string(),
+            Bound::CountRange(range) => render_range(range),
+        })
     }
 
     /// Returns the limit's results: none if it is not set, and one for each path if it has paths.
     fn evaluate(&self, limits: &Expectations, run: &Measurements) -> Vec<Evaluation> {
         let key = self.key;
-        match &self.kind {
-            LimitKind::Time {
-                field,
-                during,
-                measure,
-            } => {
-                let evaluate = |limit_us| {
-                    let got_us = measure(run).map_err(|missing| (key.to_owned(), missing))?;
-                    Ok(compare_time(key, limit_us, got_us.ok_or("never"), *during))
-                };
-                Vec::from_iter((field.get)(limits).map(evaluate))
+        let Some(bound) = limits.bounds.get(key) else {
+            return Vec::new();
+        };
+
+        match (&self.kind, bound) {
+            (LimitKind::Time { during, measure }, &Bound::Time(limit_us)) => {
+                let got_us = measure(run).map_err(|missing| (key.to_owned(), missing));
+                vec![got_us.map(|us| compare_time(key, limit_us, us.ok_or("never"), *during))]
             }
-            LimitKind::TimeByPath { field, measure } => {
+            (LimitKind::TimeByPath { measure }, Bound::TimeByPath(times)) => {
                 let evaluate = |(path, limit_us): (&String, &u64)| {
                     let name = format!("{key} {path}");
                     let Some(got) = measure(run).get(path) else {
@@ -106,45 +81,40 @@ impl Limit {
                     let got = got.as_ref().copied().map_err(String::as_str);
                     Ok(compare_time(&name, *limit_us, got, Period::Workload))
                 };
-                (field.get)(limits).iter().map(evaluate).collect()
+                times.iter().map(evaluate).collect()
             }
-            LimitKind::Count {
-                field,
-                is_minimum,
-                measure,
-                timing,
-            } => {
-                let evaluate = |bound| {
-                    let got = measure(run);
-                    let minimum = is_minimum.then_some(bound);
-                    let maximum = (!is_minimum).then_some(bound);
-                    Ok(compare_count(
-                        key,
-                        (minimum, maximum),
-                        got,
-                        timing(bound, got),
-                    ))
-                };
-                Vec::from_iter((field.get)(limits).map(evaluate))
+            (
+                LimitKind::Count {
+                    is_minimum,
+                    measure,
+                    timing,
+                },
+                &Bound::Count(bound),
+            ) => {
+                let got = measure(run);
+                let bounds = (is_minimum.then_some(bound), (!is_minimum).then_some(bound));
+                vec![Ok(compare_count(key, bounds, got, timing(bound, got)))]
             }
-            LimitKind::CountRange {
-                field,
-                measure,
-                timing,
-            } => {
-                let evaluate = |range: &AmountDistribution| {
-                    let got = measure(run);
-                    let bounds = (Some(range.smallest()), Some(range.largest()));
-                    Ok(compare_count(
-                        key,
-                        bounds,
-                        got,
-                        timing(range.largest(), got),
-                    ))
-                };
-                Vec::from_iter((field.get)(limits).as_ref().map(evaluate))
+            (LimitKind::CountRange { measure, timing }, Bound::CountRange(range)) => {
+                let got = measure(run);
+                let bounds = (Some(range.smallest()), Some(range.largest()));
+                vec![Ok(compare_count(
+                    key,
+                    bounds,
+                    got,
+                    timing(range.largest(), got),
+                ))]
             }
+            _ => unreachable!("the kind of a limit has parsed its bound"),
         }
+    }
+}
+
+impl ExpectationResult {
+    /// Returns the function that finds the part of a run that explains a miss of this limit.
+    #[must_use]
+    pub fn find_period(&self) -> Option<FindPeriod> {
+        Limit::of_result(&self.what)?.find_period
     }
 }
 
@@ -157,12 +127,10 @@ impl Expectations {
     /// Applies `scale` to each time that depends on the servers' timeouts.
     pub(crate) fn scale_with_tick(&mut self, scale: &dyn Fn(&mut u64)) {
         for limit in LIMITS.iter().filter(|limit| limit.scales_with_tick) {
-            match &limit.kind {
-                LimitKind::Time { field, .. } => (field.get_mut)(self).iter_mut().for_each(scale),
-                LimitKind::TimeByPath { field, .. } => {
-                    (field.get_mut)(self).values_mut().for_each(scale);
-                }
-                LimitKind::Count { .. } | LimitKind::CountRange { .. } => {}
+            match self.bounds.get_mut(limit.key) {
+                Some(Bound::Time(us)) => scale(us),
+                Some(Bound::TimeByPath(times)) => times.values_mut().for_each(scale),
+                Some(Bound::Count(_) | Bound::CountRange(_)) | None => {}
             }
         }
         if let Some(apache) = &mut self.apache {
@@ -173,13 +141,8 @@ impl Expectations {
     /// Removes the limits on counts, which hold only for one round of the steps.
     #[doc(hidden)]
     pub fn remove_counts(&mut self) {
-        for limit in LIMITS {
-            match &limit.kind {
-                LimitKind::Count { field, .. } => *(field.get_mut)(self) = None,
-                LimitKind::CountRange { field, .. } => *(field.get_mut)(self) = None,
-                LimitKind::Time { .. } | LimitKind::TimeByPath { .. } => {}
-            }
-        }
+        self.bounds
+            .retain(|_, bound| matches!(bound, Bound::Time(_) | Bound::TimeByPath(_)));
         if let Some(apache) = &mut self.apache {
             apache.remove_counts();
         }

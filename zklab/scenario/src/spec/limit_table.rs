@@ -1,13 +1,14 @@
 //! The table of the limits in `expect`. The parser, the schema, saved scenarios, the verdict and the
 //! reports all read it.
 //!
-//! A new limit needs a field of [`Expectations`], a row here, and its figure in [`Measurements`].
+//! A new limit needs a row here, and its figure in [`Measurements`].
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::account::Account;
 
-use super::expect::{Expectations, NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing};
+use super::expect::{NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing};
 
 /// The figures of a run that the limits refer to. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
@@ -37,44 +38,25 @@ pub(crate) enum MissingFigure {
     NotRecorded,
 }
 
-/// One field of [`Expectations`].
-pub(super) struct Field<T> {
-    pub(super) get: fn(&Expectations) -> &T,
-    pub(super) get_mut: fn(&mut Expectations) -> &mut T,
-}
-
-macro_rules! field {
-    ($name:ident) => {
-        Field {
-            get: |limits| &limits.$name,
-            get_mut: |limits| &mut limits.$name,
-        }
-    };
-}
-
-/// The form of a limit, where it is stored, and the figure that it applies to.
+/// The form of a limit, and the figure that it applies to.
 pub(super) enum LimitKind {
     /// A maximum time. The figure is `None` if that time never ended.
     Time {
-        field: Field<Option<u64>>,
         during: Period,
         measure: fn(&Measurements) -> Result<Option<u64>, MissingFigure>,
     },
     /// A maximum time for each path of a znode.
     TimeByPath {
-        field: Field<BTreeMap<String, u64>>,
         measure: fn(&Measurements) -> &TimesByPath,
     },
     /// A maximum or a minimum count. `timing` gets that bound and the figure.
     Count {
-        field: Field<Option<u64>>,
         is_minimum: bool,
         measure: fn(&Measurements) -> u64,
         timing: fn(u64, u64) -> Timing,
     },
     /// A range of counts. `timing` gets its maximum and the figure.
     CountRange {
-        field: Field<Option<AmountDistribution>>,
         measure: fn(&Measurements) -> u64,
         timing: fn(u64, u64) -> Timing,
     },
@@ -101,7 +83,12 @@ pub(crate) struct Limit {
     pub(super) scales_with_tick: bool,
     /// Whether a quorum that waits for its hosts makes a run miss the limit.
     pub(crate) is_missed_in_outage: bool,
+    /// Finds the part of a run that explains a miss, if the account has one.
+    pub(crate) find_period: Option<FindPeriod>,
 }
+
+/// Function that returns a part of a run, in microseconds since the lab was started.
+pub(crate) type FindPeriod = fn(&Account) -> Option<Range<u64>>;
 
 /// The limits, in the order in which a verdict names their misses.
 pub(crate) static LIMITS: &[Limit] = &[
@@ -109,7 +96,6 @@ pub(crate) static LIMITS: &[Limit] = &[
         key: "no_writes_max",
         title: "longest write pause",
         kind: LimitKind::Time {
-            field: field!(no_writes_max),
             during: Period::WritePause,
             measure: |run| {
                 let pause_us = run.longest_write_pause_us;
@@ -119,48 +105,55 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::Measures,
         scales_with_tick: true,
         is_missed_in_outage: true,
+        find_period: Some(|account| account.longest_write_pause_us.clone()),
     },
     Limit {
         key: "p99_max",
         title: "p99 latency",
         kind: LimitKind::Time {
-            field: field!(p99_max),
             during: Period::Workload,
             measure: |run| Ok(Some(run.p99)),
         },
         writers: WriterEffect::Distorts,
         scales_with_tick: false,
         is_missed_in_outage: true,
+        find_period: None,
     },
     Limit {
         key: "converge_within",
         title: "time until all servers converged",
         kind: LimitKind::Time {
-            field: field!(converge_within),
             during: Period::Convergence,
             measure: |run| Ok(run.time_to_converge_us),
         },
         writers: WriterEffect::None,
         scales_with_tick: true,
         is_missed_in_outage: false,
+        find_period: Some(Account::convergence_period),
     },
     Limit {
         key: "quorum_regained_within",
         title: "time until quorum was regained",
         kind: LimitKind::Time {
-            field: field!(quorum_regained_within),
             during: Period::Workload,
             measure: |run| Ok(run.quorum_regain_time_us),
         },
         writers: WriterEffect::Measures,
         scales_with_tick: true,
         is_missed_in_outage: false,
+        find_period: Some(|account| {
+            let end_us = account.end_us;
+            let outage = account
+                .outages()
+                .max_by_key(|outage| outage.regain_us(end_us));
+            let outage = outage.map(|outage| outage.during(end_us));
+            account.unexplained_pause_us.clone().or(outage)
+        }),
     },
     Limit {
         key: "sessions_lost",
         title: "sessions lost",
         kind: LimitKind::Count {
-            field: field!(sessions_lost),
             is_minimum: false,
             measure: |run| run.sessions_lost,
             timing: |_, _| Timing::Sessions,
@@ -168,12 +161,12 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: true,
+        find_period: None,
     },
     Limit {
         key: "epoch_bumps",
         title: "new epochs",
         kind: LimitKind::CountRange {
-            field: field!(epoch_bumps),
             measure: |run| run.epoch_bumps,
             timing: |most, got| Timing::Elections {
                 extra: got.saturating_sub(most),
@@ -182,12 +175,12 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        find_period: None,
     },
     Limit {
         key: "ops_min",
         title: "successful operations",
         kind: LimitKind::Count {
-            field: field!(ops_min),
             is_minimum: true,
             measure: |run| run.ops_ok,
             timing: |least, got| Timing::Operations { least, got },
@@ -195,27 +188,28 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        find_period: None,
     },
     Limit {
         key: TAKEOVER_MAX,
         title: "time from a fault to the takeover of",
         kind: LimitKind::TimeByPath {
-            field: field!(takeover_max),
             measure: |run| &run.longest_takeovers_us,
         },
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        find_period: None,
     },
     Limit {
         key: NO_OWNER_MAX,
         title: "longest time without an owner of",
         kind: LimitKind::TimeByPath {
-            field: field!(no_owner_max),
             measure: |run| &run.longest_owner_gaps_us,
         },
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        find_period: None,
     },
 ];

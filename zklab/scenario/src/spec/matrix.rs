@@ -289,8 +289,8 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
             let again = Plan::from_scenario(&again, HexSeed(1)).unwrap();
             assert!(plan.canaries.is_some());
             assert_eq!(
-                (again.steps, again.canaries, again.own),
-                (plan.steps, plan.canaries, plan.own)
+                (again.steps, again.canaries, again.setup),
+                (plan.steps, plan.canaries, plan.setup)
             );
         }
     }

@@ -96,7 +96,7 @@ pub struct LabModel {
     /// Candidate link profiles; empty means no added latency.
     pub profile: Vec<String>,
     /// The options that the seed does not choose.
-    pub own: LabSetup,
+    pub setup: LabSetup,
 }
 
 /// Function that changes a scenario's lab before its steps are validated against that lab.
@@ -278,7 +278,11 @@ impl Scenario {
         Self::parse_with(name, text.as_ref(), &|_| ())
     }
 
-    fn parse_with(name: &str, text: &[u8], overrides: LabOverrides<'_>) -> Result<Self, LabError> {
+    pub(crate) fn parse_with(
+        name: &str,
+        text: &[u8],
+        overrides: LabOverrides<'_>,
+    ) -> Result<Self, LabError> {
         let source = &SourceFile::decode(name, text)?;
         Self::from_table(source, &matrix::first_variant(source)?, overrides)
     }
@@ -315,7 +319,7 @@ impl Scenario {
 
         let node_count =
             u8::try_from(lab.nodes.largest() + lab.observers.largest()).unwrap_or(u8::MAX);
-        let steps = parse_steps(source, &top, node_count, &lab.own.app_names())?;
+        let steps = parse_steps(source, &top, node_count, &lab.setup.app_names())?;
         let faults = faults::parse_faults(&top, node_count)?;
 
         let duration = match top.get("duration") {

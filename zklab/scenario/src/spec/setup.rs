@@ -284,8 +284,8 @@ mod tests {
             Plan::from_scenario(&scenario, HexSeed(7)).unwrap()
         };
         let first = plan(&text);
-        assert_eq!(first.own.settings.config[0].1, "4194304");
-        assert_eq!(plan(&to_toml::render_plan(&first)).own, first.own);
+        assert_eq!(first.setup.settings.config[0].1, "4194304");
+        assert_eq!(plan(&to_toml::render_plan(&first)).setup, first.setup);
         let wrong = text.replace("jute.maxbuffer", "dataDir");
         let failure = Scenario::parse("x.toml", &wrong).unwrap_err();
         assert!(

@@ -97,7 +97,7 @@ pub(super) fn check_history(
     zklab_check::hide_local_session_close_zxids(&mut history);
 
     // Each result comes with the ids of the operations that it cites.
-    let verdict = zklab_check::check_history(&history, &enabled.rules);
+    let verdict = zklab_check::check_history(&history, &enabled.rules());
     let mut results = Vec::from_iter(verdict.rules.iter().map(|rule| rule_result(&verdict, rule)));
     if let Some(facts) = facts.filter(|_| enabled.is_on(checks::ERRORS)) {
         let (error, ids) = errors::first_unexplained(&history, facts).unzip();

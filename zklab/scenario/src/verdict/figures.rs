@@ -15,7 +15,7 @@ use crate::artifacts::evidence::RunEvidence;
 use crate::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
 use crate::artifacts::record::LoadRecord;
 use crate::artifacts::recovery::Recovery;
-use crate::spec::expect::Expectations;
+use crate::spec::expect::{Expectations, TAKEOVER_MAX};
 use crate::spec::limit_table::{Measurements, TimesByPath};
 
 /// What a run measured. Times are in microseconds on the event timeline.
@@ -91,10 +91,13 @@ impl RunFigures {
 
 /// Returns the longest takeover of each path. Its limit decides which faults an owner may survive.
 fn longest_takeovers(facts: &RunFacts, limits: &Expectations) -> TimesByPath {
-    let times = limits.takeover_max.iter().filter_map(|(path, limit_us)| {
-        let records = Vec::from_iter(facts.owners.takeovers.get(path)?);
-        Some((path.clone(), longest_takeover_us(&records, *limit_us)))
-    });
+    let times = limits
+        .times_by_path(TAKEOVER_MAX)
+        .iter()
+        .filter_map(|(path, limit_us)| {
+            let records = Vec::from_iter(facts.owners.takeovers.get(path)?);
+            Some((path.clone(), longest_takeover_us(&records, *limit_us)))
+        });
     times.collect()
 }
 

@@ -6,6 +6,7 @@ use super::Findings;
 use super::consistency::cut_short;
 use crate::artifacts::facts::{RunFacts, WaitEnd};
 use crate::artifacts::omission::Omission;
+use crate::spec::checks;
 use crate::spec::expect::{APPLICATION_PREFIX, ExpectationResult, Expectations, Period, Timing};
 use crate::spec::limit::compare_time;
 use crate::spec::limit_table::{Measurements, MissingFigure};
@@ -54,7 +55,7 @@ pub(super) fn check_final_steps(
             }
             Some(WaitEnd::TimedOut(us)) if us >= limit_us => None,
             // The `digest` check reports that, as a violation or as a gap.
-            Some(WaitEnd::TreesNotEqual) if limits.check.digest => continue,
+            Some(WaitEnd::TreesNotEqual) if limits.check.is_on(checks::DIGEST) => continue,
             Some(WaitEnd::TreesNotEqual) => None,
             Some(WaitEnd::TimedOut(us)) => {
                 let why = format!("the run waited only {}", Unit::Time.render(us));

@@ -35,7 +35,7 @@ pub(super) fn findings(dir: &Path, record: &RunRecord, limits: &ScenarioLimits) 
     };
     let history = dir.join("history.ndjson");
     let history = consistency::check_history(&history, &limits.check, Some(!has_apache), None);
-    for rule in &limits.check.rules {
+    for rule in &limits.check.rules() {
         findings.add_check(
             rule.name(),
             consistency::history_result(&history, rule.name()),

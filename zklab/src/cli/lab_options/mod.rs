@@ -1,7 +1,4 @@
 //! The options that describe a lab, which every command that starts one accepts.
-//!
-//! A command's released argument struct has its own fields for some of them. These are marked
-//! `from_global`, which makes clap fill them from the definitions here.
 
 use std::ffi::{OsStr, OsString};
 use std::ops::Deref;
@@ -177,7 +174,7 @@ impl LabOptions {
             lab.profile = vec![profile.clone()];
         }
 
-        let setup = &mut lab.own;
+        let setup = &mut lab.setup;
         setup.server = server.clone().or(setup.server.take());
         setup.upgrade_to = upgrade_to.clone().or(setup.upgrade_to.take());
         override_entries(&mut setup.version_of, version_of, |(node, _)| node);
@@ -244,6 +241,22 @@ impl LabOptions {
         }
     }
 
+    /// Returns the number of voters, for a command that gives `--nodes` a default.
+    pub(crate) fn voters(&self) -> u8 {
+        self.nodes.expect("the command has a default for --nodes")
+    }
+
+    /// Returns the data location, for a command that gives `--data` a default.
+    pub(crate) fn data_location(&self) -> &str {
+        self.data
+            .as_deref()
+            .expect("the command has a default for --data")
+    }
+
+    pub(crate) fn net_or_auto(&self) -> NetKind {
+        self.net.unwrap_or(NetKind::Auto)
+    }
+
     /// Returns true if an option needs more than a loopback network.
     pub(crate) fn needs_links(&self, has_relay: bool) -> bool {
         self.profile.is_some() || !self.app.is_empty() || self.publish.is_some() && !has_relay
@@ -265,8 +278,7 @@ fn whole_ms_in_us(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis() * 1000).unwrap_or(u64::MAX)
 }
 
-/// The lab options of a command. It must be the first field of the command's arguments, because the
-/// later fields take their values out of clap's matches.
+/// The lab options of a command, and how they were given.
 #[derive(Debug)]
 pub(crate) struct LabArgs {
     options: LabOptions,
@@ -282,6 +294,13 @@ impl LabArgs {
         let is_auto = |flag: &str| flag == "--net" && self.net == Some(NetKind::Auto);
         flags.retain(|flag| !ignored.contains(flag) && !is_auto(flag));
         flags
+    }
+
+    /// Returns the values of `--server`, which `zklab run` accepts more than once.
+    pub(crate) fn servers(&self) -> Vec<String> {
+        let uses = self.given.iter().filter(|(flag, _)| flag == "--server");
+        let values = uses.filter_map(|(_, value)| value.as_ref());
+        Vec::from_iter(values.map(|value| value.to_string_lossy().into_owned()))
     }
 
     /// Returns the arguments that repeat the given options, except those in `ignored`. They are for

@@ -262,7 +262,7 @@ fn every_option_reaches_the_request_and_the_saved_scenario_of_every_command() {
         assert_ne!(old.to_toml(), new.to_toml(), "{id} is not saved");
 
         let [old, new] = [old, new].map(|plan| {
-            let mut servers = ServerSelection::kinds_of(&plan.own);
+            let mut servers = ServerSelection::kinds_of(&plan.setup);
             servers.server = zklab_ensemble::node::ServerKind::Zkd(servers.word.clone().into());
             let mut lab = plan.lab();
             // The default location is one of the two that the option can name.

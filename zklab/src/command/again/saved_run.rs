@@ -42,15 +42,15 @@ impl SavedRun {
 
         let scenario = run_dir.scenario_with(&|lab| {
             // Up to release 0.7, only `run.json` names the servers.
-            if lab.own.server.is_none() && lab.own.version_of.is_empty() {
-                lab.own.server = Some(record.server_word.clone());
-                lab.own.version_of = record.version_of.clone().into_iter().collect();
+            if lab.setup.server.is_none() && lab.setup.version_of.is_empty() {
+                lab.setup.server = Some(record.server_word.clone());
+                lab.setup.version_of = record.version_of.clone().into_iter().collect();
             }
             // A path as it was typed comes first, so that a moved project runs its own servers.
             if is_present(&record.server_word) {
-                lab.own.server = Some(record.server_word.clone());
+                lab.setup.server = Some(record.server_word.clone());
             }
-            for (node, server) in &mut lab.own.version_of {
+            for (node, server) in &mut lab.setup.version_of {
                 if let Some(typed) = record.version_of.get(node).filter(|word| is_present(word)) {
                     server.clone_from(typed);
                 }
@@ -58,7 +58,7 @@ impl SavedRun {
 
             // `--server` replaces all servers of the original.
             if overrides.server.is_some() {
-                lab.own.version_of.clear();
+                lab.setup.version_of.clear();
             }
             overrides.apply(lab);
         })?;
@@ -92,7 +92,7 @@ impl SavedRun {
     /// Chooses the original's kind of network, or the best one if this host lacks it.
     fn choose_network(&mut self, overrides: &LabArgs) {
         let original = self.record.net.parse().ok();
-        let needs_links = overrides.needs_links(self.plan.own.forces_relay);
+        let needs_links = overrides.needs_links(self.plan.setup.forces_relay);
         let original = original.filter(|net| *net != NetKind::Loopback || !needs_links);
         self.net = original.unwrap_or(self.net);
 
@@ -153,7 +153,7 @@ impl SavedRun {
         context: &Context,
         has_several_labs: bool,
     ) -> Result<ServerSelection, LabError> {
-        let servers = ServerSelection::of(&self.plan.own).map_err(|error| {
+        let servers = ServerSelection::of(&self.plan.setup).map_err(|error| {
             if self.has_other_servers {
                 return error;
             }

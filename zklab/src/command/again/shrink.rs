@@ -182,7 +182,7 @@ impl<'a> Shrinker<'a> {
 
     /// Runs a plan once. Returns `None` if it could not be run or was interrupted.
     fn run(&self, plan: &Plan, dir: &Path) -> Option<RunRecord> {
-        let servers = ServerSelection::of(&plan.own).ok()?;
+        let servers = ServerSelection::of(&plan.setup).ok()?;
         let mut case = case(plan.clone(), servers, self.original.net).ok()?;
         dir.clone_into(&mut case.folder);
         let own = case.clone();

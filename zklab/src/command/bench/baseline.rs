@@ -170,10 +170,10 @@ fn measure_all_modes(
 
 /// Returns a directory on the same file system as the servers' data.
 fn dir_on_data_file_system(args: &BenchArgs) -> Result<PathBuf, LabError> {
-    let location = LabDescription::data_location(&args.data);
+    let location = LabDescription::data_location(args.lab.data_location());
     let data = RuntimeDir::open()?.data_dir(&location, BASELINE_ROW_NAME)?;
     // The two innermost directories belong to labs, and the last lab to stop removes them.
-    let is_shared = matches!(args.data.as_str(), "tmpfs" | "disk");
+    let is_shared = matches!(args.lab.data_location(), "tmpfs" | "disk");
     let mut lasting = data.ancestors().skip(if is_shared { 2 } else { 0 });
     let there = lasting.find(|dir| dir.exists()).unwrap_or(&data);
     let dir = there.canonicalize();

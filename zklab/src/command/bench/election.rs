@@ -110,7 +110,7 @@ fn kill_leader(target: &BenchTarget, times: u32) -> Result<KillReport, LabError>
             times,
             every_ms: KILL_INTERVAL_MS,
             restart_after_ms: Some(0),
-            death: FailureMode::Process,
+            failure_mode: FailureMode::Process,
             budget_ms: None,
             timeout_ms: FAILOVER_TIMEOUT_MS,
         }),

@@ -31,7 +31,7 @@ impl BenchLab {
             lab.net = args.lab.net.unwrap_or(NetKind::Loopback).to_string();
             // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server
             // rewrite its `zoo.cfg` on first start.
-            lab.own.settings.config = vec![("reconfigEnabled".to_owned(), "false".to_owned())];
+            lab.setup.settings.config = vec![("reconfigEnabled".to_owned(), "false".to_owned())];
             args.lab.apply(lab);
         });
 
@@ -105,7 +105,7 @@ pub(super) fn validate(
         return Err(LabError::usage(cause).hint(format!("remove {flag}")));
     }
 
-    let nodes = match (args.mode, args.nodes) {
+    let nodes = match (args.mode, args.lab.nodes) {
         (BenchMode::Start, None) => DEFAULT_SIZES[0],
         _ => args.ensemble_size(),
     };

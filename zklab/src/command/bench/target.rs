@@ -34,7 +34,7 @@ impl ServerSource {
     /// `bench floor`.
     pub(super) fn from_args(args: &BenchArgs) -> Result<Vec<Self>, LabError> {
         if args.mode == BenchMode::Floor {
-            if args.against.is_some() || args.server.is_some() || !args.servers.is_empty() {
+            if args.against.is_some() || args.lab.server.is_some() || !args.servers.is_empty() {
                 return Err(
                     LabError::usage("`bench floor` does not take a server").hint(
                         "to compare a server with the floor: zklab bench write --clients 1 \
@@ -164,7 +164,7 @@ impl BenchTarget {
                 restart_after_ms: None,
                 lose_unsynced: false,
                 torn: false,
-                death: FailureMode::Process,
+                failure_mode: FailureMode::Process,
                 wait: false,
             })),
         )?;

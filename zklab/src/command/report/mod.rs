@@ -137,7 +137,7 @@ fn entry(case: &ListedCase, data: RunData, report: Option<&Path>) -> CaseEntry {
         cause: case.dir.as_ref().and_then(|_| cause_of(&data)),
         run: data.run,
         report: report.map(|name| name.display().to_string()),
-        doubt: case.mapping,
+        inconclusive_as: case.mapping,
     }
 }
 

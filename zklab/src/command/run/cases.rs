@@ -69,11 +69,11 @@ impl CaseGenerator {
                 servers: match (on, cluster) {
                     (Some(existing), _) => vec![existing.servers()],
                     (None, Some(cluster)) => vec![cluster.servers()],
-                    (None, None) => find_servers(scenario, &args.server)?,
+                    (None, None) => find_servers(scenario, &args.lab.servers())?,
                 },
                 existing_lab: on.cloned(),
                 cluster: cluster.cloned(),
-                net: args.net,
+                net: args.lab.net_or_auto(),
                 lab_options: args.lab.arguments(&["--server"]),
                 stall_limit_us: cluster
                     .map_or(stall_us, |target| target.adapt_stall_limit(stall_us)),
@@ -244,7 +244,7 @@ impl CaseGenerator {
 
 /// Locates the servers of a scenario's lab, once for each `--server` value.
 fn find_servers(scenario: &Scenario, words: &[String]) -> Result<Vec<ServerSelection>, LabError> {
-    let mut setup = scenario.lab.own.clone();
+    let mut setup = scenario.lab.setup.clone();
     if words.is_empty() {
         return Ok(vec![ServerSelection::of(&setup)?]);
     }

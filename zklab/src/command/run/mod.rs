@@ -132,7 +132,7 @@ fn list_notes(selection: &ScenarioSelection, args: &RunArgs) -> Vec<String> {
 /// Keeps the files of an earlier run readable when `runs/last` changes, which it does before the
 /// first case starts.
 fn resolve_paths_through_last(scenario: &mut Scenario) {
-    if let Some(from) = &mut scenario.lab.own.from {
+    if let Some(from) = &mut scenario.lab.setup.from {
         from.dir = resolve_last_link(&from.dir);
         from.logs = from.logs.as_deref().map(resolve_last_link);
     }
@@ -198,10 +198,11 @@ fn run_and_report_cases(
         .map(CaseGenerator::count)
         .fold(0, u64::saturating_add);
     let is_single = count == 1;
-    let compares = args.server.len() > 1;
+    let server_words = args.lab.servers();
+    let compares = server_words.len() > 1;
     let options = RunOptions {
         cluster,
-        finds: FindLog::open(args.accept.as_deref())?,
+        finds: FindLog::open(args.results.accept.as_deref())?,
         ..run_options(context, args, is_single || compares)
     };
 
@@ -211,7 +212,7 @@ fn run_and_report_cases(
     prepare(context, args, &generators, &options, &mut log)?;
 
     // An unwritable path must not be noticed only at the end.
-    log.keep_junit(args.junit.as_deref())?;
+    log.keep_junit(args.results.junit.as_deref())?;
     if let Some(dir) = &options.html {
         std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     }
@@ -225,13 +226,13 @@ fn run_and_report_cases(
         .map(|generator| generator.into_stream(home, is_single));
     let queue = CaseQueue::new(streams.collect(), count, options.deadline_us);
     let mut comparable = ComparableRuns::new();
-    let mut availability = AvailabilityTable::new(&args.server);
+    let mut availability = AvailabilityTable::new(&server_words);
     run_queue(context, queue, &options, &mut log, |case| {
         availability.add(case);
         if compares {
             let plan = &case.plan;
             let key = (plan.stem.clone(), plan.seed.0, plan.file.clone());
-            let mut words = args.server.iter();
+            let mut words = server_words.iter();
             let position = words.position(|word| *word == case.servers.word);
             let runs = comparable.entry(key).or_default();
             runs.push((position, case.folder.clone()));
@@ -272,14 +273,14 @@ fn run_options(context: &Context, args: &RunArgs, few: bool) -> RunOptions {
     };
     RunOptions {
         jobs: args.jobs,
-        keep: args.keep.unwrap_or(if few {
+        keep: args.results.keep.unwrap_or(if few {
             KeepPolicy::All
         } else {
             KeepPolicy::OnFail
         }),
-        fail_fast: args.fail_fast,
+        fail_fast: args.results.fail_fast,
         retries: args.retries,
-        inconclusive_as: args.inconclusive_as,
+        inconclusive_as: args.results.inconclusive_as,
         html: args.html.clone(),
         deadline_us: args.for_at_most.map(until),
         cluster: None,
@@ -341,7 +342,7 @@ fn fail_all_unsupported(
             );
         }
 
-        log.keep_junit(args.junit.as_deref())?;
+        log.keep_junit(args.results.junit.as_deref())?;
         let results = ResultsDir::create(&args.runs, None)?;
         log.keep_summary(results.path())?;
         log.finish()?;

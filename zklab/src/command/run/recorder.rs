@@ -211,6 +211,8 @@ pub(super) fn report_entry(
         run: saved.unwrap_or_else(|| RunJson::from_json(&json!(record))),
         report,
         cause: failed_dir.and_then(page::read_root_cause),
-        doubt: InconclusiveMapping::from_option(options.inconclusive_as.map(InconclusiveAs::name)),
+        inconclusive_as: InconclusiveMapping::from_option(
+            options.inconclusive_as.map(InconclusiveAs::name),
+        ),
     }
 }

@@ -77,8 +77,8 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
             .check_support(&plan)
             .map(|()| (lab.net, lab.servers()))?,
         None => (
-            network_for_plan(args.net, &plan)?,
-            ServerSelection::of(&plan.own)?,
+            network_for_plan(args.lab.net_or_auto(), &plan)?,
+            ServerSelection::of(&plan.setup)?,
         ),
     };
 
@@ -169,7 +169,7 @@ fn run_sweep(
         },
         budget: wanted.budget,
         // Only one lab can have the fixed port.
-        jobs: (case.plan.own.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
+        jobs: (case.plan.setup.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
         is_fail_fast: wanted.fail_fast,
         policy: FailurePolicy {
             is_strict: args.strict,

@@ -106,7 +106,7 @@ fn start_relay(context: &Context, lab: &ExistingLab) -> bool {
 /// Returns the scenario that defines the lab and, unless there is a rotation, the faults.
 pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, LabError> {
     let overrides = |lab: &mut LabModel| {
-        lab.own.forces_relay = true;
+        lab.setup.forces_relay = true;
         args.lab.apply(lab);
     };
     let mut scenario = if let Some(file) = &args.scenario {
@@ -133,7 +133,7 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
 
     let lab = &mut scenario.lab;
     // In a namespace, the service's ports would not be on the test's 127.0.0.1.
-    if args.service.has_checks() && !lab.own.apps.is_empty() && lab.net == "auto" {
+    if args.service.has_checks() && !lab.setup.apps.is_empty() && lab.net == "auto" {
         "proxy".clone_into(&mut lab.net);
     }
 

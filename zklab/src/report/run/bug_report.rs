@@ -82,7 +82,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
         text += "Unknown.\n\n";
     }
 
-    let settings = plan.own.settings.config.iter();
+    let settings = plan.setup.settings.config.iter();
     let settings = String::from_iter(
         settings.map(|(key, value)| format!(", {}", code(&conceal(&format!("{key}={value}"))))),
     );
@@ -96,7 +96,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
         plan.rate,
         code(&plan.mix),
     );
-    for (number, action) in (2..).zip(data.deeds.iter().filter(|action| action.ok)) {
+    for (number, action) in (2..).zip(data.actions.iter().filter(|action| action.ok)) {
         let step = plan.steps.iter().find(|step| step.id == action.step);
         let sentence =
             step.map(describe_trigger).unwrap_or_default() + &describe_action(data, action);

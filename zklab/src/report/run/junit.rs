@@ -28,7 +28,7 @@ pub struct CaseEntry {
     /// Root cause of the failure in one sentence, if it is known.
     pub cause: Option<String>,
     /// How the run is reported if it is inconclusive.
-    pub doubt: InconclusiveMapping,
+    pub inconclusive_as: InconclusiveMapping,
 }
 
 /// How an inconclusive case is reported.
@@ -142,7 +142,7 @@ impl CaseEntry {
                 let why = or(&run.message, &host_stall_text(run));
                 let kind = self.result_name();
                 let has_finished = run.outcome == RunOutcome::Inconclusive && !run.is_unfinished();
-                if has_finished && self.doubt == InconclusiveMapping::Failed {
+                if has_finished && self.inconclusive_as == InconclusiveMapping::Failed {
                     return Some(("failure", kind, why));
                 }
                 Some(("skipped", "", format!("{kind}: {why}")))
@@ -344,7 +344,7 @@ mod tests {
             run: RunJson::from_json(value),
             report: Some("runs/x/report.html".to_owned()),
             cause: None,
-            doubt: InconclusiveMapping::Skipped,
+            inconclusive_as: InconclusiveMapping::Skipped,
         }
     }
 
@@ -409,7 +409,9 @@ mod tests {
     fn inconclusive_case_is_shown_with_every_exit_code() {
         let counts = |mapping| {
             let mut cases = cases();
-            cases.iter_mut().for_each(|case| case.doubt = mapping);
+            cases
+                .iter_mut()
+                .for_each(|case| case.inconclusive_as = mapping);
             let xml = junit(&cases);
             (
                 xml.matches("<failure ").count(),

@@ -25,7 +25,7 @@ const VOTE_LEGEND: &str =
 pub fn waterfall(out: &Printer, failover: &Reelection) -> String {
     let paint = out.paint;
     let victim = paint.bold(&failover.victim.to_string());
-    let cut = if failover.death == FailureMode::Host.to_string() {
+    let cut = if failover.failure_mode == FailureMode::Host.to_string() {
         ", after cutting its links"
     } else {
         ""

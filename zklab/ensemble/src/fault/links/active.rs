@@ -442,16 +442,19 @@ mod tests {
         FaultLayer::new(id.to_owned(), links, effect)
     }
 
-    fn link(board: &LinkFaultSet, pair: LinkEnds) -> LinkFaults {
-        *board.lock().compose_link_matrix().link(pair.0, pair.1)
+    fn link(link_faults: &LinkFaultSet, pair: LinkEnds) -> LinkFaults {
+        *link_faults
+            .lock()
+            .compose_link_matrix()
+            .link(pair.0, pair.1)
     }
 
     #[test]
     fn partitions_apply_over_link_settings() {
         let net = Loopback::claim(&[]).unwrap();
-        let board = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
+        let link_faults = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
         let one = [(0, 1)];
-        board.inject(
+        link_faults.inject(
             &net,
             layer(
                 "f1",
@@ -459,7 +462,7 @@ mod tests {
                 LinkEffect::Block(PartitionStyle::Drop, ClientScope::Between),
             ),
         );
-        board.inject(
+        link_faults.inject(
             &net,
             layer(
                 "f2",
@@ -467,81 +470,84 @@ mod tests {
                 LinkEffect::Block(PartitionStyle::Slow, ClientScope::Between),
             ),
         );
-        board.inject(&net, layer("l3", &one, delay(7)));
-        let both = link(&board, (0, 1));
+        link_faults.inject(&net, layer("l3", &one, delay(7)));
+        let both = link(&link_faults, (0, 1));
         assert!(both.cut && both.delay_us > 7);
-        let healed = board.heal(&net, |id| id == "f1");
+        let healed = link_faults.heal(&net, |id| id == "f1");
         assert_eq!(
             (healed.gone, healed.opened),
             (vec!["f1".to_owned()], vec![(0, 1)])
         );
-        assert!(!link(&board, (0, 1)).cut);
-        board.heal(&net, |id| id == "f2");
-        assert_eq!(link(&board, (0, 1)).delay_us, 7);
-        assert!(board.contains("l3") && !board.contains("f2"));
+        assert!(!link(&link_faults, (0, 1)).cut);
+        link_faults.heal(&net, |id| id == "f2");
+        assert_eq!(link(&link_faults, (0, 1)).delay_us, 7);
+        assert!(link_faults.contains("l3") && !link_faults.contains("f2"));
     }
 
     #[test]
     fn covering_change_replaces_earlier_one() {
         let net = Loopback::claim(&[]).unwrap();
-        let board = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
+        let link_faults = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
         let loss = LinkEffect::Set(LinkChange {
             loss: Some(0.5),
             ..LinkChange::default()
         });
-        board.inject(&net, layer("l1", &[(0, 1), (1, 0)], delay(7)));
-        board.inject(&net, layer("l2", &[(0, 1), (1, 0)], loss));
-        let (gone, _) = board.inject(&net, layer("l3", &[(0, 1)], delay(8)));
+        link_faults.inject(&net, layer("l1", &[(0, 1), (1, 0)], delay(7)));
+        link_faults.inject(&net, layer("l2", &[(0, 1), (1, 0)], loss));
+        let (gone, _) = link_faults.inject(&net, layer("l3", &[(0, 1)], delay(8)));
         assert!(gone.is_empty(), "l1 still delays the reverse direction");
-        let (gone, _) = board.inject(&net, layer("l4", &[(1, 0), (0, 1), (1, 2)], delay(9)));
+        let (gone, _) = link_faults.inject(&net, layer("l4", &[(1, 0), (0, 1), (1, 2)], delay(9)));
         assert_eq!(gone, ["l1", "l3"]);
         let mut temporary = layer("l5", &[(1, 0), (0, 1), (1, 2)], delay(10));
         temporary.is_passing = true;
         assert!(
-            board.inject(&net, temporary).0.is_empty(),
+            link_faults.inject(&net, temporary).0.is_empty(),
             "a temporary fault replaces nothing"
         );
-        board.heal(&net, |id| id == "l5");
-        assert_eq!(link(&board, (0, 1)).delay_us, 9);
-        assert_eq!(link(&board, (1, 0)).loss, 0.5);
+        link_faults.heal(&net, |id| id == "l5");
+        assert_eq!(link(&link_faults, (0, 1)).delay_us, 9);
+        assert_eq!(link(&link_faults, (1, 0)).loss, 0.5);
     }
 
     #[test]
     fn removing_node_removes_its_link_faults() {
         let net = Loopback::claim(&[]).unwrap();
-        let board = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
+        let link_faults = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
         let block = LinkEffect::Block(PartitionStyle::Drop, ClientScope::Between);
         let mut isolated = layer("f1", &[(0, 2), (2, 0)], block);
         isolated.clients = vec![(NodeId(3), ForwardState::Shut)];
-        board.inject(&net, isolated);
-        board.inject(&net, layer("l2", &[(0, 2), (0, 1)], delay(7)));
-        let healed = board.remove_node(&net, NodeId(3));
+        link_faults.inject(&net, isolated);
+        link_faults.inject(&net, layer("l2", &[(0, 2), (0, 1)], delay(7)));
+        let healed = link_faults.remove_node(&net, NodeId(3));
         assert_eq!(healed.gone, ["f1"]);
         assert_eq!(healed.smaller, [("l2".to_owned(), vec![(0, 1)])]);
-        assert!(board.lock().forward_states.is_empty());
-        board.add_node(&net, NodeId(4), None);
-        assert!(link(&board, (3, 0)).is_fault_free());
-        assert_eq!(link(&board, (0, 1)).delay_us, 7);
+        assert!(link_faults.lock().forward_states.is_empty());
+        link_faults.add_node(&net, NodeId(4), None);
+        assert!(link(&link_faults, (3, 0)).is_fault_free());
+        assert_eq!(link(&link_faults, (0, 1)).delay_us, 7);
     }
 
     #[test]
     fn partition_of_clients_alone_outlasts_other_faults() {
         let net = Loopback::claim(&[]).unwrap();
-        let board = LinkFaultSet::new(LinkMatrix::fault_free(2), 1);
+        let link_faults = LinkFaultSet::new(LinkMatrix::fault_free(2), 1);
         let mut clients_only = layer("f1", &[], delay(0));
         clients_only.clients = vec![(NodeId(1), ForwardState::Shut)];
-        board.inject(&net, clients_only);
-        board.inject(&net, layer("l2", &[(0, 1)], delay(7)));
-        assert_eq!(board.remove_link_settings(&net, &[(0, 1)]).gone, ["l2"]);
-        assert_eq!(board.heal(&net, |id| id == "f1").gone, ["f1"]);
+        link_faults.inject(&net, clients_only);
+        link_faults.inject(&net, layer("l2", &[(0, 1)], delay(7)));
+        assert_eq!(
+            link_faults.remove_link_settings(&net, &[(0, 1)]).gone,
+            ["l2"]
+        );
+        assert_eq!(link_faults.heal(&net, |id| id == "f1").gone, ["f1"]);
     }
 
     #[test]
     fn core_heal_is_partial_and_reset_keeps_partitions() {
         let net = Loopback::claim(&[]).unwrap();
-        let board = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
+        let link_faults = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
         let all: Vec<LinkEnds> = LinkMatrix::fault_free(3).pairs().collect();
-        board.inject(
+        link_faults.inject(
             &net,
             layer(
                 "f1",
@@ -549,19 +555,19 @@ mod tests {
                 LinkEffect::Block(PartitionStyle::Drop, ClientScope::Between),
             ),
         );
-        board.inject(&net, layer("l2", &[(0, 1), (1, 0)], delay(7)));
-        let healed = board.heal_links_within_group(&net, &[0, 1], |_| true);
+        link_faults.inject(&net, layer("l2", &[(0, 1), (1, 0)], delay(7)));
+        let healed = link_faults.heal_links_within_group(&net, &[0, 1], |_| true);
         assert_eq!(healed.gone, ["l2"]);
         assert_eq!(healed.smaller.len(), 1);
         assert_eq!(healed.smaller[0].1.len(), 4);
-        assert!(link(&board, (0, 1)).is_fault_free() && link(&board, (0, 2)).cut);
-        board.inject(&net, layer("l3", &all, delay(7)));
-        let healed = board.remove_link_settings(&net, &[(0, 2)]);
+        assert!(link(&link_faults, (0, 1)).is_fault_free() && link(&link_faults, (0, 2)).cut);
+        link_faults.inject(&net, layer("l3", &all, delay(7)));
+        let healed = link_faults.remove_link_settings(&net, &[(0, 2)]);
         assert_eq!(healed.smaller[0].0, "l3");
-        let both = link(&board, (0, 2));
+        let both = link(&link_faults, (0, 2));
         assert!(both.cut && both.delay_us == 0);
-        let flapping = board.modify(&net, "f1", |layer| layer.is_on = false);
-        assert!(flapping.is_some() && !link(&board, (0, 2)).cut);
-        assert!(board.modify(&net, "f9", |_| ()).is_none());
+        let flapping = link_faults.modify(&net, "f1", |layer| layer.is_on = false);
+        assert!(flapping.is_some() && !link(&link_faults, (0, 2)).cut);
+        assert!(link_faults.modify(&net, "f9", |_| ()).is_none());
     }
 }

@@ -26,7 +26,7 @@ use zklab_net::links::emulator::Emulator;
 use super::protocol::{MemberReport, ProgressMessage, SyncDetails};
 use super::{Lab, ProgressSink, lifecycle, local_sockets};
 use crate::cluster::Ensemble;
-use crate::cluster::status::{self, NodeState, Status};
+use crate::cluster::status::{NodeState, Status};
 use crate::cluster::status_probe::probe_all_nodes;
 use crate::fault::action::NodeAction;
 use crate::fault::links::active::HealOutcome;
@@ -221,7 +221,7 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
     // No await in between, so no task sees the network and the link faults disagree about the
     // links.
     lab.faults
-        .board
+        .link_faults
         .add_node(net, spec.id, lab.profile.as_ref());
     ensemble.open_relay_ports(spec.id)?;
     network::extend_active_faults(&lab.faults, spec.id);
@@ -230,8 +230,8 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
     let kind = LabEventKind::NodeAdded {
         membership: spec.membership,
     };
-    let journal = &ensemble.journal;
-    journal.push(now_us(), Some(spec.id), EventSource::Lab, kind);
+    let event_log = &ensemble.event_log;
+    event_log.push(now_us(), Some(spec.id), EventSource::Lab, kind);
 
     let started = lab
         .save_cleanup_list(ensemble.ids(), ensemble.spec.keep_data)
@@ -338,10 +338,10 @@ async fn observed_sync(lab: &Ensemble, id: NodeId, begin_us: u64) -> Option<Sync
         return None;
     }
 
-    let begin_us = lab.journal.since_start(begin_us);
+    let begin_us = lab.event_log.since_start(begin_us);
     let name = id.to_string();
     let find = |lab: &Ensemble| {
-        let events = lab.journal.after(0);
+        let events = lab.event_log.after(0);
         events.into_iter().rev().find_map(|event| match event.kind {
             LabEventKind::Sync {
                 to,
@@ -422,7 +422,7 @@ pub(super) async fn rm(
     let begin_us = now_us();
     let record = |has_failed| {
         let kind = LabEventKind::NodeRemoving { has_failed };
-        (ensemble.journal).push(now_us(), Some(id), EventSource::Lab, kind);
+        (ensemble.event_log).push(now_us(), Some(id), EventSource::Lab, kind);
     };
     record(false);
 
@@ -553,7 +553,7 @@ async fn destroy_node(
 fn record_removal(lab: &Ensemble, spec: &NodeSpec) {
     let membership = spec.membership;
     let kind = LabEventKind::NodeRemoved { membership };
-    (lab.journal).push(now_us(), Some(spec.id), EventSource::Lab, kind);
+    (lab.event_log).push(now_us(), Some(spec.id), EventSource::Lab, kind);
 }
 
 /// Removes a node from the lab, from the link faults and from the other nodes' configuration files,
@@ -572,7 +572,7 @@ fn unregister_node(
 
     // No await in between, so no task sees the network and the link faults disagree about the
     // links.
-    let healed = lab.faults.board.remove_node(&*ensemble.net, id);
+    let healed = lab.faults.link_faults.remove_node(&*ensemble.net, id);
     ensemble.relay().remove_node(id);
     ensemble.net.leave(id);
     ensemble.remove_node(id);

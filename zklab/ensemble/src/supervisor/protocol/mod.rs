@@ -287,7 +287,7 @@ pub struct KillLeaderRequest {
     pub restart_after_ms: Option<u64>,
     /// Whether only the process fails, or its whole host.
     #[serde(default)]
-    pub death: FailureMode,
+    pub failure_mode: FailureMode,
     /// Longest acceptable write pause, in milliseconds.
     pub budget_ms: Option<u64>,
     /// Fail if no write is acknowledged within this many milliseconds of a kill.

@@ -133,7 +133,7 @@ impl LogFollower {
     fn publish(&mut self, lab: &Ensemble) {
         for (at_us, change) in self.table.changes.drain(..) {
             let kind = LabEventKind::OwnerChanged(Box::new(change));
-            lab.journal.push(at_us, None, EventSource::Lab, kind);
+            lab.event_log.push(at_us, None, EventSource::Lab, kind);
         }
     }
 
@@ -172,7 +172,7 @@ impl LogFollower {
 
         self.table.follow(&report.path);
         self.publish(lab);
-        report.last_seq = lab.journal.last_seq();
+        report.last_seq = lab.event_log.last_seq();
         Ok(report)
     }
 
@@ -241,7 +241,8 @@ impl LogFollower {
             let at_us = read_us.saturating_sub(age_us).max(self.complete_until_us);
             self.apply_exits(lab, at_us);
             for update in &updates {
-                self.presence.apply(lab.journal.since_start(at_us), update);
+                self.presence
+                    .apply(lab.event_log.since_start(at_us), update);
                 if let Update::Create { session, .. } = update {
                     self.presence.identify(*session, self.table.app(*session));
                 }
@@ -253,7 +254,7 @@ impl LogFollower {
 
     /// Finds the new exits of applications in the lab's events.
     fn read_exits(&mut self, lab: &Ensemble) {
-        for event in lab.journal.after(self.last_seq) {
+        for event in lab.event_log.after(self.last_seq) {
             self.last_seq = event.seq;
             if let LabEventKind::AppEnded { app, .. } = event.kind {
                 self.presence.apply(event.t_us, &Update::Exit(app.clone()));
@@ -282,7 +283,7 @@ impl LogFollower {
     /// Finds the applications of recent sessions. The table does not get these results, because a
     /// session that is still in its handshake can seem to have no application.
     async fn identify_new_sessions(&mut self, lab: &Arc<Ensemble>) {
-        let ids = self.presence.unidentified(lab.journal.elapsed_us());
+        let ids = self.presence.unidentified(lab.event_log.elapsed_us());
         for (id, client) in find_clients(lab, ids).await {
             self.presence.identify(id, client.app.as_ref());
         }

@@ -184,7 +184,7 @@ async fn execute_plan(
     if let Some(note) = lab.target.size_note(&case.plan) {
         lab.update(|state| state.note_difference(note));
     }
-    if case.plan.own.needs_new_servers() {
+    if case.plan.setup.needs_new_servers() {
         let note = "the scenario's server settings were not applied";
         lab.update(|state| state.note_difference(note.to_owned()));
     }

@@ -130,7 +130,7 @@ impl ClusterTarget {
     /// # Errors
     /// Fails with the first step that the cluster cannot perform, and the reason.
     pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
-        if !plan.own.apps.is_empty() {
+        if !plan.setup.apps.is_empty() {
             return Err(unsupported("a scenario's applications run only in a lab"));
         }
         let expect = [Some(&plan.expect), plan.expect.apache.as_deref()];
@@ -139,10 +139,10 @@ impl ClusterTarget {
                 return Err(unsupported(format!("{} works only in a lab", limit.key)));
             }
         }
-        if plan.own.from.is_some() {
+        if plan.setup.from.is_some() {
             return Err(unsupported("lab.from works only in a lab"));
         }
-        if plan.canaries.is_some() || plan.own.leader.is_some() {
+        if plan.canaries.is_some() || plan.setup.leader.is_some() {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }
 
@@ -187,7 +187,9 @@ impl ClusterTarget {
             FaultRequest::Kill(KillRequest { lose_unsynced, .. }) if *lose_unsynced => {
                 "a cluster cannot simulate a power loss"
             }
-            FaultRequest::Kill(KillRequest { death, .. }) if *death == FailureMode::Host => {
+            FaultRequest::Kill(KillRequest { failure_mode, .. })
+                if *failure_mode == FailureMode::Host =>
+            {
                 "a cluster cannot simulate the failure of a host"
             }
             FaultRequest::Kill(KillRequest { nodes, .. }) => {

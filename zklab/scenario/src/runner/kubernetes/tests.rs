@@ -18,6 +18,7 @@ use super::protocol::ProbeReport;
 use super::state::{ClusterState, assumed_status};
 use super::target::{ClusterTarget, TargetOptions, lab_image};
 use crate::runner::lab::ReceivedEvents;
+use crate::spec::limit_table::Limit;
 use crate::verdict::exits::unexpected_exit;
 use crate::{Plan, Scenario};
 
@@ -167,9 +168,9 @@ fn times_and_time_limits_are_scaled_by_the_tick() {
     assert_eq!(plan.steps[0].at_us, Some(1_000_000));
     assert_eq!(plan.steps[0].text(), "kill leader restart-after 2s");
     let expect = plan.expect.for_server(true);
-    assert_eq!(expect.no_writes_max, Some(20_000_000));
-    assert_eq!(expect.converge_within, Some(30_000_000));
-    assert_eq!(expect.p99_max, Some(5_000));
+    let limits = ["no_writes_max", "converge_within", "p99_max"];
+    let limits = limits.map(|key| Limit::of_result(key).unwrap().render(&expect).unwrap());
+    assert_eq!(limits, [r#""20s""#, r#""30s""#, r#""5ms""#]);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use zkd_proto::prng::Prng;
 use zklab_base::error::{LabError, closest_match};
+use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::amount::AmountDistribution;
 use zklab_ensemble::load::ClientKind;
@@ -244,7 +245,7 @@ impl ChaosRounds {
             settings.remove(key.strip_prefix("zookeeper.").unwrap_or(key));
         }
         settings.extend(self.settings.clone());
-        scenario.lab.own.settings.config = settings.into_iter().collect();
+        scenario.lab.setup.settings.config = settings.into_iter().collect();
         scenario.finale.then.push(FinalCondition::Reload);
         if let Some(tick_us) = self.tick_us {
             scenario.lab.tick = AmountDistribution::fixed(tick_us);
@@ -273,7 +274,7 @@ impl ChaosRounds {
             ..self.base.clone()
         };
         scenario.lab.tick = AmountDistribution::fixed(EPISODE_TICK_US);
-        scenario.lab.own.leader = Some(NodeId(self.spec.nodes));
+        scenario.lab.setup.leader = Some(NodeId(self.spec.nodes));
 
         let load = &mut scenario.load;
         load.clients = AmountDistribution::fixed(u64::from(self.spec.nodes + self.observers) * 3);
@@ -363,8 +364,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use zklab_ensemble::disk::damage::DamageKind;
-    use zklab_ensemble::fault::registry;
     use zklab_ensemble::fault::request::FaultRequest;
+    use zklab_ensemble::fault::step;
     use zklab_ensemble::supervisor::protocol::HexSeed;
 
     use super::*;
@@ -466,7 +467,7 @@ mod tests {
             let mut text = String::new();
             for plan in plans(nodes, 0, &[], seed) {
                 let load = (plan.clients, plan.rate, &plan.mix);
-                text += &format!("{:?}", (load, &plan.heal, &plan.own.settings.config));
+                text += &format!("{:?}", (load, &plan.heal, &plan.setup.settings.config));
                 for step in &plan.steps {
                     // These steps run after all others.
                     if step.id.starts_with("locks-") || step.id.starts_with("damage-") {
@@ -518,7 +519,7 @@ mod tests {
     fn settings_of_the_user_replace_the_drawn_ones() {
         for key in ["snapCount", "zookeeper.snapCount", "snapshotSizeFactor"] {
             for plan in plans(3, 0, &[(key, "6"), (key, "7")], 1) {
-                let mut settings = plan.own.settings.config;
+                let mut settings = plan.setup.settings.config;
                 settings.retain(|(other, _)| key.ends_with(other));
                 assert_eq!(settings, [(key.to_owned(), "7".to_owned())]);
             }

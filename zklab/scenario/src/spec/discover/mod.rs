@@ -145,7 +145,7 @@ impl ScenarioSelection {
 
         let mut special = Vec::new();
         for (scenario, (lab, is_one_of_all)) in loaded.scenarios.into_iter().zip(loaded.written) {
-            let setup = &lab.model.own;
+            let setup = &lab.model.setup;
             if is_one_of_all && (setup.server.is_some() || !setup.version_of.is_empty()) {
                 special.push(scenario.file);
             } else {

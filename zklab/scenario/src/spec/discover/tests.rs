@@ -107,7 +107,7 @@ fn override_is_named_only_if_it_replaces_a_value_of_the_file() {
     ]);
     let overrides = |lab: &mut LabModel| {
         lab.nodes = AmountDistribution::fixed(3);
-        let config = &mut lab.own.settings.config;
+        let config = &mut lab.setup.settings.config;
         config.retain(|(key, _)| key != "snapCount");
         config.push(("snapCount".to_owned(), "7".to_owned()));
     };

@@ -46,7 +46,7 @@ impl WrittenLab {
             net,
             data,
             profile,
-            own,
+            setup: own,
         } = &self.model;
         let changes = [
             ("nodes", *nodes != used.nodes),
@@ -55,17 +55,17 @@ impl WrittenLab {
             ("net", *net != used.net && net != "auto"),
             ("data", *data != used.data && *data != ["auto"]),
             ("profile", *profile != used.profile),
-            ("server", own.server != used.own.server),
+            ("server", own.server != used.setup.server),
             (
                 "restart_apps",
-                own.restart_apps_us != used.own.restart_apps_us,
+                own.restart_apps_us != used.setup.restart_apps_us,
             ),
-            ("relay", own.forces_relay != used.own.forces_relay),
-            ("from", own.from != used.own.from),
-            ("publish", own.publish != used.own.publish),
-            ("no_wire", own.no_wire != used.own.no_wire),
-            ("disk_faults", own.disks != used.own.disks),
-            ("disk_writes", own.disks != used.own.disks),
+            ("relay", own.forces_relay != used.setup.forces_relay),
+            ("from", own.from != used.setup.from),
+            ("publish", own.publish != used.setup.publish),
+            ("no_wire", own.no_wire != used.setup.no_wire),
+            ("disk_faults", own.disks != used.setup.disks),
+            ("disk_writes", own.disks != used.setup.disks),
         ];
 
         let mut replaced = Vec::new();
@@ -74,7 +74,7 @@ impl WrittenLab {
                 replaced.push(format!("lab.{key} = {text}"));
             }
         }
-        replaced.extend(replaced_entries(own, &used.own));
+        replaced.extend(replaced_entries(own, &used.setup));
         replaced
     }
 }

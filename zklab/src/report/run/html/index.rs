@@ -158,7 +158,7 @@ impl RunIndex {
 
         let mut totals = Totals::default();
         for case in &self.cases {
-            totals.add(&case.run, case.doubt);
+            totals.add(&case.run, case.inconclusive_as);
         }
         page.element("p", &[("class", &"facts")], totals);
         for note in &self.notes {

@@ -25,7 +25,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
     let manual = (std::env::current_exe().ok()).and_then(|program| find_manual_page(&program));
     for group in outcome.sweep.misbehavior() {
         let first = group.runs[0];
-        let doubt = if group.is_confirmed {
+        let caveat = if group.is_confirmed {
             ""
         } else {
             " (not confirmed)"
@@ -34,7 +34,7 @@ pub(in crate::report::run) fn page(outcome: &SweepOutcome) -> String {
         page.element(
             "h2",
             &[],
-            format!("The command {}{doubt}", first.message.replace('`', "")),
+            format!("The command {}{caveat}", first.message.replace('`', "")),
         );
         page.element("p", &[], first.describe_end(&format_ms(first.ms)));
         page.element("pre", &[], first.decisive_lines().join("\n"));

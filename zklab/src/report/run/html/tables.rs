@@ -19,13 +19,13 @@ fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Mark
 
 /// Writes the table of executed steps.
 pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
-    if run_dir.deeds.is_empty() {
+    if run_dir.actions.is_empty() {
         return;
     }
 
     // The resolved action differs only if a step involved a role or a random choice.
     let has_resolved = run_dir
-        .deeds
+        .actions
         .iter()
         .any(|action| !action.resolved.is_empty() && action.resolved != action.what);
     let mut columns = vec!["", "time", "step", "action"];
@@ -36,7 +36,7 @@ pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
 
     section(page, "deeds", "Steps", |page| {
         let mut table = Table::begin(page, "cards", columns);
-        for action in &run_dir.deeds {
+        for action in &run_dir.actions {
             let (class, word) = match action.ok {
                 true => ("mark ok", "done"),
                 false => ("mark fail", "failed"),
