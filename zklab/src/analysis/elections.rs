@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{EventSource, LabEventKind};
+use zklab_base::event::{
+    DeliveryStatus, EventSource, LabEvent, LabEventKind, Role, WireMessageDetails, sync_mode_name,
+};
 use zklab_ensemble::account::Account;
 use zklab_ensemble::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
-use zklab_scenario::artifacts::read::RecordedEvent;
 
 /// Outcome of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,30 +145,25 @@ pub(crate) fn number_as_in(account: &Account, elections: &mut [Election]) {
 }
 
 /// Returns the record of each election that produced a leader, and the periods without a leader.
-pub(crate) fn replay(events: &[RecordedEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
+pub(crate) fn replay(events: &[LabEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
     let mut recorder = ElectionRecorder::default();
     for event in events {
-        let src = EventSource::deserialize(&event.rest["src"]);
-        if let (Ok(src), Ok(kind)) = (src, LabEventKind::deserialize(&event.rest)) {
-            recorder.observe(event.t_us, event.node.parse().ok(), src, &kind);
-        }
+        recorder.observe(event.t_us, event.node, event.src, &event.kind);
     }
     recorder.finish()
 }
 
 /// Returns the elections and the rejoins, in the order of their starts.
 #[must_use]
-pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
+pub(crate) fn list(events: &[LabEvent]) -> Vec<Election> {
     // Skip events derived from packets for the servers that have their own event feed.
-    let with_feed: BTreeSet<&str> = events
+    let with_feed: BTreeSet<_> = events
         .iter()
-        .filter(|event| event.src == "zkd")
-        .map(|event| event.node.as_str())
+        .filter(|event| event.src == EventSource::Zkd)
+        .map(|event| event.node)
         .collect();
-    let is_repeated = |event: &RecordedEvent| {
-        event.src == "wire"
-            && event.kind != "wire.message"
-            && with_feed.contains(event.node.as_str())
+    let is_repeated = |event: &LabEvent| {
+        event.src == EventSource::Wire && !is_packet(event) && with_feed.contains(&event.node)
     };
 
     let (records, periods) = replay(events);
@@ -203,8 +198,15 @@ pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
             rows: Vec::new(),
         };
 
-        let is_involved = |event: &RecordedEvent| {
-            let ends = [event.node.clone(), event.text("from"), event.text("to")];
+        let is_involved = |event: &LabEvent| {
+            let mut ends = vec![event.node_name()];
+            match &event.kind {
+                LabEventKind::WireMessage(message) => {
+                    ends.extend([message.from, message.to].map(String::from))
+                }
+                LabEventKind::Sync { to, .. } => ends.push(to.clone()),
+                _ => {}
+            }
             election.is_won() || ends.iter().any(|node| election.looking.contains(node))
         };
         let shown =
@@ -216,35 +218,33 @@ pub(crate) fn list(events: &[RecordedEvent]) -> Vec<Election> {
     periods.into_iter().map(election).collect()
 }
 
-fn during<'e>(
-    events: &'e [RecordedEvent],
-    election: &Election,
-) -> std::slice::Iter<'e, RecordedEvent> {
+fn during<'e>(events: &'e [LabEvent], election: &Election) -> std::slice::Iter<'e, LabEvent> {
     let later = &events[events.partition_point(|event| event.t_us < election.from_us)..];
     later[..later.partition_point(|event| event.t_us <= election.to_us)].iter()
 }
 
-fn is_vote(msg: &str) -> bool {
-    let msg = msg.to_ascii_lowercase();
-    msg.contains("vote") || msg.contains("notification")
+fn is_packet(event: &LabEvent) -> bool {
+    matches!(event.kind, LabEventKind::WireMessage(_))
 }
 
 /// Returns the time of the first acknowledged client write within 5 s after the leader was elected.
-fn first_acked_write_us(events: &[RecordedEvent], election: &Election) -> Option<u64> {
+fn first_acked_write_us(events: &[LabEvent], election: &Election) -> Option<u64> {
     let ElectionOutcome::Won { at_us, .. } = election.end else {
         return None;
     };
     events
         .iter()
-        .filter(|event| event.kind == "client.write_acked" && event.t_us >= at_us)
+        .filter(|event| {
+            matches!(event.kind, LabEventKind::WriteAcked { .. }) && event.t_us >= at_us
+        })
         .map(|event| event.t_us)
         .next()
         .filter(|t_us| t_us - at_us < 5_000_000)
 }
 
 /// Builds the diagram rows. A message that a node sends to several peers at once becomes one row.
-fn rows(events: &[&RecordedEvent]) -> Vec<DiagramRow> {
-    let has_packets = events.iter().any(|event| event.kind == "wire.message");
+fn rows(events: &[&LabEvent]) -> Vec<DiagramRow> {
+    let has_packets = events.iter().any(|event| is_packet(event));
     let mut rows: Vec<DiagramRow> = Vec::new();
     for event in events {
         let Some(row) = row(event, has_packets) else {
@@ -270,126 +270,115 @@ fn rows(events: &[&RecordedEvent]) -> Vec<DiagramRow> {
 
 /// Converts an event to a row. If packets were decoded, server events that duplicate them are
 /// skipped.
-fn row(event: &RecordedEvent, has_packets: bool) -> Option<DiagramRow> {
-    let epoch = event.text("epoch");
-    let (text, tone) = match event.kind.as_str() {
-        "wire.message" => return Some(message_row(event)),
-        "election.started" => {
-            let reason = event.text("reason");
-            let why = if reason.is_empty() {
-                String::new()
-            } else {
-                format!(" ({reason})")
-            };
-            (format!("enters LOOKING{why}"), RowKind::Plain)
+fn row(event: &LabEvent, has_packets: bool) -> Option<DiagramRow> {
+    let (text, tone) = match &event.kind {
+        LabEventKind::WireMessage(message) => return Some(message_row(event.t_us, message)),
+        LabEventKind::ElectionVote { .. }
+        | LabEventKind::EpochProposed { .. }
+        | LabEventKind::Sync { .. }
+            if has_packets =>
+        {
+            return None;
         }
-        "election.vote" if has_packets => return None,
-        "election.vote" => (
-            format!(
-                "votes for {} (epoch {epoch}, zxid {}, round {})",
-                event.text("for"),
-                event.text("zxid"),
-                event.text("round")
-            ),
+        LabEventKind::ElectionStarted { reason } if reason.is_empty() => {
+            ("enters LOOKING".to_owned(), RowKind::Plain)
+        }
+        LabEventKind::ElectionStarted { reason } => {
+            (format!("enters LOOKING ({reason})"), RowKind::Plain)
+        }
+        LabEventKind::ElectionVote {
+            round,
+            vote,
+            zxid,
+            epoch,
+        } => (
+            format!("votes for {vote} (epoch {epoch}, zxid {zxid}, round {round})"),
             RowKind::Vote,
         ),
-        "election.ended" => (
-            format!("sees that {} is elected", event.text("winner")),
-            RowKind::Good,
-        ),
-        "epoch.proposed" if has_packets => return None,
-        "epoch.proposed" => (format!("epoch {epoch} proposed"), RowKind::Epoch),
-        "epoch.acked" => (format!("epoch {epoch} accepted"), RowKind::Epoch),
-        "sync" => {
-            let to = event.text("to");
-            let learns = to == event.node;
+        LabEventKind::ElectionEnded { winner, .. } => {
+            (format!("sees that {winner} is elected"), RowKind::Good)
+        }
+        LabEventKind::EpochProposed { epoch } => {
+            (format!("epoch {epoch} proposed"), RowKind::Epoch)
+        }
+        LabEventKind::EpochAcked { epoch } => (format!("epoch {epoch} accepted"), RowKind::Epoch),
+        LabEventKind::Sync {
+            to, mode, to_zxid, ..
+        } => {
+            let learns = event.is_learners_own_sync();
             let by = if learns { "is synchronized by " } else { "" };
-            return (!has_packets && !to.is_empty()).then(|| DiagramRow {
+            return Some(DiagramRow {
                 at_us: event.t_us,
-                from: event.node.clone(),
-                to: if learns { Vec::new() } else { vec![to] },
-                text: format!(
-                    "{by}{} to zxid {}",
-                    event.text("mode"),
-                    event.text("to_zxid")
-                ),
+                from: event.node_name(),
+                to: if learns { Vec::new() } else { vec![to.clone()] },
+                text: format!("{by}{} to zxid {to_zxid}", sync_mode_name(*mode)),
                 tone: RowKind::Sync,
             });
         }
-        "leader.elected" => (
+        LabEventKind::LeaderElected { epoch } => (
             format!("leads epoch {epoch}: a quorum is synchronized"),
             RowKind::Good,
         ),
-        "node.serving" => (
-            format!("starts serving as {}", event.text("role")),
-            RowKind::Good,
-        ),
-        "epoch.first_commit" => return None,
-        "node.stepped_down" => (
-            format!("is no longer {}: {}", event.text("role"), event.text("why")),
-            RowKind::Bad,
-        ),
-        "node.exited" => ("process exited".to_owned(), RowKind::Bad),
+        LabEventKind::NodeServing { role, .. } => {
+            (format!("starts serving as {role}"), RowKind::Good)
+        }
+        LabEventKind::SteppedDown { role, why } => {
+            (format!("is no longer {role}: {why}"), RowKind::Bad)
+        }
+        LabEventKind::NodeExited { .. } => ("process exited".to_owned(), RowKind::Bad),
         _ => return None,
     };
 
     Some(DiagramRow {
         at_us: event.t_us,
-        from: event.node.clone(),
+        from: event.node_name(),
         to: Vec::new(),
         text,
         tone,
     })
 }
 
-fn message_row(event: &RecordedEvent) -> DiagramRow {
-    let msg = event.text("msg");
-    let upper = msg.to_ascii_uppercase();
-    let tone = match upper.as_str() {
-        _ if is_vote(&msg) => RowKind::Vote,
-        "FOLLOWERINFO" | "OBSERVERINFO" | "LEADERINFO" | "ACKEPOCH" => RowKind::Epoch,
-        "UPTODATE" => RowKind::Good,
-        _ => RowKind::Sync,
-    };
-
+fn message_row(at_us: u64, message: &WireMessageDetails) -> DiagramRow {
+    let vote = message.vote.as_deref().unwrap_or_default();
+    let name = message.msg.clone();
     // A server that has a leader answers a vote with its role, which is no vote.
-    let vote = event.text("for");
-    let (mut text, tone) = match event.text("state").as_str() {
-        "leader" => ("reports that it leads".to_owned(), RowKind::Plain),
-        "follower" | "observer" => (format!("reports that it follows {vote}"), RowKind::Plain),
-        _ if !is_vote(&msg) => (msg, tone),
-        _ if vote.is_empty() => ("vote".to_owned(), tone),
-        _ => (format!("vote for {vote}"), tone),
+    let (mut text, mut tone) = match (message.state, message.msg.as_str()) {
+        (Some(Role::Leader), _) => ("reports that it leads".to_owned(), RowKind::Plain),
+        (Some(Role::Follower | Role::Observer), _) => {
+            (format!("reports that it follows {vote}"), RowKind::Plain)
+        }
+        (_, "VOTE") if vote.is_empty() => ("vote".to_owned(), RowKind::Vote),
+        (_, "VOTE") => (format!("vote for {vote}"), RowKind::Vote),
+        (_, "FOLLOWERINFO" | "OBSERVERINFO" | "LEADERINFO" | "ACKEPOCH") => (name, RowKind::Epoch),
+        (_, "UPTODATE") => (name, RowKind::Good),
+        _ => (name, RowKind::Sync),
     };
 
-    let details: Vec<String> = [("epoch", "epoch "), ("zxid", "zxid "), ("round", "round ")]
-        .into_iter()
-        .filter(|(key, _)| !event.text(key).is_empty())
-        .map(|(key, word)| format!("{word}{}", event.text(key)))
-        .collect();
+    let details = [
+        message.epoch.map(|epoch| format!("epoch {epoch}")),
+        message.zxid.map(|zxid| format!("zxid {zxid}")),
+        message.round.map(|round| format!("round {round}")),
+    ];
+    let details = Vec::from_iter(details.into_iter().flatten());
     if !details.is_empty() {
         text.push_str(&format!(" ({})", details.join(", ")));
     }
 
-    let delivery = event.text("fate");
-    let arrived = matches!(
-        delivery.as_str(),
-        "" | "ok" | "passed" | "delivered" | "sent" | "forwarded" | "delayed"
-    );
-    if !arrived {
-        text.push_str(&format!(" – {delivery}"));
+    let failure = match message.fate {
+        DeliveryStatus::Delivered => None,
+        DeliveryStatus::Held => Some("held"),
+        DeliveryStatus::Dropped => Some("dropped"),
+    };
+    if let Some(failure) = failure {
+        text.push_str(&format!(" – {failure}"));
+        tone = RowKind::Bad;
     }
 
-    let from = event.text("from");
     DiagramRow {
-        at_us: event.t_us,
-        from: if from.is_empty() {
-            event.node.clone()
-        } else {
-            from
-        },
-        to: vec![event.text("to")],
+        at_us,
+        from: message.from.to_string(),
+        to: vec![message.to.to_string()],
         text,
-        tone: if arrived { tone } else { RowKind::Bad },
+        tone,
     }
 }

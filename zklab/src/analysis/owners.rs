@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use serde::Deserialize;
-use zklab_base::event::LabEvent;
-use zklab_base::event::owner::{OWNER_KIND, OwnerChange, ZnodeOwner};
+use zklab_base::event::LabEventKind;
+use zklab_base::event::owner::{OwnerChange, ZnodeOwner};
 use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
 use zklab_ensemble::observe::ownership::gaps;
 use zklab_scenario::artifacts::read::RunData;
@@ -31,13 +30,10 @@ impl OwnerHistory {
     /// number of applications that have owned them.
     pub(crate) fn all_of(run_dir: &RunData, end_us: u64) -> Vec<Self> {
         let mut by_path: BTreeMap<String, Vec<(u64, OwnerChange)>> = BTreeMap::new();
-        for event in run_dir
-            .events
-            .iter()
-            .filter(|event| event.kind == OWNER_KIND)
-        {
-            if let Ok(change) = OwnerChange::deserialize(&event.rest) {
-                (by_path.entry(change.path.clone()).or_default()).push((event.t_us, change));
+        for event in &run_dir.events {
+            if let LabEventKind::OwnerChanged(change) = &event.kind {
+                let changes = by_path.entry(change.path.clone()).or_default();
+                changes.push((event.t_us, OwnerChange::clone(change)));
             }
         }
 
@@ -82,9 +78,7 @@ pub(crate) fn takeovers_of(run_dir: &RunData, end_us: u64) -> Vec<Takeover> {
     if !run_dir.run.is_live() {
         return run_dir.run.applications.takeovers.clone();
     }
-    let events = run_dir.events.iter();
-    let events = Vec::from_iter(events.filter_map(|event| LabEvent::deserialize(&event.rest).ok()));
-    let mut records = Takeover::all_in(&events, &(0..end_us));
+    let mut records = Takeover::all_in(&run_dir.events, &(0..end_us));
     records.retain(|one| one.outcome == TakeoverOutcome::TakenOver);
     records
 }

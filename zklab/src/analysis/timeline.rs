@@ -3,10 +3,9 @@
 
 use std::ops::Range;
 
-use serde::Deserialize;
-use zklab_base::event::LabEventKind;
+use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_ensemble::account::Account;
-use zklab_scenario::artifacts::read::{RecordedEvent, RecordedSample, RunData};
+use zklab_scenario::artifacts::read::{RecordedSample, RunData};
 
 use super::elections::{self, Election};
 
@@ -71,15 +70,22 @@ impl NodeDisplayState {
 
     /// Returns the state that an event puts its node in, if any.
     #[must_use]
-    pub fn of_event(event: &RecordedEvent) -> Option<Self> {
-        match event.kind.as_str() {
-            "node.spawned" | "node.not_serving" | "node.stepped_down" => Some(Self::Joining),
-            "election.started" => Some(Self::Looking),
-            "node.role" if event.text("role") == "looking" => Some(Self::Looking),
-            "node.role" => Some(Self::Joining),
-            "node.serving" => Some(Self::of_role(&event.text("role"))),
-            "leader.elected" if event.src == "wire" => Some(Self::Leader),
-            "node.exited" => Some(Self::Down),
+    pub fn of_event(event: &LabEvent) -> Option<Self> {
+        match event.kind {
+            LabEventKind::ElectionStarted { .. }
+            | LabEventKind::NodeRole {
+                role: Role::Looking,
+                ..
+            } => Some(Self::Looking),
+            LabEventKind::NodeSpawned { .. }
+            | LabEventKind::NodeNotServing { .. }
+            | LabEventKind::SteppedDown { .. }
+            | LabEventKind::NodeRole { .. } => Some(Self::Joining),
+            LabEventKind::NodeServing { role, .. } => Some(Self::of_role(&role.to_string())),
+            LabEventKind::LeaderElected { .. } if event.src == EventSource::Wire => {
+                Some(Self::Leader)
+            }
+            LabEventKind::NodeExited { .. } => Some(Self::Down),
             _ => None,
         }
     }
@@ -128,12 +134,12 @@ impl TimelineLane {
 }
 
 /// A fault and the interval during which it was active.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultSpan {
     /// Id of the fault, such as `f7`, or empty.
     pub id: String,
-    /// Kind of the fault, such as partition, link, kill or pause.
-    pub what: String,
+    /// Kind of the fault.
+    pub what: FaultKind,
     /// Description of the fault as it was requested.
     pub text: String,
     /// The affected nodes.
@@ -149,35 +155,53 @@ pub struct FaultSpan {
 }
 
 impl FaultSpan {
-    /// Creates a fault from its `fault.on` event. The fault is active until `end_us`.
-    #[must_use]
-    pub fn of(event: &RecordedEvent, end_us: u64) -> Self {
-        let mut nodes = event.name_list_field("nodes");
-        if nodes.is_empty() && !event.node.is_empty() {
-            nodes.push(event.node.clone());
+    /// Creates the span of a fault that starts with `event`, and is active until `end_us`.
+    fn of(event: &LabEvent, fault: &FaultDetails, end_us: u64) -> Self {
+        let mut nodes = Vec::from_iter(fault.nodes.iter().map(ToString::to_string));
+        if nodes.is_empty() {
+            nodes.extend(event.node.map(String::from));
         }
 
-        let at_us = event.rest["effective_us"].as_u64();
+        // The event is emitted after the fault took effect, so prefer `effective_us` if it is
+        // plausible.
+        let is_plausible = fault.effective_us.abs_diff(event.t_us) < 1_000_000;
         Self {
-            id: event.text("id"),
-            what: event.text("what"),
-            text: event.text("fault"),
+            id: fault.id.clone(),
+            what: fault.what,
+            text: fault.fault.clone(),
             nodes,
-            links: event.name_list_field("links"),
-            // The event is emitted after the fault took effect, so prefer `effective_us` if it is
-            // plausible.
-            from_us: at_us
-                .filter(|at| at.abs_diff(event.t_us) < 1_000_000)
-                .unwrap_or(event.t_us),
+            links: fault.links.clone(),
+            from_us: if is_plausible {
+                fault.effective_us
+            } else {
+                event.t_us
+            },
             to_us: end_us.max(event.t_us),
             stands: true,
         }
     }
 
-    /// Applies an event to the spans so far. A fault that changes begins a new span. Unlike the
-    /// account's periods, the spans also show a fault whose event is incomplete.
-    pub(crate) fn follow(spans: &mut Vec<Self>, event: &RecordedEvent, end_us: u64) {
-        let started = (event.kind == "fault.on").then(|| Self::of(event, end_us));
+    /// Returns the span of a healed partition, for tests.
+    #[cfg(test)]
+    pub(crate) fn example() -> Self {
+        Self {
+            id: String::new(),
+            what: FaultKind::Partition,
+            text: String::new(),
+            nodes: Vec::new(),
+            links: Vec::new(),
+            from_us: 0,
+            to_us: 0,
+            stands: false,
+        }
+    }
+
+    /// Applies an event to the spans so far. A fault that changes begins a new span.
+    pub(crate) fn follow(spans: &mut Vec<Self>, event: &LabEvent, end_us: u64) {
+        let started = match &event.kind {
+            LabEventKind::FaultOn(fault) => Some(Self::of(event, fault, end_us)),
+            _ => None,
+        };
         let is_changed = |id: &str| !id.is_empty() && started.iter().any(|new| new.id == id);
 
         let mut active = spans.iter_mut().rev().filter(|span| span.stands);
@@ -190,7 +214,7 @@ impl FaultSpan {
 
     /// Returns true if the fault suspends `node`.
     pub(crate) fn pauses(&self, node: &str) -> bool {
-        self.what == "pause" && self.affects(node)
+        self.what == FaultKind::Pause && self.affects(node)
     }
 
     /// Returns the fault's id, if it has one, and its description.
@@ -215,17 +239,12 @@ impl FaultSpan {
 
     /// Returns true if `event` ends the fault. A kill ends when the node is started again.
     #[must_use]
-    pub fn is_ended_by(&self, event: &RecordedEvent) -> bool {
-        match event.kind.as_str() {
-            "fault.off" => {
-                let (id, text) = (event.text("id"), event.text("fault"));
-                if id.is_empty() {
-                    self.text == text || text.starts_with(&self.text)
-                } else {
-                    self.id == id
-                }
+    pub fn is_ended_by(&self, event: &LabEvent) -> bool {
+        match &event.kind {
+            LabEventKind::FaultOff(fault) => self.id == fault.id,
+            LabEventKind::NodeSpawned { .. } => {
+                self.what == FaultKind::Kill && self.nodes.contains(&event.node_name())
             }
-            "node.spawned" => self.what == "kill" && self.nodes.contains(&event.node),
             _ => false,
         }
     }
@@ -319,7 +338,7 @@ impl RunTimeline {
         let first = run_dir
             .events
             .first()
-            .filter(|first| is_live && first.kind != "lab.started");
+            .filter(|first| is_live && !matches!(first.kind, LabEventKind::LabStarted { .. }));
         let begin_us = first.map_or(0, |event| event.t_us);
         let account = match &run_dir.run.account {
             Some(account) if is_live => account.clone(),
@@ -391,12 +410,12 @@ fn number_of(node: &str) -> u64 {
 
 /// Returns all nodes that appear in the run, sorted by number.
 fn nodes_of(run_dir: &RunData) -> Vec<String> {
-    let of_events = run_dir.events.iter().map(|event| &event.node);
-    let of_samples = run_dir.samples.iter().map(|sample| &sample.node);
+    let of_events = run_dir.events.iter().map(LabEvent::node_name);
+    let of_samples = run_dir.samples.iter().map(|sample| sample.node.clone());
     let named = of_events
         .chain(of_samples)
-        .chain(run_dir.run.servers.keys());
-    let mut nodes: Vec<String> = named.filter(|node| !node.is_empty()).cloned().collect();
+        .chain(run_dir.run.servers.keys().cloned());
+    let mut nodes: Vec<String> = named.filter(|node| !node.is_empty()).collect();
     nodes.sort_by(|a, b| number_of(a).cmp(&number_of(b)).then_with(|| a.cmp(b)));
     nodes.dedup();
     nodes
@@ -415,9 +434,16 @@ fn state_of_sample(sample: &RecordedSample) -> Option<NodeDisplayState> {
 /// Builds a node's lane from its own event feed, which is exact, or else from packets and periodic
 /// samples.
 fn lane(run_dir: &RunData, faults: &[FaultSpan], node: &str, end_us: u64) -> TimelineLane {
-    let of_node = || run_dir.events.iter().filter(|event| event.node == node);
-    let has_feed = of_node().any(|event| event.src == "zkd" && event.kind == "node.serving");
-    let is_used = |event: &&RecordedEvent| !has_feed || event.src != "wire";
+    let of_node = || {
+        run_dir
+            .events
+            .iter()
+            .filter(|event| event.node_name() == node)
+    };
+    let has_feed = of_node().any(|event| {
+        event.src == EventSource::Zkd && matches!(event.kind, LabEventKind::NodeServing { .. })
+    });
+    let is_used = |event: &&LabEvent| !has_feed || event.src != EventSource::Wire;
     let mut changes: Vec<(u64, NodeDisplayState)> = of_node()
         .filter(is_used)
         .filter_map(|event| Some((event.t_us, NodeDisplayState::of_event(event)?)))
@@ -467,18 +493,18 @@ fn lane(run_dir: &RunData, faults: &[FaultSpan], node: &str, end_us: u64) -> Tim
 }
 
 /// Returns the intervals during which a fault or a signal from outside had paused `node`.
-fn pauses(events: &[RecordedEvent], faults: &[FaultSpan], node: &str) -> Vec<(u64, u64)> {
+fn pauses(events: &[LabEvent], faults: &[FaultSpan], node: &str) -> Vec<(u64, u64)> {
     let of_faults = (faults.iter()).filter(|fault| fault.pauses(node));
     let mut pauses = Vec::from_iter(of_faults.map(|fault| (fault.from_us, fault.to_us)));
 
     let mut suspended_us = None;
     for event in events
         .iter()
-        .filter(|event| event.node == node && event.src == "proc")
+        .filter(|event| event.node_name() == node && event.src == EventSource::Proc)
     {
-        match LabEventKind::deserialize(&event.rest) {
-            Ok(LabEventKind::NodeSuspended) => suspended_us = Some(event.t_us),
-            Ok(LabEventKind::NodeContinued | LabEventKind::NodeExited { .. }) => {
+        match event.kind {
+            LabEventKind::NodeSuspended => suspended_us = Some(event.t_us),
+            LabEventKind::NodeContinued | LabEventKind::NodeExited { .. } => {
                 pauses.extend(suspended_us.take().map(|from_us| (from_us, event.t_us)));
             }
             _ => {}
@@ -503,17 +529,15 @@ fn epochs(account: &Account, begin_us: u64) -> Vec<EpochStart> {
     epochs.collect()
 }
 
-fn stalls(events: &[RecordedEvent]) -> Vec<HostStall> {
-    let stalls = events.iter().filter(|event| event.kind == "host.stall");
-    stalls
-        .map(|event| {
-            let length_us = event.rest["ms"].as_f64().unwrap_or_default() * 1000.0;
-            HostStall {
-                from_us: event.t_us.saturating_sub(length_us as u64),
-                to_us: event.t_us,
-            }
-        })
-        .collect()
+fn stalls(events: &[LabEvent]) -> Vec<HostStall> {
+    let stall = |event: &LabEvent| match event.kind {
+        LabEventKind::HostStall { ms } => Some(HostStall {
+            from_us: event.t_us.saturating_sub(ms.saturating_mul(1000)),
+            to_us: event.t_us,
+        }),
+        _ => None,
+    };
+    events.iter().filter_map(stall).collect()
 }
 
 fn lags(samples: &[RecordedSample]) -> Vec<LagSeries> {

@@ -6,8 +6,11 @@ use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
 /// Kind of an injected fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, VariantArray, strum::Display,
+)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum FaultKind {
     /// The network is partitioned.
     Partition,

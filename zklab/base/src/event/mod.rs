@@ -644,6 +644,16 @@ impl LabEventKind {
     }
 }
 
+/// Returns the name of the packet that starts a learner synchronization, such as `DIFF`.
+#[must_use]
+pub fn sync_mode_name(mode: SyncMode) -> &'static str {
+    match mode {
+        SyncMode::Diff => "DIFF",
+        SyncMode::Trunc => "TRUNC",
+        SyncMode::Snap => "SNAP",
+    }
+}
+
 /// Returns the node name for a server id, such as `n3`.
 #[must_use]
 pub fn node_name(sid: i64) -> String {
@@ -676,6 +686,19 @@ pub struct LabEvent {
 }
 
 impl LabEvent {
+    /// Returns the name of the event's node, or an empty text for an event of the whole lab.
+    #[must_use]
+    pub fn node_name(&self) -> String {
+        self.node.map(String::from).unwrap_or_default()
+    }
+
+    /// Returns true if the event is a learner's report of its own synchronization, which its leader
+    /// reports too.
+    #[must_use]
+    pub fn is_learners_own_sync(&self) -> bool {
+        matches!(&self.kind, LabEventKind::Sync { to, .. } if *to == self.node_name())
+    }
+
     /// Returns the serialized name of the event's kind, such as `election.vote`.
     #[must_use]
     pub fn kind_name(&self) -> String {

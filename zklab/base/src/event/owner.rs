@@ -7,9 +7,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Serialized name of the event.
-pub const OWNER_KIND: &str = "owner.changed";
-
 /// Session that owns an ephemeral znode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZnodeOwner {

@@ -5,7 +5,6 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use zklab_base::event::LabEvent;
 use zklab_base::id::NodeId;
 
@@ -33,10 +32,8 @@ impl RunEvidence {
         let facts = read_facts(dir, format, canaries.as_ref())?;
 
         let events = read_values(dir, "events.ndjson")?.into_iter();
-        let events = events.map(|mut event: Value| {
-            upgrade::event(&mut event);
-            serde_json::from_value(event)
-                .map_err(|error| format!("events.ndjson is invalid: {error}"))
+        let events = events.map(|event| {
+            upgrade::event(event).map_err(|error| format!("events.ndjson is invalid: {error}"))
         });
         Ok(Self {
             dir: dir.to_owned(),

@@ -21,7 +21,7 @@ pub mod recovery;
 mod saved_plan;
 #[doc(hidden)]
 pub mod timestamp;
-pub(crate) mod upgrade;
+pub mod upgrade;
 pub(crate) mod write_pauses;
 
 use std::fs;

@@ -285,6 +285,10 @@ impl RunJson {
     /// Converts the object in `run.json`. Absent fields get empty values.
     #[must_use]
     pub fn from_json(value: &Value) -> Self {
+        let value = &mut value.clone();
+        upgrade::run(value);
+        let value = &*value;
+
         let is_unsupported = value["verdict"] == "inconclusive" && value["folder"] == "";
         // A case that did not run has only placeholders for its network and workload.
         let measured = if is_unsupported { &Value::Null } else { value };
@@ -304,9 +308,7 @@ impl RunJson {
             lab_start_us: count(value, "lab_start_us"),
             server: text(value, "server"),
             servers: text_map(value, "servers"),
-            // Release 0.7 and earlier recorded only the servers' names.
-            has_apache: (value["has_apache"].as_bool())
-                .unwrap_or_else(|| text(value, "server").contains("Apache")),
+            has_apache: value["has_apache"] == true,
             net: text(measured, "net"),
             nodes: count(value, "nodes"),
             observers: count(value, "observers"),
@@ -415,48 +417,6 @@ fn load_record(value: &Value) -> LoadRecord {
     }
 }
 
-/// A lab event from `events.ndjson`, with the fields common to all kinds parsed.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RecordedEvent {
-    /// Time of the event, in microseconds since the lab was started.
-    pub t_us: u64,
-    /// The node's name, or empty if the event concerns the whole lab.
-    pub node: String,
-    /// The source that reported the event.
-    pub src: String,
-    /// The kind of event, such as `node.serving`.
-    pub kind: String,
-    /// The complete JSON object.
-    pub rest: Value,
-}
-
-impl RecordedEvent {
-    /// Converts one object of `events.ndjson`.
-    #[must_use]
-    pub fn from_json(mut value: Value) -> Self {
-        upgrade::event(&mut value);
-        Self {
-            t_us: count(&value, "t_us"),
-            node: text(&value, "node"),
-            src: text(&value, "src"),
-            kind: text(&value, "kind"),
-            rest: value,
-        }
-    }
-
-    /// Returns a field as display text.
-    #[must_use]
-    pub fn text(&self, key: &str) -> String {
-        text(&self.rest, key)
-    }
-
-    /// Returns a field that holds a list of names.
-    #[must_use]
-    pub fn name_list_field(&self, key: &str) -> Vec<String> {
-        list(&self.rest, key).iter().map(display_text).collect()
-    }
-}
-
 /// A node's probed state at one time, from `samples.ndjson`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedSample {
@@ -531,7 +491,7 @@ pub struct RunData {
     /// Contents of `run.json`.
     pub run: RunJson,
     /// The events in `events.ndjson`, sorted by time.
-    pub events: Vec<RecordedEvent>,
+    pub events: Vec<LabEvent>,
     /// The actions in `schedule.ndjson`, sorted by time.
     pub actions: Vec<RecordedAction>,
     /// The samples in `samples.ndjson`, sorted by time.
@@ -561,11 +521,7 @@ impl RunData {
         let mut run = read_run(dir)?;
         let mut notes = Vec::new();
 
-        let mut events: Vec<RecordedEvent> = read_ndjson(dir, "events.ndjson", &mut notes)
-            .into_iter()
-            .map(RecordedEvent::from_json)
-            .collect();
-        events.sort_by_key(|event| event.t_us);
+        let events = read_events(dir, &mut notes);
 
         let mut actions: Vec<RecordedAction> = read_ndjson(dir, "schedule.ndjson", &mut notes)
             .iter()
@@ -613,10 +569,8 @@ impl RunData {
         AccountBuilder::from_events(&self.account_events())
     }
 
-    /// Returns the events that can be parsed, with those that an older run lacks.
+    /// Returns the events, with those that an older run lacks.
     fn account_events(&self) -> Vec<LabEvent> {
-        let events = self.events.iter();
-        let events = events.filter_map(|event| LabEvent::deserialize(&event.rest).ok());
         let samples = self.samples.iter().filter_map(|sample| {
             Some((
                 sample.t_us,
@@ -625,7 +579,7 @@ impl RunData {
             ))
         });
 
-        let mut events = Vec::from_iter(events);
+        let mut events = self.events.clone();
         upgrade::add_account_events(&mut events, samples.collect());
         events
     }
@@ -695,6 +649,29 @@ impl RunData {
     }
 }
 
+/// Reads the valid events of `events.ndjson`, sorted by time.
+fn read_events(dir: &Path, notes: &mut Vec<String>) -> Vec<LabEvent> {
+    let mut events = Vec::new();
+    let mut errors = Vec::new();
+    for value in read_ndjson(dir, "events.ndjson", notes) {
+        match upgrade::event(value) {
+            Ok(event) => events.push(event),
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    if let Some(first) = errors.first() {
+        // The error for an unknown kind lists all kinds.
+        let cause = first.split(", expected one of").next().unwrap_or(first);
+        notes.push(format!(
+            "left out {} of the events in events.ndjson; the first is invalid: {cause}",
+            errors.len()
+        ));
+    }
+
+    events.sort_by_key(|event| event.t_us);
+    events
+}
+
 /// Reads `wire.ndjson`. The file is absent if the run passed or the lab did not decode packets.
 fn read_txn_trace(dir: &Path) -> (Option<TraceCoverage>, Vec<TxnMessage>, Vec<ServerProgress>) {
     let (mut scope, mut flow, mut marks) = (None, Vec::new(), Vec::new());
@@ -760,17 +737,14 @@ fn is_interrupted(dir: &Path) -> bool {
 
 fn read_interrupted_run(dir: &Path) -> RunJson {
     let scenario = std::fs::read_to_string(dir.join("scenario.toml")).unwrap_or_default();
-    // `# Resolved with seed 8f21c0 from a.toml.`; earlier releases wrote the second form.
-    let head = scenario.lines().next().unwrap_or_default();
-    let forms = [
-        ("# Resolved with seed ", " from "),
-        ("# What seed ", " makes of "),
-    ];
-    let header_fields = forms.into_iter().find_map(|(start, middle)| {
-        let (seed, file) = head.strip_prefix(start)?.split_once(middle)?;
-        Some((seed.to_owned(), file.trim_end_matches('.').to_owned()))
-    });
-    let (seed, file) = header_fields.unwrap_or_default();
+    // `# Resolved with seed 8f21c0 from a.toml.`
+    let head = upgrade::scenario_header(scenario.lines().next().unwrap_or_default());
+    let fields = head
+        .trim_end_matches('.')
+        .strip_prefix("# Resolved with seed ");
+    let (seed, file) = fields
+        .and_then(|fields| fields.split_once(" from "))
+        .unwrap_or_default();
 
     let plan: toml::Table = scenario.parse().unwrap_or_default();
     let name = plan.get("name").and_then(toml::Value::as_str);
@@ -784,8 +758,8 @@ fn read_interrupted_run(dir: &Path) -> RunJson {
 
     RunJson {
         name: name.unwrap_or_default().to_owned(),
-        file,
-        seed,
+        file: file.to_owned(),
+        seed: seed.to_owned(),
         lab_start_us: count(&header, "start_us"),
         outcome: RunOutcome::Interrupted,
         message: "the run was interrupted before a verdict was reached".to_owned(),

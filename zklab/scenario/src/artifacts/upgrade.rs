@@ -65,6 +65,29 @@ pub(super) fn facts(facts: &mut RunFacts, format: RunFormat, canaries: Option<&A
     }
 }
 
+/// Converts the object in `run.json`, as far as reports need it.
+pub(super) fn run(run: &mut Value) {
+    // Release 0.7 and earlier recorded only the servers' names.
+    if run["has_apache"].is_null()
+        && run["server"]
+            .as_str()
+            .is_some_and(|name| name.contains("Apache"))
+    {
+        run["has_apache"] = true.into();
+    }
+}
+
+/// Returns the first line of a saved scenario in its current form.
+pub(super) fn scenario_header(line: &str) -> String {
+    match line.strip_prefix("# What seed ") {
+        Some(rest) => format!(
+            "# Resolved with seed {}",
+            rest.replacen(" makes of ", " from ", 1)
+        ),
+        None => line.to_owned(),
+    }
+}
+
 /// Returns the numbers of a limit whose result has only texts, such as `1 to 3` or `at most 2s`.
 pub(super) fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
     let (minimum, maximum) = match Vec::from_iter(wanted.split(' '))[..] {
@@ -87,8 +110,14 @@ pub(super) fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
     })
 }
 
+/// Converts one object of `events.ndjson`.
+pub fn event(mut value: Value) -> serde_json::Result<LabEvent> {
+    complete_fault(&mut value);
+    serde_json::from_value(value)
+}
+
 /// Adds a fault's kind, and the result of a power cut, to an event that has them only as text.
-pub(super) fn event(event: &mut Value) {
+fn complete_fault(event: &mut Value) {
     let is_of_fault = event["kind"] == "fault.on" || event["kind"] == "fault.off";
     let Some(text) = event["fault"].as_str().filter(|_| is_of_fault) else {
         return;
@@ -170,7 +199,15 @@ fn without_overridden_options(action: &str) -> String {
         "unversioned" => "versioned",
         name => name,
     };
-    let (arguments, options) = split_step(action, &[]);
+    let (mut arguments, options) = split_step(action, &[]);
+    // These two faults accepted `all` after their arguments, without an effect.
+    let has_idle_all = matches!(
+        (action.split(' ').next(), &arguments[..]),
+        (Some("rewind"), ["all"]) | (Some("route"), [_, "all"])
+    );
+    if has_idle_all {
+        arguments.pop();
+    }
 
     let mut kept = Vec::new();
     for (index, &(name, value)) in options.iter().enumerate() {
@@ -184,7 +221,7 @@ fn without_overridden_options(action: &str) -> String {
             kept.push([Some(name), value]);
         }
     }
-    if kept.len() == options.len() {
+    if kept.len() == options.len() && !has_idle_all {
         return action.to_owned();
     }
 
@@ -287,6 +324,7 @@ mod tests {
                 "drop-response getData /a no-watch",
             ),
             ("disk n1 every 1 full", "disk n1 full"),
+            ("route n1 all times 2", "route n1 times 2"),
             (
                 "restart n1 set a=1 set b=\u{2423}",
                 "restart n1 set a=1 set b=\u{2423}",

@@ -14,11 +14,10 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{EventSource, HexZxid, LabEventKind, WireMessageDetails};
+use zklab_base::event::{HexZxid, LabEvent, LabEventKind, WireMessageDetails};
 use zklab_base::id::NodeId;
-use zklab_scenario::artifacts::read::RecordedEvent;
 
 use self::frame::{Frame, Phase};
 use self::state::{Action, EnsembleState, Topic};
@@ -32,14 +31,6 @@ pub(crate) struct Playback {
     /// Why no message is drawn, if none was recorded.
     gap: Option<String>,
     frames: Vec<Frame>,
-}
-
-/// An event with typed fields.
-struct ParsedEvent {
-    t_us: u64,
-    node: Option<NodeId>,
-    src: EventSource,
-    kind: LabEventKind,
 }
 
 /// Consecutive actions on one topic, and the messages that arrived since the previous step.
@@ -74,7 +65,7 @@ impl<'e> Scene<'e> {
         election: &'e Election,
         all: &[Election],
         records: &'e [ElectionRecord],
-        events: &[ParsedEvent],
+        events: &[LabEvent],
     ) -> Self {
         let record = election.record_in(records);
         let next = all
@@ -122,11 +113,11 @@ impl<'e> Scene<'e> {
 
 /// Returns the playback of each of `elections`, in the same order.
 pub(crate) fn playbacks(
-    events: &[RecordedEvent],
+    events: &[LabEvent],
     elections: &[Election],
     records: &[ElectionRecord],
 ) -> Vec<Playback> {
-    let events = parse(events);
+    let events = in_causal_order(events);
     let scenes = elections
         .iter()
         .map(|election| Scene::of(election, elections, records, &events));
@@ -153,26 +144,20 @@ pub(crate) fn playbacks(
     all.into_iter().map(|(_, playback)| playback).collect()
 }
 
-fn parse(events: &[RecordedEvent]) -> Vec<ParsedEvent> {
-    let mut parsed = Vec::from_iter(events.iter().filter_map(|event| {
-        Some(ParsedEvent {
-            t_us: event.t_us,
-            node: event.node.parse().ok(),
-            src: EventSource::deserialize(&event.rest["src"]).ok()?,
-            kind: LabEventKind::deserialize(&event.rest).ok()?,
-        })
-    }));
+/// Returns the events in the order of their causes.
+fn in_causal_order(events: &[LabEvent]) -> Vec<LabEvent> {
+    let mut ordered = events.to_vec();
     // A decision that was inferred from a packet has that packet's time, but came before it.
-    for index in 1..parsed.len() {
-        let (packet, next) = (&parsed[index - 1], &parsed[index]);
+    for index in 1..ordered.len() {
+        let (packet, next) = (&ordered[index - 1], &ordered[index]);
         if packet.t_us == next.t_us
             && matches!(packet.kind, LabEventKind::WireMessage(_))
             && matches!(next.kind, LabEventKind::ElectionEnded { .. })
         {
-            parsed.swap(index - 1, index);
+            ordered.swap(index - 1, index);
         }
     }
-    parsed
+    ordered
 }
 
 /// Groups events into steps. An action extends the last step if it has the same topic. A routine
@@ -180,7 +165,7 @@ fn parse(events: &[RecordedEvent]) -> Vec<ParsedEvent> {
 fn steps<'e>(
     scene: &Scene<'_>,
     mut state: EnsembleState<'e>,
-    events: &'e [ParsedEvent],
+    events: &'e [LabEvent],
 ) -> Vec<Step<'e>> {
     let new_step = |topic, t_us, state: &EnsembleState<'e>| Step {
         topic,

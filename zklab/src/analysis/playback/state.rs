@@ -6,14 +6,12 @@ use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
 use zklab_base::event::{
-    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
+    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
     WireMessageDetails,
 };
 use zklab_base::id::{NodeId, VotingRole};
 use zklab_ensemble::account::fault_periods::{FaultChange, FaultPeriods};
 use zklab_ensemble::account::server_links;
-
-use super::ParsedEvent;
 
 /// Subject of a step. A node in a variant is the candidate or the leader, and a number its epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +152,7 @@ pub(super) struct EnsembleState<'e> {
 
 impl<'e> EnsembleState<'e> {
     /// Returns the state before the first of `events`.
-    pub(super) fn new(events: &[ParsedEvent], records: &'e [ElectionRecord]) -> Self {
+    pub(super) fn new(events: &[LabEvent], records: &'e [ElectionRecord]) -> Self {
         let absent = records
             .iter()
             .flat_map(|record| &record.absent)
@@ -184,7 +182,7 @@ impl<'e> EnsembleState<'e> {
             }
         };
 
-        let is_packet = |event: &ParsedEvent| matches!(event.kind, LabEventKind::WireMessage(_));
+        let is_packet = |event: &LabEvent| matches!(event.kind, LabEventKind::WireMessage(_));
         Self {
             servers: ids.into_iter().map(|id| (id, server(id))).collect(),
             faults: FaultPeriods::default(),
@@ -263,7 +261,7 @@ impl<'e> EnsembleState<'e> {
     }
 
     /// Updates the state, and returns the action if the event is worth a sentence.
-    pub(super) fn apply(&mut self, event: &'e ParsedEvent) -> Option<Action> {
+    pub(super) fn apply(&mut self, event: &'e LabEvent) -> Option<Action> {
         let cause = match &event.kind {
             LabEventKind::FaultOn(fault) => self.on_fault(event, fault)?,
             LabEventKind::FaultOff(_) | LabEventKind::FaultFlipped { .. } => {
@@ -288,7 +286,7 @@ impl<'e> EnsembleState<'e> {
         })
     }
 
-    fn on_fault(&mut self, event: &ParsedEvent, fault: &FaultDetails) -> Option<Cause> {
+    fn on_fault(&mut self, event: &LabEvent, fault: &FaultDetails) -> Option<Cause> {
         let hits_servers = !fault.nodes.is_empty() || server_links(fault).next().is_some();
         if fault.what == FaultKind::Client || !hits_servers {
             return None;
@@ -355,7 +353,7 @@ impl<'e> EnsembleState<'e> {
         Some(Action::routine(topic, learner))
     }
 
-    fn on_node_event(&mut self, id: NodeId, event: &ParsedEvent) -> Option<Action> {
+    fn on_node_event(&mut self, id: NodeId, event: &LabEvent) -> Option<Action> {
         let is_running = self.is_running(id);
         let server = self.servers.get_mut(&id)?;
         server.has_feed |= event.src == EventSource::Zkd;
@@ -516,7 +514,7 @@ impl<'e> EnsembleState<'e> {
         Some(Action::new(Topic::Established(id, epoch), id))
     }
 
-    fn on_sync(&mut self, reporter: NodeId, event: &ParsedEvent) -> Option<Action> {
+    fn on_sync(&mut self, reporter: NodeId, event: &LabEvent) -> Option<Action> {
         let sync = CatchUp::of_event(&event.kind, self.records)?;
         let learner = self.servers.get(&sync.id)?;
         // Only packets show the number of transactions.

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use zklab_base::event::LabEvent;
 use zklab_scenario::artifacts::read::RunData;
 
 use super::frame::ServerCard;
 use super::*;
-use crate::analysis::elections;
+use crate::analysis::{elections, test_event};
 
 /// n3 leads and is cut off with two transactions of its own. n1 lags, and n4 is an observer.
 const FAILOVER: &str = r#"
@@ -43,21 +44,21 @@ const FAILOVER: &str = r#"
     n3 wire learner.uptodate leader=n2 epoch=2"#;
 
 /// Parses lines of the form `NODE SOURCE KIND KEY=VALUE...`, which are `pace_us` apart.
-fn events_of(script: &str, pace_us: u64) -> Vec<RecordedEvent> {
+fn events_of(script: &str, pace_us: u64) -> Vec<LabEvent> {
     let event = |(number, line): (u64, &str)| {
         let mut words = line.split_whitespace();
         let (node, src, kind) = (words.next()?, words.next()?, words.next()?);
-        let mut event = json!({"t_us": number * pace_us, "node": node, "from": node, "src": src,
+        let mut event = json!({"t_us": number * pace_us, "node": Some(node).filter(|node| *node != "-"), "from": node, "src": src,
             "kind": kind, "fate": "delivered"});
         for (key, value) in words.filter_map(|word| word.split_once('=')) {
             event[key] = value.parse::<Value>().unwrap_or_else(|_| value.into());
         }
-        Some(RecordedEvent::from_json(event))
+        Some(test_event(event))
     };
     (0..).zip(script.lines()).filter_map(event).collect()
 }
 
-fn play_all(events: &[RecordedEvent]) -> Vec<Playback> {
+fn play_all(events: &[LabEvent]) -> Vec<Playback> {
     playbacks(
         events,
         &elections::list(events),
@@ -273,9 +274,10 @@ fn quorum_follows_the_membership() {
 
 #[test]
 fn no_message_is_drawn_without_packets() {
-    let script = FAILOVER
-        .replace("wire.message", "-")
-        .replace(" wire ", " zkd ");
+    let lines = FAILOVER
+        .lines()
+        .filter(|line| !line.contains("wire.message"));
+    let script = Vec::from_iter(lines).join("\n").replace(" wire ", " zkd ");
     let playback = play_all(&events_of(&script, 100)).remove(1);
     assert!(playback.gap.is_some() && playback.frames.iter().all(|one| one.messages.is_empty()));
     assert_eq!(last_card(&playback.frames, 2).activity, "leads epoch 2");
@@ -296,7 +298,7 @@ fn incomplete_events_give_ordered_frames_of_recorded_messages() {
                 for drawn in frames.iter().flat_map(|frame| &frame.messages) {
                     let ends = [drawn.from, drawn.to].map(|id| id.to_string());
                     let mut same = events.iter().filter(|one| one.t_us == drawn.t_us);
-                    assert!(same.any(|one| [one.text("from"), one.text("to")] == ends));
+                    assert!(same.any(|one| matches!(&one.kind, LabEventKind::WireMessage(sent) if [sent.from, sent.to].map(String::from) == ends)));
                 }
             }
         }

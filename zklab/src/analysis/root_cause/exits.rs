@@ -1,6 +1,5 @@
 //! Finds the error with which a server exited by itself.
 
-use serde::Deserialize;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_scenario::unexpected_exit;
 
@@ -20,8 +19,8 @@ pub(super) fn own_error(evidence: &Evidence<'_>, node: &str) -> Result<Option<Fi
         .run_dir
         .events
         .iter()
-        .filter(|event| event.node == node);
-    let events = Vec::from_iter(own.filter_map(|event| LabEvent::deserialize(&event.rest).ok()));
+        .filter(|event| event.node_name() == node);
+    let events = Vec::from_iter(own.cloned());
     let log = std::fs::read(evidence.run_dir.dir.join(node).join("log")).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let Some(exit) = unexpected_exit(&events, &|_| log.clone().into_owned()) else {

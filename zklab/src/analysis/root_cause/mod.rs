@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-use zklab_base::event::{HexZxid, LabEventKind};
+use zklab_base::event::{EventSource, HexZxid};
 use zklab_scenario::CheckResult;
-use zklab_scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
 
 use self::consequences::MissingTxns;
 use self::disk::SavedDisks;
@@ -423,7 +423,9 @@ impl<'a> Evidence<'a> {
     /// Adds the server's release to a finding, and the time at which its server log has the event.
     fn identify(&self, mut finding: Finding) -> Finding {
         let (run, mut events) = (&self.run_dir.run, self.run_dir.events.iter());
-        if !events.any(|event| event.node == finding.node && event.src == "zkd") && run.has_apache {
+        if !events.any(|event| event.node_name() == finding.node && event.src == EventSource::Zkd)
+            && run.has_apache
+        {
             finding.server.product = ServerProduct::Apache;
         }
         finding.server.version = run.servers.get(&finding.node).cloned().unwrap_or_default();
@@ -697,11 +699,6 @@ fn find_suspect<'a>(check: &CheckResult, lines: &'a [HistoryEntry]) -> Option<Su
         why
     };
     Some((line.zxid?, why, Some(line)))
-}
-
-/// Returns the kind and data of an event, or `None` if this version does not know the event.
-fn decode(event: &RecordedEvent) -> Option<LabEventKind> {
-    LabEventKind::deserialize(&event.rest).ok()
 }
 
 /// Returns the zxids that occur in `text`, in order.

@@ -4,14 +4,16 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::mem::discriminant;
 
 use zkd_proto::ids::Zxid;
-use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
+use zklab_base::event::{
+    EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, sync_mode_name,
+};
 use zklab_ensemble::fault::disk::DiskEffect;
-use zklab_scenario::artifacts::read::RecordedEvent;
 
 use super::servers::withheld;
-use super::{Evidence, Finding, decode};
+use super::{Evidence, Finding};
 use crate::analysis::history_entry::{EntryKind, HistoryEntry, or_unknown};
 use crate::analysis::time_text::format_duration;
 use crate::analysis::witness::describe_response_briefly;
@@ -175,11 +177,11 @@ fn connection_step(evidence: &Evidence<'_>, mark: &HistoryEntry) -> Option<Narra
     Some(NarrativeStep::new(at_us, &who, text, 1))
 }
 
-pub(super) fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeStep> {
-    let (description, weight) = match decode(event)? {
+pub(super) fn event_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<NarrativeStep> {
+    let (description, weight) = match &event.kind {
         LabEventKind::Sync { .. } => return sync_step(evidence, event),
-        LabEventKind::FaultOn(details) => return fault_step(event.t_us, &details, false),
-        LabEventKind::FaultOff(details) => return fault_step(event.t_us, &details, true),
+        LabEventKind::FaultOn(details) => return fault_step(event.t_us, details, false),
+        LabEventKind::FaultOff(details) => return fault_step(event.t_us, details, true),
         LabEventKind::NodeExited {
             expected: false, ..
         } => ("exits BY ITSELF".to_owned(), 1),
@@ -199,9 +201,9 @@ pub(super) fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Opti
         }
         // Prefer the server's own event, which is exact, to one inferred from packets.
         LabEventKind::LeaderElected { epoch }
-            if event.src == "zkd" || !is_in_node_event_feed(evidence, event) =>
+            if event.src == EventSource::Zkd || !is_in_node_event_feed(evidence, event) =>
         {
-            let last = evidence.protocol.initial_histories.get(&epoch);
+            let last = evidence.protocol.initial_histories.get(epoch);
             let last = last.map(|zxid| format!("; its last zxid was {zxid}"));
             (
                 format!("leads epoch {epoch}{}", last.unwrap_or_default()),
@@ -222,18 +224,18 @@ pub(super) fn event_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Opti
 
     Some(NarrativeStep::new(
         event.t_us,
-        &event.node,
+        &event.node_name(),
         description,
         weight,
     ))
 }
 
 /// Returns true if the node's own event feed reports events of this kind.
-fn is_in_node_event_feed(evidence: &Evidence<'_>, event: &RecordedEvent) -> bool {
+fn is_in_node_event_feed(evidence: &Evidence<'_>, event: &LabEvent) -> bool {
     let events = evidence.run_dir.events.iter();
     events
-        .filter(|other| other.node == event.node && other.src == "zkd")
-        .any(|other| other.kind == event.kind)
+        .filter(|other| other.node == event.node && other.src == EventSource::Zkd)
+        .any(|other| discriminant(&other.kind) == discriminant(&event.kind))
 }
 
 fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<NarrativeStep> {
@@ -265,10 +267,10 @@ fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<Nar
 }
 
 /// Describes a killed server, with the last zxid that it had acknowledged or proposed.
-fn describe_kill(evidence: &Evidence<'_>, event: &RecordedEvent) -> String {
+fn describe_kill(evidence: &Evidence<'_>, event: &LabEvent) -> String {
     let marks = evidence.run_dir.marks.iter();
     let last = marks
-        .filter(|mark| mark.node.to_string() == event.node && mark.until_us == event.t_us)
+        .filter(|mark| Some(mark.node) == event.node && mark.until_us == event.t_us)
         .find_map(|mark| mark.acked.max(mark.proposed));
     let last = last.map(|zxid| format!(" after its ACK or PROPOSAL of {zxid}"));
     format!("is killed{}", last.unwrap_or_default())
@@ -276,22 +278,33 @@ fn describe_kill(evidence: &Evidence<'_>, event: &RecordedEvent) -> String {
 
 /// Returns a step for a learner that is synchronized. Prefers decoded packets, which have more
 /// detail, to the leader's event feed.
-fn sync_step(evidence: &Evidence<'_>, event: &RecordedEvent) -> Option<NarrativeStep> {
-    let [learner, mode, from, to, txns] =
-        ["to", "mode", "from_zxid", "to_zxid", "txns"].map(|key| event.text(key));
-    if (event.src == "wire") != evidence.protocol.has_messages() || learner == event.node {
+fn sync_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<NarrativeStep> {
+    let LabEventKind::Sync {
+        to,
+        mode,
+        from_zxid,
+        to_zxid,
+        txns,
+        ..
+    } = &event.kind
+    else {
+        return None;
+    };
+    if (event.src == EventSource::Wire) != evidence.protocol.has_messages()
+        || event.is_learners_own_sync()
+    {
         return None;
     }
-    let txns = if txns.is_empty() {
-        txns
-    } else {
-        format!(", with {txns} txns")
-    };
+
+    let txns = txns
+        .map(|count| format!(", with {count} txns"))
+        .unwrap_or_default();
     let text = format!(
-        "catches up from {}: {mode} from {from} to {to}{txns}",
-        event.node
+        "catches up from {}: {} from {from_zxid} to {to_zxid}{txns}",
+        event.node_name(),
+        sync_mode_name(*mode)
     );
-    Some(NarrativeStep::new(event.t_us, &learner, text, 1))
+    Some(NarrativeStep::new(event.t_us, to, text, 1))
 }
 
 /// Merges identical steps that several nodes take at about the same time.

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
-use zklab_base::event::{DeliveryStatus, LabEventKind, Role, WireMessageDetails};
+use zklab_base::event::{
+    DeliveryStatus, EventSource, LabEvent, LabEventKind, Role, WireMessageDetails,
+};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::disk::DiskEffect;
-use zklab_scenario::artifacts::read::RecordedEvent;
-
-use super::decode;
 
 /// Something that one server did, or that happened to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,15 +72,17 @@ struct ElectionState {
 }
 
 impl ProtocolRecord {
-    pub(super) fn of(events: &[RecordedEvent]) -> Self {
+    pub(super) fn of(events: &[LabEvent]) -> Self {
         let mut record = Self::default();
         let mut states: BTreeMap<String, ElectionState> = BTreeMap::new();
         for event in events {
-            let Some(kind) = decode(event) else { continue };
-            record.has_changed_members |= ["node.added", "node.removed"].contains(&&*event.kind);
-            for node in subjects(event, &kind) {
+            record.has_changed_members |= matches!(
+                event.kind,
+                LabEventKind::NodeAdded { .. } | LabEventKind::NodeRemoved { .. }
+            );
+            for node in subjects(event) {
                 let state = states.entry(node.clone()).or_default();
-                let Some(action) = state.observe(event, &kind) else {
+                let Some(action) = state.observe(event) else {
                     continue;
                 };
                 if let Action::Leads { epoch, last, .. } = action {
@@ -132,21 +133,23 @@ impl ProtocolRecord {
 }
 
 /// Returns the servers that an event concerns. A leader's packet concerns its receiver.
-fn subjects(event: &RecordedEvent, kind: &LabEventKind) -> Vec<String> {
-    match kind {
+fn subjects(event: &LabEvent) -> Vec<String> {
+    match &event.kind {
         LabEventKind::WireMessage(message) => match message.msg.as_str() {
             "VOTE" | "ACKEPOCH" | "ACK" => vec![message.from.to_string()],
             _ => vec![message.to.to_string()],
         },
-        LabEventKind::FaultOn(_) | LabEventKind::FaultOff(_) => event.name_list_field("nodes"),
-        _ => vec![event.node.clone()],
+        LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault) => {
+            fault.nodes.iter().map(ToString::to_string).collect()
+        }
+        _ => vec![event.node_name()],
     }
 }
 
 impl ElectionState {
-    fn observe(&mut self, event: &RecordedEvent, kind: &LabEventKind) -> Option<Action> {
-        let is_on = event.kind == "fault.on";
-        match kind {
+    fn observe(&mut self, event: &LabEvent) -> Option<Action> {
+        let is_on = matches!(event.kind, LabEventKind::FaultOn(_));
+        match &event.kind {
             LabEventKind::NodeSpawned { .. } => {
                 (self.vote, self.joining) = (None, None);
                 Some(Action::Starts)
@@ -165,7 +168,9 @@ impl ElectionState {
                 }
             }
             // A learner has already accepted the epoch with its ACKEPOCH.
-            &LabEventKind::EpochProposed { epoch } if event.src == "wire" && epoch > self.epoch => {
+            &LabEventKind::EpochProposed { epoch }
+                if event.src == EventSource::Wire && epoch > self.epoch =>
+            {
                 self.epoch = epoch;
                 let (voted_epoch, last) = self.vote.take()?;
                 Some(Action::Leads {

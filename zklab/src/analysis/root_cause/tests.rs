@@ -8,6 +8,7 @@ use zklab_ensemble::observe::txn_trace::TraceCoverage;
 use zklab_scenario::artifacts::load_series::LoadSeries;
 
 use super::*;
+use crate::analysis::test_event;
 
 /// n3 leads epoch 1, and both followers have joined it.
 const START: &str = "n1 starts; n2 starts; n3 starts; n3 leads 1 0.0 0; \
@@ -124,7 +125,7 @@ impl TestRun {
                 .as_object_mut()
                 .unwrap()
                 .extend(common.as_object().unwrap().clone());
-            self.run_dir.events.push(RecordedEvent::from_json(event));
+            self.run_dir.events.push(test_event(event));
         }
     }
 

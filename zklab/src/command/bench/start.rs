@@ -23,6 +23,7 @@ pub(super) fn measure(
     origins: &[ServerSource],
 ) -> Result<BenchReport, LabError> {
     let sizes = args
+        .lab
         .nodes
         .map_or(DEFAULT_SIZES.to_vec(), |nodes| vec![nodes]);
     let mut candidates: Vec<ComparedServer> = origins

@@ -15,7 +15,7 @@ use zklab_scenario::artifacts::timestamp::to_unix_ms;
 use zklab_scenario::runner::host_monitor::describe_host;
 
 use crate::command::{Context, events};
-use crate::report::run::{LoadSeries, RecordedEvent, RecordedSample, RunData, RunJson};
+use crate::report::run::{LoadSeries, RecordedSample, RunData, RunJson};
 
 /// Returns what has happened in the lab so far, in the form of a run. The account is complete, even
 /// if only the last `events_max` events are fetched.
@@ -30,7 +30,6 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
     let account = context.request_supervisor(&Request::Account { since_us: 0 })?;
     let mut events = events::fetch(context, &Request::LastEvents { count: events_max })?;
     events.sort_by_key(|event| event.t_us);
-    let events = events.iter().flat_map(serde_json::to_value);
 
     let status: Status = context.request_supervisor(&Request::Status)?;
     // These samples extend the timeline to the present.
@@ -41,7 +40,7 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
     });
 
     Ok(RunData {
-        events: events.map(RecordedEvent::from_json).collect(),
+        events,
         samples: samples.collect(),
         load: last_workload(&info).unwrap_or_default(),
         run: RunJson {

@@ -5,6 +5,7 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
+use zklab_base::event::FaultKind;
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
@@ -235,7 +236,7 @@ fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selecte
         .faults
         .iter()
         .filter(|fault| {
-            fault.affects(&lane.node) && !matches!(fault.what.as_str(), "kill" | "pause")
+            fault.affects(&lane.node) && !matches!(fault.what, FaultKind::Kill | FaultKind::Pause)
         })
         .collect();
     for column in 0..columns {

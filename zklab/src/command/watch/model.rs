@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{FaultKind, HexZxid, LabEvent, LabEventKind, Role};
+use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind, Role};
 use zklab_ensemble::account::{Account, IncidentStep};
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use super::feed::Update;
-use crate::report::run::{FaultSpan, NodeDisplayState, RecordedEvent};
+use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Maximum length of each history buffer. Older entries are dropped.
 const HISTORY_MAX: usize = 4_000;
@@ -268,19 +268,17 @@ impl ViewModel {
             return push_bounded(&mut self.elections, (event.t_us, *record));
         }
 
-        let Ok(value) = serde_json::to_value(&event) else {
-            return;
-        };
-        let parsed = RecordedEvent::from_json(value);
-        FaultSpan::follow(&mut self.faults, &parsed, u64::MAX);
+        let node = event.node_name();
+        FaultSpan::follow(&mut self.faults, &event, u64::MAX);
         if self.faults.len() > HISTORY_MAX
             && let Some(oldest) = self.faults.iter().position(|fault| !fault.stands)
         {
             self.faults.remove(oldest);
         }
 
-        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == parsed.node) {
-            lane.has_feed |= parsed.src == "zkd" && parsed.kind == "node.serving";
+        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == node) {
+            lane.has_feed |= event.src == EventSource::Zkd
+                && matches!(event.kind, LabEventKind::NodeServing { .. });
             match &event.kind {
                 LabEventKind::ElectionVote { vote, zxid, .. } => {
                     if *vote == lane.node {
@@ -301,17 +299,17 @@ impl ViewModel {
                 LabEventKind::NodeContinued => lane.set_paused(event.t_us, false),
                 _ => {}
             }
-            if let Some(state) = NodeDisplayState::of_event(&parsed)
-                && (parsed.src != "wire" || !lane.has_feed)
+            if let Some(state) = NodeDisplayState::of_event(&event)
+                && (event.src != EventSource::Wire || !lane.has_feed)
             {
-                lane.push_state(parsed.t_us, state);
+                lane.push_state(event.t_us, state);
             }
         }
 
         // Skip events decoded from packets if the server reports them itself.
-        let has_own_feed = |lane: &NodeLane| lane.has_feed && lane.node == parsed.node;
-        let is_duplicate = parsed.src == "wire" && self.lanes.iter().any(has_own_feed);
-        if !is_duplicate && is_shown_in_event_list(&parsed) {
+        let has_own_feed = |lane: &NodeLane| lane.has_feed && lane.node == node;
+        let is_duplicate = event.src == EventSource::Wire && self.lanes.iter().any(has_own_feed);
+        if !is_duplicate && is_shown_in_event_list(&event) {
             let position = self
                 .events
                 .iter()
@@ -485,26 +483,25 @@ fn state_of(node: &NodeStatus) -> Option<NodeDisplayState> {
 
 /// Returns true if the event belongs in the event list. Votes, ports and similar details are too
 /// frequent.
-fn is_shown_in_event_list(event: &RecordedEvent) -> bool {
-    let by_itself = event.kind == "sync" && event.text("to") == event.node;
-    !by_itself
+fn is_shown_in_event_list(event: &LabEvent) -> bool {
+    !event.is_learners_own_sync()
         && !matches!(
-            event.kind.as_str(),
-            "election.vote"
-                | "wire.message"
-                | "node.listening"
-                | "node.starting"
-                | "node.recovered"
-                | "epoch.proposed"
-                | "epoch.first_commit"
-                | "client.write_acked"
-                | "client.write_pause"
-                | "client.unmeasured"
-                | "link.unobserved"
-                | "txn.committed"
-                | "catchup.goal"
-                | "catchup.zxid"
-                | "net.cut"
-                | "lab.started"
+            event.kind,
+            LabEventKind::ElectionVote { .. }
+                | LabEventKind::WireMessage(_)
+                | LabEventKind::NodeListening { .. }
+                | LabEventKind::NodeStarting { .. }
+                | LabEventKind::NodeRecovered { .. }
+                | LabEventKind::EpochProposed { .. }
+                | LabEventKind::FirstCommit { .. }
+                | LabEventKind::WriteAcked { .. }
+                | LabEventKind::WritePause { .. }
+                | LabEventKind::WritesUnmeasured { .. }
+                | LabEventKind::LinksUnobserved
+                | LabEventKind::LastCommit { .. }
+                | LabEventKind::CatchUpGoal { .. }
+                | LabEventKind::NodeZxid { .. }
+                | LabEventKind::LinksCut { .. }
+                | LabEventKind::LabStarted { .. }
         )
 }

@@ -1,6 +1,7 @@
 //! Writes the `README.md` of the directory that `zklab shrink` leaves, for a reader who does not know
 //! zklab: the release, the cause and the steps in plain words.
 
+use zklab_base::event::LabEventKind;
 use zklab_ensemble::node::secrets::conceal;
 use zklab_scenario::artifacts::read::{RecordedAction, RunData};
 use zklab_scenario::plan::{PlannedStep, StepTrigger};
@@ -182,10 +183,12 @@ fn describe_action(data: &RunData, action: &RecordedAction) -> String {
         ["wait"] => "continue".to_owned(),
         ["heal"] => "end all faults".to_owned(),
         ["heal", what] => {
-            let mut faults = data.events.iter().filter(|event| event.kind == "fault.on");
-            let fault = faults.find(|event| event.text("id") == what);
-            fault.map_or(format!("end all {what} faults"), |event| {
-                format!("end the fault \"{}\"", event.text("fault"))
+            let description = data.events.iter().find_map(|event| match &event.kind {
+                LabEventKind::FaultOn(fault) if fault.id == what => Some(&fault.fault),
+                _ => None,
+            });
+            description.map_or(format!("end all {what} faults"), |text| {
+                format!("end the fault \"{text}\"")
             })
         }
         _ => match Vec::from_iter(meanings).join(", and ") {

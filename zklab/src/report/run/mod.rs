@@ -21,8 +21,8 @@ use std::path::{Path, PathBuf};
 use zklab_base::error::{ErrorContext, LabError};
 pub use zklab_scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
 pub use zklab_scenario::artifacts::read::{
-    DiscardedRuns, RecordedAction, RecordedEvent, RecordedSample, RunData, RunJson, RunOutcome,
-    discarded_runs, find, read_run,
+    DiscardedRuns, RecordedAction, RecordedSample, RunData, RunJson, RunOutcome, discarded_runs,
+    find, read_run,
 };
 use zklab_scenario::sweep::SweepOutcome;
 use zklab_scenario::{RunRecord, Verdict};

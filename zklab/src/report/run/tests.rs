@@ -6,8 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use zklab_base::event::LabEventKind;
 
 use super::*;
+use crate::analysis::test_event;
 
 fn failing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing")
@@ -144,10 +146,10 @@ fn timeline_has_lanes_faults_and_elections() {
         lane("n2"),
         "follower follower looking follower paused follower"
     );
-    let faults: Vec<&str> = timeline
+    let faults: Vec<String> = timeline
         .faults
         .iter()
-        .map(|fault| &fault.what[..])
+        .map(|fault| fault.what.to_string())
         .collect();
     assert_eq!(faults, ["kill", "partition", "pause", "link", "partition"]);
     let cut = &timeline.faults[1];
@@ -173,19 +175,19 @@ fn timeline_has_lanes_faults_and_elections() {
 #[test]
 fn messages_become_rows_and_lost_ones_are_marked() {
     let message = |t_us: u64, from: &str, to: &str, msg: &str, delivery: &str| {
-        RecordedEvent::from_json(
+        test_event(
             json!({"t_us": t_us, "src": "wire", "kind": "wire.message", "from": from, "to": to,
             "msg": msg, "for": "n5", "round": 2, "fate": delivery}),
         )
     };
     let events = [
-        RecordedEvent::from_json(
+        test_event(
             json!({"t_us": 5, "node": "n5", "src": "wire", "kind": "election.started", "reason": ""}),
         ),
         message(10, "n1", "n2", "VOTE", "delivered"),
         message(12, "n1", "n3", "VOTE", "delivered"),
         message(20, "n2", "n1", "VOTE", "dropped"),
-        RecordedEvent::from_json(
+        test_event(
             json!({"t_us": 30, "node": "n5", "src": "wire", "kind": "leader.elected", "epoch": 2}),
         ),
     ];
@@ -252,7 +254,8 @@ fn file_contents_are_always_escaped() {
         "expects": [{"what": evil, "wanted": evil, "got": evil, "ok": false}]});
     fs::write(dir.path().join("run.json"), run.to_string()).unwrap();
     let event = |t_us: u64, rest: serde_json::Value| {
-        let mut event = json!({"t_us": t_us, "node": evil, "src": "zkd"});
+        let mut event =
+            json!({"v": 1, "seq": t_us, "lab": evil, "t_us": t_us, "node": "n1", "src": "zkd"});
         event
             .as_object_mut()
             .unwrap()
@@ -262,12 +265,21 @@ fn file_contents_are_always_escaped() {
     let events = event(1, json!({"kind": "election.started", "reason": evil}))
         + &event(
             2,
-            json!({"kind": "fault.on", "fault": evil, "nodes": [evil], "links": [evil]}),
+            json!({"kind": "fault.on", "id": evil, "what": "link", "fault": evil,
+                "links": [evil], "effective_us": 2}),
         )
-        + &event(3, json!({"kind": "leader.elected", "epoch": 1}));
+        + &event(3, json!({"kind": "leader.elected", "epoch": 1}))
+        + &event(4, json!({"kind": evil}));
     fs::write(dir.path().join("events.ndjson"), events).unwrap();
     fs::write(dir.path().join("scenario.toml"), evil).unwrap();
     let folder = RunData::read(dir.path()).unwrap();
+    assert_eq!(folder.events.len(), 3);
+    assert!(
+        folder
+            .notes
+            .iter()
+            .any(|note| note.starts_with("left out 1 of the events"))
+    );
     for text in [page(&folder), compare(&[folder.clone(), folder.clone()])] {
         assert_well_formed(&text);
         assert!(!text.contains("<script>alert"));
@@ -293,11 +305,11 @@ fn a_minute_with_a_hundred_thousand_operations_stays_small() {
         for node in 1..=5 {
             let t_us = turn * 600_000 + node * 50;
             events.push_str(&format!(
-                "{{\"t_us\":{t_us},\"node\":\"n{node}\",\"src\":\"zkd\",\"kind\":\"election.started\",\"reason\":\"leader lost\"}}\n"
+                "{{\"v\":1,\"seq\":0,\"lab\":\"\",\"t_us\":{t_us},\"node\":\"n{node}\",\"src\":\"zkd\",\"kind\":\"election.started\",\"reason\":\"leader lost\"}}\n"
             ));
             let t_us = t_us + 20_000;
             events.push_str(&format!(
-                "{{\"t_us\":{t_us},\"node\":\"n{node}\",\"src\":\"zkd\",\"kind\":\"node.serving\",\"role\":\"follower\",\"epoch\":1,\"zxid\":\"0x0\"}}\n"
+                "{{\"v\":1,\"seq\":0,\"lab\":\"\",\"t_us\":{t_us},\"node\":\"n{node}\",\"src\":\"zkd\",\"kind\":\"node.serving\",\"role\":\"follower\",\"epoch\":1,\"zxid\":\"0x0\"}}\n"
             ));
         }
     }
@@ -331,7 +343,9 @@ fn comparison_aligns_first_faults() {
     let mut later = one.clone();
     for event in &mut later.events {
         event.t_us += 1_500_000;
-        event.rest["effective_us"] = serde_json::Value::Null;
+        if let LabEventKind::FaultOn(fault) = &mut event.kind {
+            fault.effective_us += 1_500_000;
+        }
     }
     let text = compare(&[one, later]);
     assert!(text.contains("first fault is at 0 s."));
@@ -370,7 +384,7 @@ fn each_election_is_listed_once_at_any_pace_and_a_rejoin_is_none() {
                 ("n2", "zkd", "node.serving"),
             ] {
                 let t_us = run.events.len() * step_us;
-                run.events.push(RecordedEvent::from_json(
+                run.events.push(test_event(
                     json!({"t_us": t_us, "node": node, "src": src, "kind": kind, "epoch": epoch,
                         "reason": "", "role": "follower", "zxid": "0x0"}),
                 ));
@@ -424,7 +438,7 @@ fn election_has_a_duration_only_from_an_observed_start() {
             event["node"] = event["node"].as_str().unwrap_or("n2").into();
             event["src"] = src.into();
             event["t_us"] = (index * 2_000_000).into();
-            run.events.push(RecordedEvent::from_json(event));
+            run.events.push(test_event(event));
         }
         let text = page(&run);
         assert!(
@@ -436,8 +450,12 @@ fn election_has_a_duration_only_from_an_observed_start() {
 
 #[test]
 fn changed_fault_ends_with_its_heal() {
-    let event =
-        |(t_us, kind)| RecordedEvent::from_json(json!({"t_us": t_us, "kind": kind, "id": "l1"}));
+    let event = |(t_us, kind)| {
+        test_event(
+            json!({"t_us": t_us, "kind": kind, "id": "l1", "what": "link",
+            "fault": "", "effective_us": t_us}),
+        )
+    };
     let timeline = RunTimeline::of(&RunData {
         events: [(1, "fault.on"), (2, "fault.on"), (3, "fault.off")]
             .map(event)
@@ -460,7 +478,7 @@ fn run_with_failovers(failovers: &[(u64, u64)], is_live: bool) -> RunData {
         events.push(elected(t_us + length_us, epoch));
     }
     let mut data = RunData {
-        events: events.into_iter().map(RecordedEvent::from_json).collect(),
+        events: events.into_iter().map(test_event).collect(),
         ..RunData::default()
     };
     if is_live {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::json;
-use zklab_ensemble::fault::takeover::TakeoverOutcome;
-use zklab_ensemble::fault::takeover::impact::FaultImpact;
+use zklab_base::event::FaultKind;
+use zklab_ensemble::fault::takeover::{FaultImpact, TakeoverOutcome};
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 use zklab_net::traffic::count_noun;
 use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
@@ -368,18 +368,17 @@ fn won_elections(timeline: &RunTimeline) -> Vec<WonElection> {
 
 /// Summarizes the faults, such as `12 faults: 10 kill, 2 partition`.
 fn faults(record: &RunRecord, timeline: &RunTimeline) -> String {
-    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
     for fault in &timeline.faults {
         let verb = fault.text.split(' ').next().unwrap_or_default();
-        let kind = if fault.what == "client" {
-            verb
-        } else {
-            &fault.what
+        let kind = match fault.what {
+            FaultKind::Client => verb.to_owned(),
+            kind => kind.to_string(),
         };
         *kinds.entry(kind).or_default() += 1;
     }
     if let lost @ 1.. = count_lost_responses(&record.story) {
-        kinds.entry("drop-response").or_insert(lost);
+        kinds.entry("drop-response".to_owned()).or_insert(lost);
     }
     let kinds: Vec<String> = kinds
         .iter()

@@ -107,7 +107,7 @@ mod tests {
             text: "pause pg1".to_owned(),
             from_us: 10,
             to_us: 20,
-            ..FaultSpan::default()
+            ..FaultSpan::example()
         }];
         for at_us in 8..23 {
             let context = FailureContext::of_faults(&faults, Some(at_us));

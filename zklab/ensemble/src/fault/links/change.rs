@@ -1,6 +1,6 @@
 //! Partial update of a link's settings, as given to `link set`, and parsers for its values.
 //!
-//! Steps, descriptions, profiles and random faults take their settings from `LINK_SETTINGS`.
+//! Descriptions, profiles and random faults take their settings from `LINK_SETTINGS`.
 
 use std::sync::LazyLock;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use zklab_base::event::LabEvent;
 use zklab_base::event::election::ElectionRecord;
 use zklab_ensemble::account::{Account, NodeCatchUp, format_span, length_us};
-use zklab_scenario::artifacts::read::RecordedEvent;
 
 use super::player::{self, ElectionFocus};
 use super::{election_summary, format_duration, format_time_since_start};
@@ -29,7 +29,7 @@ const CHAR_WIDTH: f64 = 6.6;
 /// Only the election in focus is expanded; with `may_jump`, the page also scrolls to it.
 pub(super) fn elections_section(
     page: &mut Markup,
-    events: &[RecordedEvent],
+    events: &[LabEvent],
     timeline: &RunTimeline,
     focus: ElectionFocus,
     may_jump: bool,

@@ -1,7 +1,8 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
+use zklab_base::event::{LabEvent, LabEventKind, sync_mode_name};
 use zklab_scenario::artifacts::omission::Omission;
-use zklab_scenario::artifacts::read::{RecordedEvent, RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
 use zklab_scenario::artifacts::record::CheckStatus;
 
 use super::{account, format_duration, format_time_since_start, root_cause, violations};
@@ -328,10 +329,12 @@ fn write_violation_context(
         return;
     }
     let begin = first.saturating_sub(LOOKBACK_US);
-    let before: Vec<&RecordedEvent> = run_dir
+    let before: Vec<&LabEvent> = run_dir
         .events
         .iter()
-        .filter(|event| begin <= event.t_us && event.t_us <= last && is_notable(event))
+        .filter(|event| {
+            begin <= event.t_us && event.t_us <= last && describe_event(event).is_some()
+        })
         .collect();
     if before.is_empty() {
         return;
@@ -352,72 +355,58 @@ fn write_violation_context(
 }
 
 /// Merges identical events of several nodes that occur within 50 ms.
-fn merge_simultaneous(events: &[&RecordedEvent]) -> Vec<(u64, Vec<String>, String)> {
+fn merge_simultaneous(events: &[&LabEvent]) -> Vec<(u64, Vec<String>, String)> {
     let mut merged: Vec<(u64, Vec<String>, String)> = Vec::new();
     for event in events {
-        let text = describe_event(event);
+        let text = describe_event(event).unwrap_or_default();
         let same = merged
             .iter_mut()
             .rev()
             .take_while(|(at_us, ..)| event.t_us - at_us < 50_000)
             .find(|(_, _, other)| *other == text);
         match same {
-            Some((_, nodes, _)) if !nodes.contains(&event.node) => nodes.push(event.node.clone()),
+            Some((_, nodes, _)) if !nodes.contains(&event.node_name()) => {
+                nodes.push(event.node_name())
+            }
             Some(_) => {}
-            None => merged.push((event.t_us, vec![event.node.clone()], text)),
+            None => merged.push((event.t_us, vec![event.node_name()], text)),
         }
     }
     merged
 }
 
-fn is_notable(event: &RecordedEvent) -> bool {
-    // Both ends report a synchronization, so keep only the leader's event.
-    let sync = event.kind == "sync" && event.text("to") != event.node;
-    sync || matches!(
-        event.kind.as_str(),
-        "fault.on"
-            | "fault.off"
-            | "node.exited"
-            | "node.spawned"
-            | "node.stepped_down"
-            | "leader.elected"
-            | "quorum.lost"
-            | "quorum.regained"
-            | "session.expired"
-            | "host.stall"
-    )
-}
-
-/// Describes an event in a short phrase.
-pub(super) fn describe_event(event: &RecordedEvent) -> String {
-    let text = |key: &str| event.text(key);
-    match event.kind.as_str() {
-        "fault.on" => format!("fault: {}", text("fault")),
-        "fault.off" => format!("fault healed: {}", text("fault")),
-        "node.exited" if event.rest["expected"] == false => "exited BY ITSELF".to_owned(),
-        "node.exited" => "exited as requested".to_owned(),
-        "node.spawned" => "started".to_owned(),
-        "node.stepped_down" => format!("no longer {}: {}", text("role"), text("why")),
-        "leader.elected" => format!("leads epoch {}", text("epoch")),
-        "quorum.lost" => format!(
-            "quorum lost: {} voters serving, {} needed",
-            text("have"),
-            text("need")
-        ),
-        "quorum.regained" => "quorum regained".to_owned(),
-        "sync" => format!(
-            "synchronizes {} by {} from zxid {} to {}",
-            text("to"),
-            text("mode"),
-            text("from_zxid"),
-            text("to_zxid")
-        ),
-        "host.stall" => format!(
+/// Describes an event in a short phrase, if it can explain a violation.
+fn describe_event(event: &LabEvent) -> Option<String> {
+    Some(match &event.kind {
+        LabEventKind::FaultOn(fault) => format!("fault: {}", fault.fault),
+        LabEventKind::FaultOff(fault) => format!("fault healed: {}", fault.fault),
+        LabEventKind::NodeExited {
+            expected: false, ..
+        } => "exited BY ITSELF".to_owned(),
+        LabEventKind::NodeExited { .. } => "exited as requested".to_owned(),
+        LabEventKind::NodeSpawned { .. } => "started".to_owned(),
+        LabEventKind::SteppedDown { role, why } => format!("no longer {role}: {why}"),
+        LabEventKind::LeaderElected { epoch } => format!("leads epoch {epoch}"),
+        LabEventKind::QuorumLost { have, need } => {
+            format!("quorum lost: {have} voters serving, {need} needed")
+        }
+        LabEventKind::QuorumRegained { .. } => "quorum regained".to_owned(),
+        LabEventKind::Sync {
+            to,
+            mode,
+            from_zxid,
+            to_zxid,
+            ..
+        } if !event.is_learners_own_sync() => {
+            let mode = sync_mode_name(*mode);
+            format!("synchronizes {to} by {mode} from zxid {from_zxid} to {to_zxid}")
+        }
+        LabEventKind::HostStall { ms } => format!(
             "the host stalled for {}",
-            format_duration((event.rest["ms"].as_f64().unwrap_or_default() * 1e3) as u64)
+            format_duration(ms.saturating_mul(1000))
         ),
-        kind => kind.replace('.', " "),
-    }
+        _ => return None,
+    })
 }
 
 /// Writes the commands that reproduce and minimize the run.

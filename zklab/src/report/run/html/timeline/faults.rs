@@ -1,5 +1,7 @@
 //! Draws faults: a labeled bar above the lanes, and a band across the lanes of the affected nodes.
 
+use zklab_base::event::FaultKind;
+
 use super::super::canvas::{Canvas, TimeScale, bar, text_width};
 use super::super::format_time_since_start;
 use super::lanes;
@@ -102,7 +104,7 @@ fn draw_fault(
         bar(chart, scale, "fault", span, (y, HEIGHT), &title);
 
         // The lane of a killed or paused node already shows the fault.
-        if matches!(fault.what.as_str(), "kill" | "pause") {
+        if matches!(fault.what, FaultKind::Kill | FaultKind::Pause) {
             return;
         }
         for (index, lane) in timeline.lanes.iter().enumerate() {
@@ -134,7 +136,7 @@ mod tests {
             text: text.to_owned(),
             from_us,
             to_us,
-            ..FaultSpan::default()
+            ..FaultSpan::example()
         };
         let (long, short) = (
             fault("pause n1", 0, 400_000),

@@ -1,5 +1,6 @@
 //! Shortens the time in which nothing happened in a lab that was used by hand, and marks it.
 
+use zklab_base::event::LabEventKind;
 use zklab_scenario::artifacts::read::RunData;
 
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
@@ -11,14 +12,22 @@ const SECOND_US: u64 = 1_000_000;
 const MARGIN_US: u64 = 250_000;
 /// Height of the row with the durations.
 pub(super) const ROW_HEIGHT: f64 = 20.0;
-/// Kinds of events that recur in a lab that is left alone.
-const RECURRING_KINDS: [&str; 4] = ["host.stall", "wire.message", "election.vote", "fault.flip"];
+/// Returns true for the events that recur in a lab that is left alone.
+fn is_recurring(kind: &LabEventKind) -> bool {
+    matches!(
+        kind,
+        LabEventKind::HostStall { .. }
+            | LabEventKind::WireMessage(_)
+            | LabEventKind::ElectionVote { .. }
+            | LabEventKind::FaultFlipped { .. }
+    )
+}
 
 /// Returns the intervals without events, workload, outages or catch-ups.
 pub(super) fn intervals(run_dir: &RunData, timeline: &RunTimeline) -> Vec<(u64, u64)> {
     let end_us = timeline.end_us;
     let events = run_dir.events.iter();
-    let events = events.filter(|event| !RECURRING_KINDS.contains(&event.kind.as_str()));
+    let events = events.filter(|event| !is_recurring(&event.kind));
     let mut busy = Vec::from_iter(events.map(|event| event.t_us.min(end_us)));
     for (second, ops) in (0..).zip(run_dir.load.buckets(SECOND_US, run_dir.load.end_us())) {
         if ops.ok + ops.refused + ops.unknown > 0 {
