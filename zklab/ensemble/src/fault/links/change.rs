@@ -156,8 +156,7 @@ impl<T: Copy> SettingField<T> {
 }
 
 impl SettingKind {
-    /// Parses a setting's value and stores it in `change`. Steps and profiles each have their own
-    /// `parse_time`, which returns microseconds.
+    /// Parses a setting's value and stores it in `change`. `parse_time` returns microseconds.
     pub(crate) fn parse_into(
         &self,
         change: &mut LinkChange,
