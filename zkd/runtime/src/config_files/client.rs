@@ -3,8 +3,8 @@
 //! The client properties in `CLIENT_JVMFLAGS` or a properties file apply as in Apache's shell, and
 //! command-line options override them. Counterparts: `ZKClientConfig`, `ZooKeeperSaslClient`.
 
-use std::path::Path;
 use std::io;
+use std::path::Path;
 
 use crate::auth::sasl::NonceKey;
 use crate::client::SaslCredentials;

@@ -1,6 +1,5 @@
 //! The `config` and `reconfig` commands. The chroot does not apply to `/zookeeper/config`.
 
-
 use zkd::config::{Membership, bracket_host};
 use zkd::jute::Record;
 use zkd::path::CONFIG;
