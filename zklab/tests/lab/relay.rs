@@ -106,6 +106,20 @@ async fn expires_lock_holder_with_and_without_relay() {
 }
 
 #[tokio::test]
+async fn expire_fails_if_the_server_ignores_the_close() {
+    let (lab, hosts) = up(
+        "--nodes 1 --set DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
+    );
+    lab.expect(0, "cli create /lock x world:anyone:cr");
+    let mut holder = open(hosts[0]).await;
+    holder.create_ephemeral("/lock/a-1", b"").await.unwrap();
+
+    let text = lab.expect(3, "expire --owner /lock");
+    assert!(text.contains("may not delete its ephemeral"), "{text}");
+    assert!(resume(hosts[0], &holder).await.is_ok());
+}
+
+#[tokio::test]
 async fn acts_right_after_a_response() {
     let (lab, hosts) = up("--nodes 1 --relay");
     lab.expect(3, "disconnect");
