@@ -13,8 +13,8 @@ use crate::ids::Zxid;
 /// Bounded in-memory log of the most recent committed transactions.
 #[derive(Clone, Debug)]
 pub struct CommittedLog {
-    /// Invariant: each transaction follows the previous one ([`Zxid::follows`]). The length exceeds
-    /// `capacity` only while `retained_from` is set.
+    /// Invariant: each transaction follows the previous one ([`Zxid::is_valid_successor_of`]). The
+    /// length exceeds `capacity` only while `retained_from` is set.
     txns: VecDeque<Proposal>,
     capacity: usize,
     /// Total size of `txns` in bytes.

@@ -47,7 +47,7 @@ pub struct SnapshotLoader {
     /// Path and slot of the previous znode's parent, which is usually also the parent of the next
     /// one.
     last_parent: (String, NodeId),
-    /// Znodes that wait to be indexed; used only after [`Self::split`].
+    /// Znodes that wait to be indexed; used only after [`Self::split_off_decoder`].
     pub(super) pending_index: PendingIndex,
 }
 
