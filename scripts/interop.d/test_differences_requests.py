@@ -57,9 +57,9 @@ def test_txn_longer_than_the_limit(t):
     server = t.standalone()
     assert starts(server)
     c = connect(server)
-    for n in range(3):
-        same("addAuth", c.auth("digest", b"%d%s:x" % (n, b"u" * 900_000)).err, 0)
-    t.expect("a create whose ACL expands to 2.7 MB", c.create("/a", acl=[(31, "auth", "")])[0],
+    same("addAuth", c.auth("digest", b"u" * 100_000 + b":x").err, 0)
+    acl = [(perms, "auth", "") for perms in range(1, 28)]
+    t.expect("a create whose ACL expands to 2.7 MB", c.create("/a", acl=acl)[0],
              zkd=wire.MARSHALLING, apache=0)
     server.kill()
     t.expect("the server restarts", starts(server), zkd=True, apache=False)
